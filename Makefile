@@ -13,7 +13,7 @@ TEST_FLAGS ?=
 .NOTPARALLEL:
 
 help:
-	@echo "make demo          Replace a control plane in a local test cluster, then upgrade the cluster"
+	@echo "make demo          Replace a control plane, override Git and upgrade, in a local test cluster"
 	@echo "make test          Run formatting checks, lints, unit tests and the main end-to-end tests"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
 	@echo "make deny          Check security advisories and licenses (requires cargo-deny)"

@@ -248,6 +248,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(reconcile_machine, on_error, shared.clone());
     let (clusters, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
+    let _ = ctx.clusters.set(clusters.clone());
     let stopping = ctx.stopping.clone();
     let objects = &ctx.metrics.objects;
     objects.watch(machines.clone(), clusters.clone(), stopping);

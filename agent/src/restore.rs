@@ -29,7 +29,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ichor_talos::TalosConfig;
-use ichor_text::{count, printable};
+use ichor_text::count;
 use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -43,7 +43,7 @@ use crate::runtime::failpoint;
 /// Runs or resumes a restore. It blocks on files and on the terminal, so it must not be spawned.
 pub async fn restore(args: RestoreArgs) -> ExitCode {
     let fail = |error: Error| {
-        eprintln!("error: {}", printable(&error.to_string()));
+        output::note(format_args!("error: {error}"));
         ExitCode::from(error.exit_code())
     };
     let (config, mut log) = match open(&args) {
@@ -64,7 +64,7 @@ pub async fn restore(args: RestoreArgs) -> ExitCode {
         )),
         Err(error) => {
             let code = fail(error);
-            eprintln!("{}", unfinished(&args.state, is_started));
+            output::note(unfinished(&args.state, is_started));
             return code;
         }
     }

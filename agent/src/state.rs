@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, RwLock};
 
 use crate::cluster::etcd::EtcdTimers;
 use crate::controllers::Retries;
@@ -115,6 +115,8 @@ pub struct States {
     clusters: ByKey<ClusterState>,
     machines: ByKey<MachineState>,
     operations: ByKey<OperationState>,
+    /// By namespace and name, because a change is admitted before its TalosCluster is read.
+    barriers: ByKey<RwLock<()>>,
 }
 
 impl States {
@@ -162,6 +164,12 @@ impl Context {
             restarted: Mutex::default(),
             backups: Mutex::default(),
         })
+    }
+
+    /// Shared by each admitted change to the cluster's machines. See [`crate::cluster::mode`].
+    pub fn barrier(&self, namespace: &str, cluster: &str) -> Arc<RwLock<()>> {
+        let key = format!("{namespace}/{cluster}");
+        self.states.barriers.get(&key, RwLock::default)
     }
 
     pub fn machine_state(&self, uid: &str) -> Arc<MachineState> {

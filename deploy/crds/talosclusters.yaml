@@ -49,6 +49,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .spec.mode
+      name: Mode
+      priority: 1
+      type: string
     - jsonPath: .status.lock.operation
       name: Lock
       priority: 1
@@ -335,6 +339,13 @@ spec:
                     pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
                     type: string
                 type: object
+              mode:
+                description: Whether Ichor changes machines.
+                enum:
+                - Manage
+                - Observe
+                nullable: true
+                type: string
               rollout:
                 description: Controls when a rollout starts its next machine.
                 nullable: true
@@ -357,6 +368,12 @@ spec:
                     items:
                       description: A condition on objects in the managed cluster.
                       properties:
+                        allowEmpty:
+                          description: >-
+                            Lets the check pass if no object is selected, as in "no backup is running". A
+                            misspelled namespace, name or selector then also passes. An unknown kind or a
+                            missing permission still fails the check.
+                          type: boolean
                         apiVersion:
                           description: The API version of the objects, such as `apps/v1`.
                           maxLength: 317
@@ -365,8 +382,7 @@ spec:
                         expression:
                           description: >-
                             A CEL expression that must be true for every selected object. Its variables are
-                            `metadata`, `spec`, `status`, `data`, and `object` for the whole object. The
-                            check fails if no object is selected.
+                            `metadata`, `spec`, `status`, `data`, and `object` for the whole object.
                           maxLength: 1024
                           minLength: 1
                           type: string
@@ -462,7 +478,7 @@ spec:
                     - name
                     type: object
                   credentialsSecretRef:
-                    description: "A Secret with an `os:admin` talosconfig, in the key `talosconfig` or `config`. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret."
+                    description: "A Secret with a talosconfig, in the key `talosconfig` or `config`. It needs the role `os:admin`, or `os:reader` and `os:etcd:backup` in `Observe` mode. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret."
                     properties:
                       name:
                         description: The name of a Secret in the same namespace.
@@ -505,6 +521,14 @@ spec:
                     items:
                       description: The installer for a set of machines.
                       properties:
+                        extensions:
+                          description: "The system extensions in the repository's schematic, such as `siderolabs/iscsi-tools`. The list installs nothing: `kubectl ichor extensions` writes it together with `repository`. Upgrades stop if a machine boots this installer without one of them."
+                          items:
+                            maxLength: 128
+                            pattern: ^[a-z0-9][a-z0-9._/-]*$
+                            type: string
+                          maxItems: 128
+                          type: array
                         repository:
                           description: >-
                             The installer image without a tag, such as
@@ -849,8 +873,8 @@ spec:
                 type: array
               conditions:
                 description: >-
-                  The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning` and
-                  `Restored`.
+                  The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning`,
+                  `Restored` and `Observing`.
                 items:
                   description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
@@ -962,6 +986,29 @@ spec:
                     items:
                       description: The last observed state of an etcd member.
                       properties:
+                        database:
+                          description: The member's database. Not set while the member does not respond.
+                          nullable: true
+                          properties:
+                            quota:
+                              description: "The size in bytes at which the member raises `NOSPACE`: `quota-backend-bytes` in the machine's active configuration, or 2 GiB. Not set if the quota is disabled."
+                              format: int64
+                              nullable: true
+                              type: integer
+                            size:
+                              description: >-
+                                The size on disk in bytes, rounded up to a whole MiB. It counts towards the
+                                quota.
+                              format: int64
+                              type: integer
+                            sizeInUse:
+                              description: The bytes that a defragmentation would keep, rounded up to a whole MiB.
+                              format: int64
+                              type: integer
+                          required:
+                          - size
+                          - sizeInUse
+                          type: object
                         healthy:
                           default: false
                           description: Whether the member is a healthy voter.
@@ -1420,6 +1467,11 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              talosconfigRoles:
+                description: The Talos roles of the client certificate in the talosconfig.
+                items:
+                  type: string
+                type: array
               teardown:
                 description: The progress of the cluster's deletion.
                 nullable: true

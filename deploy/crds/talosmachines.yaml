@@ -695,7 +695,7 @@ spec:
                     nullable: true
                     type: string
                   extensions:
-                    description: The system extensions of a machine that has no schematic.
+                    description: The running system extensions.
                     items:
                       type: string
                     type: array

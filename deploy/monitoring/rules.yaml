@@ -52,6 +52,28 @@ spec:
             description: >-
               Possible causes are an unhealthy etcd, invalid credentials or an abandoned removal.
               For details, run: kubectl ichor status {{ $labels.cluster }} -n {{ $labels.namespace }}
+        - alert: IchorEtcdNearQuota
+          expr: max by (namespace, cluster) (100 * ichor_etcd_database_size_bytes / ichor_etcd_database_quota_bytes) >= 70
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The etcd database of TalosCluster {{ $labels.cluster }} is at {{ $value | printf "%.0f" }}% of its quota'
+            description: >-
+              At the quota, etcd rejects writes. Run talosctl etcd defrag on one control plane at a time, the leader last,
+              or raise the quota if most of the database is in use.
+              For the steps in this cluster, run: kubectl ichor doctor
+        - alert: IchorEtcdNearQuota
+          expr: max by (namespace, cluster) (100 * ichor_etcd_database_size_bytes / ichor_etcd_database_quota_bytes) >= 90
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: 'The etcd database of TalosCluster {{ $labels.cluster }} is at {{ $value | printf "%.0f" }}% of its quota'
+            description: >-
+              At the quota, etcd rejects writes. Run talosctl etcd defrag on one control plane at a time, the leader last,
+              or raise the quota if most of the database is in use.
+              For the steps in this cluster, run: kubectl ichor doctor
         - alert: IchorRestoreHold
           expr: max by (namespace, cluster, reason) (ichor_restore_hold_since_timestamp_seconds)
           for: 5m

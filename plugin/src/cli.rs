@@ -4,6 +4,10 @@
 mod backup;
 pub(crate) mod complete;
 mod config;
+mod extensions;
+pub mod help;
+mod kinds;
+mod machines;
 mod operations;
 mod parse;
 #[cfg(test)]
@@ -21,15 +25,17 @@ use clap_complete::engine::ArgValueCompleter;
 
 pub use self::backup::{BackupAction, BackupTarget};
 use self::complete::{
-    complete_cluster_or_machine, complete_context, complete_machine, complete_machine_or_node,
-    complete_namespace, complete_object,
+    complete_context, complete_machine, complete_machine_or_node, complete_namespace,
+    complete_object, complete_status_target, complete_why_target,
 };
-use self::config::or_patch;
-pub use self::config::{ConfigPlanArgs, ImportArgs, Named, RenderArgs};
+pub use self::config::{ConfigPlanArgs, ImportArgs, RenderArgs};
+pub use self::extensions::{ExtensionsAction, ExtensionsArgs, ExtensionsScope};
+pub use self::kinds::{Kind, Named};
+pub use self::machines::{AddArgs, ResetArgs, RollbackArgs};
 pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
 use self::parse::{
-    parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node,
-    parse_machine_or_operation, parse_namespace, parse_object, parse_timeout,
+    parse_cluster, parse_machine, parse_machine_or_node, parse_namespace, parse_object,
+    parse_status_target, parse_timeout, parse_why_target,
 };
 pub use self::upgrade::{UpgradeArgs, UpgradeWriteArgs, VersionsArgs};
 pub use self::writes::{
@@ -211,31 +217,39 @@ pub struct Cli {
 /// The commands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Generate a TalosCluster and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set
+    /// Generate the objects for a running Talos cluster
+    ///
+    /// Generates a TalosCluster, and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set.
     Init(InitArgs),
     /// Check the Ichor installation and suggest fixes
+    ///
+    /// Exits with 4 if a check fails or its result is unknown. Warnings do not change the exit code.
     Doctor {
         /// How long to wait for components that are starting; 0 checks once
         #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
         timeout: Timeout,
     },
-    /// Show the status of clusters, or of one machine or patch
-    #[command(after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w")]
+    /// Show the status of clusters, or of one object
+    #[command(
+        after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w\n  kubectl ichor status tcp/inotify"
+    )]
     Status(StatusArgs),
     /// Explain why operations are blocked and suggest fixes
     #[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
     Why {
         /// A TalosMachine, Node, TalosOperation or TalosConfigPatch (tcp/NAME). Defaults to everything in the namespace
-        #[arg(value_name = "NAME", value_parser = or_patch(parse_machine_or_operation), add = ArgValueCompleter::new(complete_machine_or_node))]
+        #[arg(value_name = "NAME", value_parser = parse_why_target, add = ArgValueCompleter::new(complete_why_target))]
         machine: Option<Named>,
         /// Include all namespaces
         #[arg(short = 'A', long, conflicts_with = "machine")]
         all_namespaces: bool,
     },
-    /// Preview a removal, replacement, reboot or shutdown. Defaults to a removal
+    /// Preview an upgrade, reboot, shutdown, replacement or removal
+    ///
+    /// Changes nothing. Without a subcommand, previews the removal of MACHINE.
     #[command(
         subcommand_negates_reqs = true,
-        after_help = "Examples:\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide\n  kubectl ichor plan reboot --role worker"
+        after_help = "Examples:\n  kubectl ichor plan upgrade --talos v1.14.1\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide\n  kubectl ichor plan reboot --role worker"
     )]
     Plan {
         /// What is planned.
@@ -245,6 +259,13 @@ pub enum Command {
         #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
     },
+    /// Add a machine to a cluster
+    ///
+    /// Creates the TalosMachine, then continues with approve. If Git manages the TalosCluster, opens a pull request instead; run the command again after the merge, or add -w.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor add worker-4 --address 10.0.0.24 --role worker\n  kubectl ichor add cp-4 --address 10.0.0.14 --role controlplane --no-approve"
+    )]
+    Add(AddArgs),
     /// Drain machines, remove them from the cluster and wipe them
     #[command(
         alias = "delete",
@@ -256,6 +277,13 @@ pub enum Command {
         after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
     )]
     Replace(ReplaceArgs),
+    /// Wipe a machine and keep its TalosMachine, unapproved
+    ///
+    /// Follows the steps and safety rules of remove, but changes nothing in Git. Requires the RBAC verb override on the TalosMachine. To let the machine join again, approve it.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor reset worker-1 -w\n  kubectl ichor reset worker-1 --dry-run"
+    )]
+    Reset(ResetArgs),
     /// Drain and reboot one machine, or several in a rollout
     #[command(
         after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w\n  kubectl ichor reboot --all --dry-run"
@@ -280,11 +308,30 @@ pub enum Command {
         #[command(flatten)]
         how: OperateArgs,
     },
-    /// Upgrade Talos and Kubernetes. Opens a pull request if the cluster is managed from Git
+    /// Upgrade Talos and Kubernetes
+    ///
+    /// Opens a pull request if the cluster is managed from Git.
     #[command(
+        override_usage = "kubectl ichor upgrade [OPTIONS] [CLUSTER]",
         after_help = "Examples:\n  kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 -w\n  kubectl ichor upgrade -w"
     )]
     Upgrade(UpgradeArgs),
+    /// Return machines to their previous Talos image
+    ///
+    /// Drains each machine, installs the image that it ran before its last upgrade, and reboots it. Automatic upgrades are then held until the target version changes or the TalosCluster is resumed. Requires the RBAC verb override on the TalosCluster.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor rollback worker-1 -w\n  kubectl ichor rollback --all --dry-run"
+    )]
+    Rollback(RollbackArgs),
+    /// List, add and remove system extensions
+    #[command(
+        after_help = "Examples:\n  kubectl ichor extensions list --available\n  kubectl ichor extensions add iscsi-tools --role worker\n  kubectl ichor extensions remove gvisor --machine worker-1"
+    )]
+    Extensions {
+        /// The subcommand.
+        #[command(subcommand)]
+        action: ExtensionsAction,
+    },
     /// Take and list verified etcd backups
     #[command(
         after_help = "Examples:\n  kubectl ichor backup create -w\n  kubectl ichor backup list"
@@ -299,31 +346,39 @@ pub enum Command {
         after_help = "Examples:\n  kubectl ichor pause reboot-main-x7k2p\n  kubectl ichor pause tcl/main"
     )]
     Pause(PauseArgs),
-    /// Resume paused or held work, skip a machine in a rollout, or retry a failed configuration change
+    /// Resume paused or held work
+    ///
+    /// Also skips a machine in a rollout, or retries a failed configuration change.
     #[command(
         after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/main"
     )]
     Resume(ResumeArgs),
-    /// Approve machines to join their cluster. Opens a pull request if they are managed from Git
+    /// Approve machines to join their cluster
+    ///
+    /// Opens a pull request if they are managed from Git.
     #[command(
         after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override"
     )]
     Approve(GatedArgs),
-    /// Prevent machines from joining their cluster. Opens a pull request if they are managed from Git
+    /// Prevent machines from joining their cluster
+    ///
+    /// Opens a pull request if they are managed from Git.
     Reject(GatedArgs),
-    /// Edit a configuration patch. Opens a pull request if it is managed from Git
-    #[command(name = "update-patch")]
+    /// Same as config update-patch
+    #[command(name = "update-patch", hide = true)]
     UpdatePatch(UpdatePatchArgs),
-    /// Delete configuration patches. Opens a pull request if they are managed from Git
-    #[command(name = "delete-patch")]
+    /// Same as config delete-patch
+    #[command(name = "delete-patch", hide = true)]
     DeletePatch(DeletePatchArgs),
-    /// Preview, compare, apply, import and render configuration patches
+    /// Preview, edit, compare, import and render configuration patches
     Config {
         /// What is done.
         #[command(subcommand)]
         action: ConfigAction,
     },
-    /// Change a Git-managed object immediately, then open the matching pull request
+    /// Change a Git-managed object now, then open its pull request
+    ///
+    /// These commands and their --override flags skip the review in Git, but no safety rule. The --override flag of reboot and shutdown is different: it allows downtime. Both require the RBAC verb override.
     Override {
         /// What is done.
         #[command(subcommand)]
@@ -331,7 +386,9 @@ pub enum Command {
     },
     /// Show the Git repository, branch and file that define an object
     Where(WhereArgs),
-    /// Show the progress of a drain. Does not start one
+    /// Show which pods a drain is waiting for
+    ///
+    /// Does not start a drain. Ichor drains a machine as part of a reboot, shutdown, upgrade or removal. To drain a Node for other work, use kubectl drain.
     #[command(subcommand_negates_reqs = true)]
     Drain {
         /// What is asked.
@@ -351,12 +408,19 @@ pub enum Command {
         #[command(subcommand)]
         action: RemovalAction,
     },
-    /// List recent removals, upgrades, resets, reboots, shutdowns and backups
+    /// List recent removals, upgrades, reboots and other operations
     History {
         /// Include all namespaces
         #[arg(short = 'A', long)]
         all_namespaces: bool,
     },
+    /// Write an archive for a bug report, without secrets
+    ///
+    /// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor report\n  kubectl ichor report -A --file report.tar.gz"
+    )]
+    Report(ReportArgs),
     /// Set up shell completion
     Completion(CompletionArgs),
     /// Show the versions of the plugin, the agent and the API server
@@ -380,6 +444,9 @@ pub struct InitArgs {
     /// Create the objects instead of printing them
     #[arg(long)]
     pub apply: bool,
+    /// Set spec.mode to Observe: Ichor changes no machine, and needs only the Talos roles os:reader and os:etcd:backup
+    #[arg(long, conflicts_with = "only_namespace")]
+    pub observe: bool,
     /// Generate only the Namespace and the agent's Role and RoleBinding
     #[arg(long, conflicts_with = "talos-cluster")]
     pub only_namespace: bool,
@@ -388,8 +455,8 @@ pub struct InitArgs {
 /// Arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// A TalosCluster, TalosMachine, Node or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
-    #[arg(value_name = "NAME", value_parser = or_patch(parse_cluster_or_machine), add = ArgValueCompleter::new(complete_cluster_or_machine))]
+    /// A TalosCluster, TalosMachine, Node, TalosOperation (top/NAME) or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_status_target))]
     pub name: Option<Named>,
     /// Include all namespaces
     #[arg(short = 'A', long)]
@@ -397,6 +464,17 @@ pub struct StatusArgs {
     /// Watch for changes
     #[arg(short, long)]
     pub watch: bool,
+}
+
+/// Arguments of `report`.
+#[derive(Args, Debug)]
+pub struct ReportArgs {
+    /// The archive to create. Defaults to ichor-report-TIME.tar.gz in the current directory. No file is overwritten
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub file: Option<PathBuf>,
+    /// Include all namespaces
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
 }
 
 /// What can be done about configuration.
@@ -408,7 +486,23 @@ pub enum ConfigAction {
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
     },
+    /// Edit a configuration patch
+    ///
+    /// Opens a pull request if the patch is managed from Git. Also available as kubectl ichor update-patch.
+    #[command(
+        name = "update-patch",
+        after_help = "Examples:\n  kubectl ichor config update-patch inotify\n  kubectl ichor config update-patch inotify -f inotify.yaml"
+    )]
+    UpdatePatch(UpdatePatchArgs),
+    /// Delete configuration patches
+    ///
+    /// Opens a pull request if the patches are managed from Git. Also available as kubectl ichor delete-patch.
+    #[command(name = "delete-patch")]
+    DeletePatch(DeletePatchArgs),
     /// Reapply a machine's patches, overwriting changes made outside Ichor
+    ///
+    /// Takes no file, unlike talosctl apply-config. To change the configuration, use config update-patch, or create a TalosConfigPatch with kubectl apply.
+    #[command(visible_alias = "reapply")]
     Apply {
         /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
@@ -418,12 +512,13 @@ pub enum ConfigAction {
     Plan(ConfigPlanArgs),
     /// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to TalosConfigPatch manifests and print them
     #[command(
-        after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod\n  kubectl ichor config import --rendered clusterconfig --of prod"
+        after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of demo\n  kubectl ichor config import --rendered clusterconfig --of demo"
     )]
     Import(ImportArgs),
     /// Write each machine's complete Talos configuration from manifests, without contacting a cluster
     #[command(
-        after_help = "Examples:\n  kubectl ichor config render -f cluster.yaml -f patches.yaml --base generated --output-dir rendered"
+        override_usage = "kubectl ichor config render -f <FILE> --base <DIR> --output-dir <DIR>",
+        after_help = "Examples:\n  kubectl ichor config render -f demo.yaml --base generated --output-dir out"
     )]
     Render(RenderArgs),
 }
@@ -485,6 +580,7 @@ pub enum OverrideAction {
     /// Same as remove --override
     Remove(RemoveWriteArgs),
     /// Same as upgrade --override
+    #[command(override_usage = "kubectl ichor override upgrade [OPTIONS] [CLUSTER]")]
     Upgrade(UpgradeWriteArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
     Check {

@@ -1,5 +1,6 @@
 //! Implements the commands, one module each.
 
+pub mod add;
 pub mod approve;
 pub mod backup;
 pub mod completion;
@@ -7,11 +8,13 @@ pub mod config;
 mod config_files;
 pub mod doctor;
 pub mod drain;
+pub mod extensions;
 pub mod history;
 pub mod import;
 pub mod init;
 mod join;
 pub mod operate;
+pub mod operation;
 mod outcome;
 pub mod override_;
 pub mod pause;
@@ -20,8 +23,10 @@ pub mod removal;
 pub mod remove;
 pub mod render;
 pub mod replace;
+pub mod report;
 pub mod resume;
 pub mod resume_cluster;
+pub mod rollback;
 mod skip;
 pub mod status;
 pub mod update_patch;

@@ -1,5 +1,6 @@
 //! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
+use ichor_api::conditions::BlockedReason;
 use ichor_k8s::connect::ConnectError;
 use ichor_k8s::reader::ReadError;
 use ichor_text::printable;
@@ -115,6 +116,16 @@ pub enum Error {
     /// The request would be admitted, but then blocked.
     #[error("{0}")]
     WouldWait(String),
+    /// The checks of a plan, or the agent, do not let the request start.
+    #[error("{message}")]
+    Blocked {
+        /// Whether waiting cannot help.
+        is_refused: bool,
+        /// The condition reasons of the obstacles.
+        reasons: Vec<BlockedReason>,
+        /// The causes and the next step.
+        message: String,
+    },
     /// The command did not achieve the requested result.
     #[error("{what}")]
     Failed {
@@ -253,8 +264,11 @@ impl Error {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => exit::USAGE,
-            Self::Refused(_) => exit::REFUSED,
-            Self::WouldWait(_) => exit::WAIT,
+            Self::Refused(_)
+            | Self::Blocked {
+                is_refused: true, ..
+            } => exit::REFUSED,
+            Self::WouldWait(_) | Self::Blocked { .. } => exit::WAIT,
             Self::Interrupted => exit::INTERRUPTED,
             _ if self.is_refusal() => exit::REFUSED,
             _ => exit::ERROR,
@@ -301,14 +315,19 @@ impl Error {
 
     /// Formats the error and the suggested next step for the user.
     pub fn render(&self) -> String {
+        format!("error: {}", self.message())
+    }
+
+    /// The error and the suggested next step.
+    pub fn message(&self) -> String {
         let head = match self {
             // Print the API server's message unchanged, because it is the rule's own text.
             Self::Api { source, .. } if self.is_refusal() => why(source),
             other => other.to_string(),
         };
         match self.next() {
-            Some(next) => format!("error: {head}\n{next}"),
-            None => format!("error: {head}"),
+            Some(next) => format!("{head}\n{next}"),
+            None => head,
         }
     }
 }

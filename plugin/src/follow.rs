@@ -6,10 +6,10 @@ use std::fmt::Debug;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use anstream::adapter::strip_str;
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use ichor_text::printable;
+use ichor_text::wrap::columns;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;
@@ -24,7 +24,7 @@ use crate::cli::Output;
 use crate::error::{Error, Request, chain};
 use crate::format::Format;
 use crate::interrupt::{self, Listening};
-use crate::io::{Io, Size, harmless};
+use crate::io::{Io, Size};
 use crate::output::{self, Unserializable};
 use crate::session::Session;
 
@@ -198,73 +198,77 @@ fn redraws(io: &Io<'_>) -> bool {
 /// The state of the displayed output.
 #[derive(Debug, Default)]
 struct Screen {
-    drawn: usize,
+    /// The frame that the cursor is below. Empty after other output.
+    drawn: Vec<String>,
     document: String,
     shown: BTreeSet<String>,
     troubles: BTreeSet<String>,
 }
 
 impl Screen {
-    fn show(&mut self, io: &mut Io<'_>, lines: &[String]) {
+    /// The last frame is not redrawn, so it may be taller than the terminal.
+    fn show(&mut self, io: &mut Io<'_>, lines: &[String], is_last: bool) {
         if !redraws(io) {
-            io.out_lines(
-                lines
-                    .iter()
-                    .filter(|line| !line.is_empty() && !self.shown.contains(*line)),
-            );
-            self.shown = lines.iter().cloned().collect();
+            return self.append(io, lines);
+        }
+        let size = (io.size)();
+        let mut lines: Vec<String> = lines
+            .iter()
+            .flat_map(|line| {
+                let wrapped = io.prepare(line, true);
+                wrapped.split('\n').map(str::to_owned).collect::<Vec<_>>()
+            })
+            .collect();
+        if let Some(size) = size.filter(|_| !is_last) {
+            fit(&mut lines, size);
+        }
+        // Redrawing would clear the user's selection.
+        if lines == self.drawn {
             return;
         }
-        let lines: Vec<String> = lines.iter().map(|line| harmless(line).into()).collect();
-        let lines = fit(&lines, (io.size)());
         let mut text = String::new();
-        if self.drawn > 0 {
+        if !self.drawn.is_empty() {
             // Move the cursor to the start of the previous frame, and clear from there.
-            let _ = write!(text, "\x1b[{}F\x1b[J", self.drawn);
+            let _ = write!(text, "\x1b[{}F\x1b[J", rows(&self.drawn, size));
         }
         for line in &lines {
             text.push_str(line);
             text.push('\n');
         }
-        self.drawn = lines.len();
+        self.drawn = lines;
         io.out(&text);
+    }
+
+    /// Prints the lines that the previous frame lacks. A wider column is not a change.
+    fn append(&mut self, io: &mut Io<'_>, lines: &[String]) {
+        let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let is_new = |line: &&String| !line.is_empty() && !self.shown.contains(&words(line));
+        io.out_lines(lines.iter().filter(is_new));
+        self.shown = lines.iter().map(words).collect();
     }
 }
 
-/// Wraps lines to the terminal's width and truncates them to its height, so that moving the cursor
-/// up by the line count returns to the first line.
-fn fit(lines: &[String], size: Option<Size>) -> Vec<String> {
-    let Some(size) = size else {
-        return lines.to_vec();
-    };
-    let width = size.width.max(1);
-    let mut broken = Vec::new();
-    for line in lines {
-        // Color codes have no width. A wrapped line loses its colors.
-        let plain = strip_str(line).to_string();
-        let characters: Vec<char> = plain.chars().collect();
-        if characters.len() <= width {
-            broken.push(line.clone());
-            continue;
-        }
-        broken.extend(
-            characters
-                .chunks(width)
-                .map(|c| c.iter().collect::<String>()),
-        );
-    }
+/// The rows that `lines` take. The terminal itself wraps a command that is too long.
+fn rows(lines: &[String], size: Option<Size>) -> usize {
+    let width = size.map_or(usize::MAX, |size| size.width.max(1));
+    let each = lines
+        .iter()
+        .map(|line| columns(line).div_ceil(width).max(1));
+    each.sum()
+}
+
+/// Truncates `lines` to the terminal's height, because the cursor cannot move above the screen.
+fn fit(lines: &mut Vec<String>, size: Size) {
     let height = size.height.saturating_sub(1).max(1);
-    if broken.len() > height {
-        let hidden = broken.len() - height + 1;
-        broken.truncate(height - 1);
-        broken.push(
-            format!("... {hidden} more lines")
-                .chars()
-                .take(width)
-                .collect(),
-        );
+    if rows(lines, Some(size)) <= height {
+        return;
     }
-    broken
+    let kept = (1..height.min(lines.len()))
+        .take_while(|kept| rows(&lines[..*kept], Some(size)) < height)
+        .count();
+    let hidden = lines.len() - kept;
+    lines.truncate(kept);
+    lines.push(format!("... {hidden} more lines"));
 }
 
 /// Follows `changes` until a final frame, a closed stdout, or Ctrl-C.
@@ -309,7 +313,7 @@ pub async fn run<C>(
             }
         }
         if session.tell(io) {
-            screen.drawn = 0;
+            screen.drawn.clear();
         }
         match next {
             Frame::NotYet => {}
@@ -322,7 +326,7 @@ pub async fn run<C>(
                     let told = format.paint(AnsiColor::Red, &told);
                     lines.insert(0, format!("{told}. The status below may be out of date."));
                 }
-                screen.show(io, &lines);
+                screen.show(io, &lines, false);
             }
             Frame::Document { form, text, last } => {
                 let text = text?;
@@ -335,7 +339,7 @@ pub async fn run<C>(
                 }
             }
             Frame::End(lines) => {
-                screen.show(io, &lines);
+                screen.show(io, &lines, true);
                 return Ok(());
             }
         }
@@ -359,7 +363,7 @@ fn take<C>(
                 "Warning: watch interrupted, reconnecting: {}",
                 printable(why)
             ));
-            screen.drawn = 0;
+            screen.drawn.clear();
         }
         return frame(None, format);
     }
@@ -401,10 +405,10 @@ mod tests {
         let mut out = Vec::new();
         let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
         let mut screen = Screen::default();
-        screen.show(&mut io, &lines("head\n\na 1\nb 1"));
-        screen.show(&mut io, &lines("head\n\na 1\nb 2"));
-        screen.show(&mut io, &lines("head\n\na 1\nb 2"));
-        screen.show(&mut io, &lines("head\n\na 1\nb 1"));
+        screen.show(&mut io, &lines("head\n\na 1\nb 1"), false);
+        screen.show(&mut io, &lines("head\n\na 1\nb 2"), false);
+        screen.show(&mut io, &lines("head\n\na   1\nb   2"), false);
+        screen.show(&mut io, &lines("head\n\na 1\nb 1"), false);
         drop(io);
         assert_eq!(
             String::from_utf8(out).unwrap(),
@@ -424,25 +428,31 @@ mod tests {
             })
         };
         let mut screen = Screen::default();
-        screen.show(&mut io, &lines("abcdef\n\nx"));
-        screen.show(&mut io, &lines("y"));
+        screen.show(&mut io, &lines("ab cd\n\nkubectl x"), false);
+        screen.show(&mut io, &lines("y"), false);
+        screen.show(&mut io, &lines("y"), true);
         drop(io);
         assert_eq!(
             String::from_utf8(out).unwrap(),
-            "abcd\nef\n\nx\n\x1b[4F\x1b[Jy\n"
+            "ab\ncd\n\nkubectl x\n\x1b[6F\x1b[Jy\n"
         );
     }
 
     #[test]
     fn a_frame_never_scrolls_the_terminal() {
-        let size = Some(Size {
+        let size = Size {
             height: 4,
-            width: 80,
-        });
-        assert_eq!(
-            fit(&lines("1\n2\n3\n4\n5"), size),
-            ["1", "2", "... 3 more lines"]
-        );
-        assert_eq!(fit(&lines("1\n2\n3"), size).len(), 3);
+            width: 20,
+        };
+        let long = format!("1\n{}\n3", "x".repeat(50));
+        for (text, expected) in [
+            ("1\n2\n3\n4\n5", "1\n2\n... 3 more lines"),
+            ("1\n2\n3", "1\n2\n3"),
+            (long.as_str(), "1\n... 2 more lines"),
+        ] {
+            let mut frame = lines(text);
+            fit(&mut frame, size);
+            assert_eq!(frame, lines(expected));
+        }
     }
 }

@@ -160,6 +160,11 @@ impl Format {
         }
     }
 
+    /// Whether a watch appends its lines to a pipe or a file, where each change takes one line.
+    pub fn is_log(&self) -> bool {
+        self.clock.absolute
+    }
+
     /// Formats `text` in bold and `colour`, if colors are enabled.
     pub fn paint(&self, colour: AnsiColor, text: &str) -> String {
         let text = printable(text);
@@ -173,18 +178,6 @@ impl Format {
     /// A line that starts with a highlighted `head`. Both parts are escaped.
     pub fn headline(&self, colour: AnsiColor, head: &str, rest: &str) -> String {
         self.paint(colour, head) + &printable(rest)
-    }
-
-    /// Truncates an unstyled `line` to the terminal's width.
-    pub fn cut(&self, line: String) -> String {
-        match self.width {
-            Some(width) if line.chars().count() > width => {
-                let mut line: String = line.chars().take(width.saturating_sub(1)).collect();
-                line.push('…');
-                line
-            }
-            _ => line,
-        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! The plugin's environment and standard streams, which tests can replace.
 //!
 //! Control characters are escaped here as a last defense. Line breaks are kept, so callers pass
-//! text from objects through [`printable`] first.
+//! text from objects through [`printable`] first. Text for a terminal is also wrapped here, so
+//! callers write each paragraph as one line.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
+use ichor_text::wrap::wrap;
 use ichor_text::{is_unprintable, printable};
 
 /// The program's environment.
@@ -67,7 +69,7 @@ pub struct Io<'a> {
     pub in_is_terminal: bool,
     /// Whether to use colors on a terminal.
     pub colour: bool,
-    /// Returns the size of the terminal on stdout.
+    /// Returns the size of the terminal.
     pub size: fn() -> Option<Size>,
     /// Sends `out_lines` to stderr, because stdout is reserved for documents or names.
     pub lines_to_stderr: bool,
@@ -160,7 +162,34 @@ impl<'a> Io<'a> {
         if self.lines_to_stderr {
             self.write_err(&text);
         } else {
-            self.out(&escape(&text, self.colour && self.out_is_terminal));
+            self.out(&self.prepare(&text, self.out_is_terminal));
+        }
+    }
+
+    /// Writes the content of a file or a patch to stdout, without wrapping it.
+    pub fn out_verbatim(&mut self, text: &str) {
+        if self.lines_to_stderr {
+            self.note_verbatim(text);
+        } else {
+            self.out(&escape(
+                &format!("{}\n", text.trim_end_matches('\n')),
+                false,
+            ));
+        }
+    }
+
+    /// Writes the content of a file or a patch to stderr, without wrapping it.
+    pub fn note_verbatim(&mut self, text: &str) {
+        let text = escape(text.trim_end_matches('\n'), false);
+        let _ = writeln!(self.err, "{text}").and_then(|()| self.err.flush());
+    }
+
+    /// Escapes `text`, and wraps it if it goes to a terminal.
+    pub(crate) fn prepare(&self, text: &str, is_terminal: bool) -> String {
+        let text = escape(text, self.colour && is_terminal);
+        match (self.size)().filter(|_| is_terminal) {
+            Some(size) => wrap(&text, size.width),
+            None => text.into_owned(),
         }
     }
 
@@ -170,7 +199,7 @@ impl<'a> Io<'a> {
     }
 
     fn write_err(&mut self, text: &str) {
-        let text = escape(text, self.colour && self.err_is_terminal);
+        let text = self.prepare(text, self.err_is_terminal);
         let _ = self.err.write_all(text.as_bytes());
         let _ = self.err.flush();
     }
@@ -207,12 +236,8 @@ impl<'a> Io<'a> {
     }
 }
 
-/// Escapes control characters for a terminal. Line breaks, tabs and the plugin's own styles (bold,
-/// underline, red, green and yellow) are kept.
-pub fn harmless(text: &str) -> Cow<'_, str> {
-    escape(text, true)
-}
-
+/// Escapes control characters other than line breaks and tabs. `keep_styles` also keeps the
+/// plugin's own styles: bold, underline, red, green and yellow.
 fn escape(text: &str, keep_styles: bool) -> Cow<'_, str> {
     let is_unsafe = |c: char| is_unprintable(c) && c != '\n' && c != '\t';
     if !text.contains(is_unsafe) {
@@ -238,7 +263,7 @@ fn starts_with_style(text: &str) -> bool {
 }
 
 fn terminal_size() -> Option<Size> {
-    let (width, height) = terminal_size::terminal_size_of(std::io::stdout())?;
+    let (width, height) = terminal_size::terminal_size()?;
     Some(Size {
         height: height.0.into(),
         width: width.0.into(),
@@ -263,12 +288,31 @@ mod tests {
     fn control_sequences_in_untrusted_text_are_escaped() {
         let hostile = "m1 \x1b]0;t\x07\x1b[2J\x1b[8m\u{9b}2J\rx";
         assert_eq!(
-            harmless(hostile),
+            escape(hostile, true),
             r"m1 \u{1b}]0;t\u{7}\u{1b}[2J\u{1b}[8m\u{9b}2J\rx"
         );
         let ours = "\x1b[1m\x1b[31mdemo\x1b[0m\n\tx";
-        assert_eq!(harmless(ours), ours);
+        assert_eq!(escape(ours, true), ours);
         assert!(!escape(ours, false).contains('\x1b'));
+    }
+
+    #[test]
+    fn only_prose_for_a_terminal_is_wrapped() {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut io = Io::new(&mut out, &mut err, std::io::empty());
+        io.err_is_terminal = true;
+        io.size = || {
+            Some(Size {
+                height: 24,
+                width: 8,
+            })
+        };
+        io.out_lines(["one two three"]);
+        io.note("one two three");
+        io.note_verbatim("+key: a long value\n");
+        drop(io);
+        assert_eq!(out, b"one two three\n");
+        assert_eq!(err, b"one two\nthree\n+key: a long value\n");
     }
 
     #[test]

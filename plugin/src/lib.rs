@@ -9,6 +9,7 @@ pub mod age;
 pub mod cli;
 pub mod commands;
 pub mod error;
+pub mod factory;
 pub mod follow;
 pub mod format;
 pub mod hold;
@@ -33,15 +34,14 @@ pub mod write;
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::CommandFactory as _;
 use ichor_api::operation::{NodeAction, RebootMode};
 
-use crate::cli::{Cli, Command, ConfigAction, DrainAction, Mode, PlanAction};
+use crate::cli::{Cli, Command, ConfigAction, DrainAction, Kind, Mode, Named, PlanAction};
 use crate::commands::operate::{self, Selection};
 use crate::commands::{
-    approve, completion, config, doctor, drain, history, import, init, override_, pause,
-    plan as plan_command, removal, remove, render, replace, resume, status, update_patch, version,
-    where_, why,
+    add, approve, completion, config, doctor, drain, history, import, init, operation, override_,
+    pause, plan as plan_command, removal, remove, render, replace, report, resume, rollback,
+    status, update_patch, version, where_, why,
 };
 use crate::error::{Error, exit};
 use crate::format::Given;
@@ -61,10 +61,14 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
     if stem == completion::COMPLETER {
         return completion::answer_kubectl(args.get(1..).unwrap_or_default(), env, io);
     }
+    // clap would take a global flag after `__complete`, such as `-n`, out of the typed words.
+    if args.get(1).is_some_and(|word| word == "__complete") {
+        return completion::answer_kubectl(&args[2..], env, io);
+    }
     if let Some(code) = completion::answer_shell(&args, env, io) {
         return code;
     }
-    let command = Cli::command().bin_name(cli::called_as(Path::new(&program), env));
+    let command = cli::help::command().bin_name(cli::called_as(Path::new(&program), env));
     let cli = match cli::parsed(command, args) {
         Ok(mut cli) => {
             cli.connection.drop_empty();
@@ -91,6 +95,10 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
 
 /// Prints clap's output: help and version go to stdout, and everything else is a usage error.
 fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
+    if let Some(text) = cli::help::elsewhere(error) {
+        io.note(text);
+        return exit::USAGE;
+    }
     let text = error.render();
     let coloured = io.colour
         && if error.use_stderr() {
@@ -181,7 +189,17 @@ pub async fn dispatch(
         Command::Backup { action } => {
             Box::pin(commands::backup::run(&session, action, output, io)).await
         }
-        Command::Status(args) => Box::pin(status::run(&session, args, output, io)).await,
+        Command::Status(args) => match &args.name {
+            Some(Named {
+                name,
+                kind: Some(Kind::Operation),
+            }) => Box::pin(operation::status(&session, name, args.watch, output, io)).await,
+            _ => Box::pin(status::run(&session, args, output, io)).await,
+        },
+        Command::Report(args) => Box::pin(report::run(&session, args, output, io)).await,
+        Command::Add(args) => Box::pin(add::run(&session, args, output, env, io)).await,
+        Command::Reset(args) => Box::pin(remove::reset::run(&session, args, output, env, io)).await,
+        Command::Rollback(args) => Box::pin(rollback::run(&session, args, output, io)).await,
         Command::Why {
             machine,
             all_namespaces,
@@ -236,6 +254,9 @@ pub async fn dispatch(
             ))
             .await
         }
+        Command::Extensions { action } => {
+            Box::pin(commands::extensions::run(&session, action, output, env, io)).await
+        }
         Command::Pause(args) => Box::pin(pause::run(&session, args, output, env, io)).await,
         Command::Resume(args) => Box::pin(resume::run(&session, args, output, env, io)).await,
         Command::Approve(args) => {
@@ -246,14 +267,20 @@ pub async fn dispatch(
             let action = Action::Reject;
             Box::pin(approve::run(&session, action, args, output, env, io)).await
         }
-        Command::UpdatePatch(args) => {
+        Command::UpdatePatch(args)
+        | Command::Config {
+            action: ConfigAction::UpdatePatch(args),
+        } => {
             let (write, overridden) = (&args.write, args.override_);
             Box::pin(update_patch::run(
                 &session, write, overridden, output, env, io,
             ))
             .await
         }
-        Command::DeletePatch(args) => {
+        Command::DeletePatch(args)
+        | Command::Config {
+            action: ConfigAction::DeletePatch(args),
+        } => {
             let args = args.write.gated(args.override_);
             let action = Action::DeletePatch;
             Box::pin(approve::run(&session, action, &args, output, env, io)).await
@@ -278,20 +305,24 @@ pub async fn dispatch(
             Box::pin(history::run(&session, *all_namespaces, output, io)).await
         }
         Command::Version(_) => version::run(&session, output, io).await,
-        Command::Config { action } => match action {
-            ConfigAction::Diff { machine } => {
-                Box::pin(config::diff(&session, machine.as_deref(), output, io)).await
-            }
-            ConfigAction::Apply { machine } => {
-                Box::pin(config::apply(&session, machine, output, io)).await
-            }
-            ConfigAction::Plan(args) => {
-                Box::pin(config::plan::run(&session, args, output, io)).await
-            }
-            ConfigAction::Import(_) | ConfigAction::Render(_) => Ok(exit::DONE),
-        },
-        Command::Completion(_) | Command::Complete { .. } => Ok(exit::DONE),
+        Command::Config {
+            action: ConfigAction::Diff { machine },
+        } => Box::pin(config::diff(&session, machine.as_deref(), output, io)).await,
+        Command::Config {
+            action: ConfigAction::Apply { machine },
+        } => Box::pin(config::apply(&session, machine, output, io)).await,
+        Command::Config {
+            action: ConfigAction::Plan(args),
+        } => Box::pin(config::plan::run(&session, args, output, io)).await,
+        Command::Config {
+            action: ConfigAction::Import(_) | ConfigAction::Render(_),
+        }
+        | Command::Completion(_)
+        | Command::Complete { .. } => Ok(exit::DONE),
     };
+    if let Err(error) = &outcome {
+        output::blocked(io, output, error);
+    }
     let outcome = match outcome {
         Err(error) => Err(access::explained(&session, error).await),
         done => done,

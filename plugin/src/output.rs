@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use ichor_rules::Verdict;
 use ichor_text::is_unprintable;
 use kube::Resource;
 use serde::Serialize;
 
 use crate::access;
 use crate::cli::Output;
-use crate::error::Error;
+use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::resources::name_of;
 use crate::session::Session;
@@ -37,6 +38,46 @@ impl From<Unserializable> for Error {
 pub fn document<T: Serialize>(io: &mut Io<'_>, output: Output, value: &T) -> Result<(), Error> {
     print_serialized(io, output, &serialize(output, value)?);
     Ok(())
+}
+
+/// The result of a command that was blocked or refused.
+#[derive(Serialize)]
+struct Blocked<'a> {
+    verdict: Verdict,
+    reasons: Vec<&'static str>,
+    /// The admission rule that denied the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<&'a str>,
+    message: String,
+}
+
+/// With `-o json` or `-o yaml`, prints a document if a rule or the state of the cluster stopped
+/// the request. Other errors print none: a missing permission to watch does not stop the work.
+pub fn blocked(io: &mut Io<'_>, output: Option<Output>, error: &Error) {
+    let is_decision = error.rule().is_some()
+        || matches!(
+            error,
+            Error::Blocked { .. } | Error::Refused(_) | Error::WouldWait(_)
+        );
+    let verdict = match error.exit_code() {
+        exit::WAIT if is_decision => Verdict::Wait,
+        exit::REFUSED if is_decision => Verdict::Refuse,
+        _ => return,
+    };
+    let result = Blocked {
+        verdict,
+        reasons: match error {
+            Error::Blocked { reasons, .. } => reasons.iter().map(|r| r.as_str()).collect(),
+            _ => Vec::new(),
+        },
+        rule: error.rule(),
+        message: error.message(),
+    };
+    if let Some(form) = output.filter(|form| DOCUMENTS.contains(form))
+        && let Ok(text) = serialize(form, &result)
+    {
+        print_serialized(io, form, &text);
+    }
 }
 
 /// Serializes `value` without loss, and without characters that a terminal would act on.

@@ -90,9 +90,12 @@ impl Change {
         self.path.iter().fold(object, |at, key| &at[*key])
     }
 
-    /// Whether `object` already has the new value. An absent field counts as false.
+    /// Whether `object` already has the new value. An absent field counts as false, or as an empty list.
     pub fn is_made(&self, object: &Value) -> bool {
         let there = self.read(object);
+        if self.value.is_array() {
+            return without_empty(there) == without_empty(&self.value);
+        }
         *there == self.value || (there.is_null() && self.value == Value::Bool(false))
     }
 
@@ -122,6 +125,26 @@ pub enum Work {
     Set(Vec<Change>, Option<Value>),
     /// Removes the object's document.
     Remove,
+}
+
+/// Replaces empty lists and maps with null, and drops such fields, as the API types do.
+fn without_empty(value: &Value) -> Value {
+    match value {
+        Value::Array(items) if items.is_empty() => Value::Null,
+        Value::Array(items) => items.iter().map(without_empty).collect(),
+        Value::Object(map) => {
+            let fields = map
+                .iter()
+                .map(|(key, value)| (key.clone(), without_empty(value)));
+            let map: serde_json::Map<_, _> = fields.filter(|(_, value)| !value.is_null()).collect();
+            if map.is_empty() {
+                Value::Null
+            } else {
+                Value::Object(map)
+            }
+        }
+        scalar => scalar.clone(),
+    }
 }
 
 /// The string at a JSON pointer, or an empty string.

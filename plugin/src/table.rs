@@ -3,6 +3,7 @@
 use ichor_text::printable;
 
 const GAP: &str = "   ";
+const NONE: &str = "<none>";
 
 /// A table in which each column is as wide as its widest cell.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +28,7 @@ impl Table {
                 .into_iter()
                 .map(|cell| {
                     if cell.is_empty() {
-                        "<none>".to_owned()
+                        NONE.to_owned()
                     } else {
                         printable(&cell).into_owned()
                     }
@@ -46,16 +47,57 @@ impl Table {
         self.first_columns(self.headers.len())
     }
 
-    /// Renders as many leading columns as fit in `width`.
+    /// Renders as many leading columns as fit in `width`, and omits the others.
     pub fn fitting(&self, width: Option<usize>) -> Vec<String> {
-        let fits = |lines: &Vec<String>| {
-            let mut lines = lines.iter().map(|line| line.trim_end().chars().count());
-            width.is_none_or(|width| lines.all(|line| line <= width))
+        self.first_columns(self.columns_within(width))
+    }
+
+    /// Like [`fitting`](Self::fitting), but the other cells follow on a line below their row.
+    pub fn folded(&self, width: Option<usize>) -> Vec<String> {
+        let columns = self.columns_within(width);
+        let mut shown = self.first_columns(columns).into_iter();
+        let mut lines = Vec::from_iter(shown.next());
+        for (line, row) in shown.zip(&self.rows) {
+            lines.push(line);
+            let others = self.headers.iter().zip(row).skip(columns);
+            let others: Vec<_> = others
+                .filter(|(_, cell)| *cell != NONE)
+                .map(|(header, cell)| match *header {
+                    "MESSAGE" | "DETAILS" => cell.clone(),
+                    _ => format!("{}: {cell}", header.to_lowercase()),
+                })
+                .collect();
+            if !others.is_empty() {
+                lines.push(format!("  {}", others.join("; ")));
+            }
+        }
+        lines
+    }
+
+    /// Removes the column `header` if all rows have the same value in it.
+    pub fn omit_uniform(&mut self, header: &str) {
+        let Some(column) = self.headers.iter().position(|other| *other == header) else {
+            return;
         };
-        let mut fewer = (1..=self.headers.len())
-            .rev()
-            .map(|columns| self.first_columns(columns));
-        fewer.find(fits).unwrap_or_else(|| self.lines())
+        let first = self.rows.first().and_then(|row| row.get(column));
+        if self.rows.iter().all(|row| row.get(column) == first) {
+            self.headers.remove(column);
+            for row in self.rows.iter_mut().filter(|row| column < row.len()) {
+                row.remove(column);
+            }
+        }
+    }
+
+    /// How many leading columns fit in `width`, or all if not even the first does.
+    fn columns_within(&self, width: Option<usize>) -> usize {
+        let fits = |columns: &usize| {
+            width.is_none_or(|width| {
+                let lines = self.first_columns(*columns);
+                lines.iter().all(|line| line.chars().count() <= width)
+            })
+        };
+        let all = self.headers.len();
+        (1..=all).rev().find(fits).unwrap_or(all)
     }
 
     fn first_columns(&self, columns: usize) -> Vec<String> {
@@ -108,5 +150,19 @@ mod tests {
         );
         assert_eq!(table.fitting(Some(20))[2], "worker-10   <none>");
         assert_eq!(table.fitting(Some(2)), table.lines());
+    }
+
+    #[test]
+    fn folding_moves_cells_below_their_row_and_loses_none() {
+        let mut table = Table::new(["CLUSTER", "NAME", "USER", "MESSAGE"]);
+        table.row(["demo", "cp-1", "alice", "timed out"].map(String::from));
+        table.row(["demo", "cp-2", "", ""].map(String::from));
+        assert_eq!(table.folded(None), table.lines());
+        table.omit_uniform("CLUSTER");
+        table.omit_uniform("NAME");
+        assert_eq!(
+            table.folded(Some(10)),
+            ["NAME", "cp-1", "  user: alice; timed out", "cp-2"]
+        );
     }
 }

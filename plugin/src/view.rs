@@ -7,6 +7,7 @@ pub mod doctor;
 pub mod drain;
 pub mod history;
 pub mod init;
+pub mod mode;
 pub mod operation;
 pub mod reachability;
 pub mod removal;

@@ -4,6 +4,7 @@
 //! writes the object and opens the pull request, in that order. A failed write is not proposed, and
 //! a failed proposal does not undo the write.
 
+pub mod addition;
 pub mod admission;
 pub mod audit;
 pub mod content;
@@ -103,10 +104,10 @@ pub fn wanted(
             };
             updated(name, object, content, is_being_deleted)
         }
-        Action::Upgrade if is_being_deleted => Err(Error::Refused(format!(
+        Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::Refused(format!(
             "TalosCluster {name} cannot be upgraded because it is being deleted"
         ))),
-        Action::Upgrade => Ok(Wanted {
+        Action::Upgrade | Action::Extensions => Ok(Wanted {
             write: Write::Fields(versions.to_vec()),
             is_live: versions.iter().all(|change| change.is_made(object)),
         }),

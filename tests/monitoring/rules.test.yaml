@@ -195,3 +195,36 @@ tests:
               description: 'No backup has been verified since the scheduled time. For the cause, run: kubectl ichor why -n default'
       - eval_time: 110m
         alertname: IchorBackupOverdue
+
+  - name: one member approaches its quota and is defragmented, and a larger one has no quota
+    interval: 1m
+    input_series:
+      - series: ichor_etcd_database_size_bytes{namespace="default",cluster="demo",member="cp-1"}
+        values: 1380x44 1500x44 1900x29 400x30
+      - series: ichor_etcd_database_quota_bytes{namespace="default",cluster="demo",member="cp-1"}
+        values: 2000x150
+      - series: ichor_etcd_database_size_bytes{namespace="default",cluster="demo",member="cp-2"}
+        values: 9000x150
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: IchorEtcdNearQuota
+      - eval_time: 80m
+        alertname: IchorEtcdNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo}
+            exp_annotations:
+              summary: 'The etcd database of TalosCluster demo is at 75% of its quota'
+              description: 'At the quota, etcd rejects writes. Run talosctl etcd defrag on one control plane at a time, the leader last, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+      - eval_time: 110m
+        alertname: IchorEtcdNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo}
+            exp_annotations:
+              summary: 'The etcd database of TalosCluster demo is at 95% of its quota'
+              description: 'At the quota, etcd rejects writes. Run talosctl etcd defrag on one control plane at a time, the leader last, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+          - exp_labels: {severity: critical, namespace: default, cluster: demo}
+            exp_annotations:
+              summary: 'The etcd database of TalosCluster demo is at 95% of its quota'
+              description: 'At the quota, etcd rejects writes. Run talosctl etcd defrag on one control plane at a time, the leader last, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+      - eval_time: 130m
+        alertname: IchorEtcdNearQuota

@@ -1,6 +1,6 @@
 //! Runs the agent's controllers and the plugin against an in-memory cluster, in virtual time.
 //!
-//! `docs/testing.md` describes the tier, and how to run one case.
+//! `docs/development/testing.md` describes the tier, and how to run one case.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 
 mod api;

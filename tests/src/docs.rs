@@ -7,13 +7,21 @@ pub fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
-/// Every page: those at the top of the checkout, and those in `docs`.
+/// Every Markdown page of the manual.
 pub fn pages() -> Vec<PathBuf> {
+    pages_in(root())
+}
+
+/// The same for the checkout at `root`.
+pub fn pages_in(root: &Path) -> Vec<PathBuf> {
     let folders = [
-        root().to_owned(),
-        root().join("docs"),
-        root().join("docs/reference"),
+        "",
+        "docs",
+        "docs/development",
+        "docs/reference",
+        "deploy/examples",
     ];
+    let folders = folders.map(|folder| root.join(folder));
     let files = folders.iter().filter_map(|folder| folder.read_dir().ok());
     let paths = files.flatten().flatten().map(|file| file.path());
     paths
@@ -21,15 +29,15 @@ pub fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Extracts a page's commands, each with its heading, from code blocks without a language. In a
-/// block that also shows output, the commands start with `$`.
+/// Extracts a page's commands, each with its heading, from code blocks without a language and
+/// from `console` blocks. In a block that also shows output, the commands start with `$`.
 pub fn commands(text: &str) -> Vec<(String, String)> {
     let (mut heading, mut commands) = ("", Vec::new());
     for (index, part) in text.split("```").enumerate() {
         if index % 2 == 0 {
             let last = part.lines().rfind(|line| line.starts_with('#'));
             heading = last.map_or(heading, |line| line.trim_matches(['#', ' ']));
-        } else if let Some(block) = part.strip_prefix('\n') {
+        } else if let Some(block) = part.trim_start_matches("console").strip_prefix('\n') {
             let is_session = block.trim_start().starts_with("$ ");
             let lines = block.lines().map(str::trim);
             let typed = lines.filter_map(|line| match line.strip_prefix("$ ") {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ichor_api::TalosMachine;
-use ichor_api::cluster::AlarmKind;
+use ichor_api::cluster::{AlarmKind, EtcdDatabase};
 use ichor_rules::count::counts_as_approved;
+use ichor_rules::etcd::database::{Database, Quota};
 use ichor_rules::etcd::{Alarm, Health, LiveEtcd, Members, NodeReport};
 use ichor_rules::owners::{
     Contested, add_joining, host, listens_at, member_id_of, owners_on_record,
@@ -40,6 +41,8 @@ pub struct Observation {
     pub credentials_refused: Option<String>,
     /// Set if some control planes run another etcd cluster. `live` never describes that one.
     pub split: Option<Split>,
+    /// The databases of the members that responded, by member ID.
+    databases: BTreeMap<u64, Database>,
 }
 
 /// Whether etcd has a leader.
@@ -60,6 +63,11 @@ impl Observation {
             LiveEtcd::Listed(members) => Some(members),
             LiveEtcd::NoList { .. } => None,
         }
+    }
+
+    /// The status of a member's database, if the member responded.
+    pub fn database(&self, member: u64, before: Option<EtcdDatabase>) -> Option<EtcdDatabase> {
+        self.databases.get(&member)?.status(before)
     }
 }
 
@@ -167,6 +175,13 @@ impl NodeAnswer {
     }
 }
 
+/// What to request from a node besides its etcd status and alarms.
+#[derive(Clone, Copy)]
+struct Extras {
+    list: bool,
+    quota: bool,
+}
+
 /// Requests the etcd status from every control plane, and the member list (with a leader required)
 /// from all except `not_from`.
 pub async fn observe(
@@ -176,6 +191,34 @@ pub async fn observe(
     history: History,
     not_from: Option<&str>,
 ) -> Observation {
+    let extras = |name: &str| Extras {
+        list: not_from != Some(name),
+        quota: false,
+    };
+    query(ctx, config, machines, history, extras).await
+}
+
+/// Like [`observe`], and also reads the quotas, which only the cluster's status needs.
+pub async fn observe_with_quotas(
+    ctx: &Context,
+    config: &Arc<TalosConfig>,
+    machines: &[TalosMachine],
+    history: History,
+) -> Observation {
+    let extras = Extras {
+        list: true,
+        quota: true,
+    };
+    query(ctx, config, machines, history, |_| extras).await
+}
+
+async fn query(
+    ctx: &Context,
+    config: &Arc<TalosConfig>,
+    machines: &[TalosMachine],
+    history: History,
+    extras: impl Fn(&str) -> Extras,
+) -> Observation {
     let deadline = ctx.settings.etcd_deadline;
     let nodes = asked(machines);
     let bootstrapped =
@@ -183,13 +226,13 @@ pub async fn observe(
     let mut asks = Vec::with_capacity(nodes.len());
     for machine in nodes {
         let name = machine.metadata.name.clone().unwrap_or_default();
-        let list_too = not_from != Some(name.as_str());
+        let extras = extras(&name);
         asks.push(ask(
             &ctx.network,
             config.clone(),
             name,
             machine.spec.address.clone(),
-            list_too,
+            extras,
             deadline,
         ));
     }
@@ -226,7 +269,10 @@ pub async fn observe(
                 config.clone(),
                 owner.clone(),
                 at,
-                false,
+                Extras {
+                    list: false,
+                    ..extras(owner)
+                },
                 deadline / 3,
             )
         };
@@ -252,7 +298,9 @@ pub async fn observe(
             no_leader_for_long: false,
         },
     };
+    let reported = reports.values().flatten();
     Observation {
+        databases: reported.map(|r| (r.member_id, r.database)).collect(),
         live,
         contested,
         leader: leader(&answers),
@@ -315,7 +363,7 @@ async fn ask(
     config: Arc<TalosConfig>,
     machine: String,
     address: String,
-    list_too: bool,
+    extras: Extras,
     deadline: Duration,
 ) -> NodeAnswer {
     let client = match TalosClient::connect_via(network, &config, &address, talos_options(deadline))
@@ -325,13 +373,13 @@ async fn ask(
             return NodeAnswer {
                 machine,
                 address,
-                list: list_too.then(|| Err(error.clone())),
+                list: extras.list.then(|| Err(error.clone())),
                 report: Err(NoReport::Nobody(error.to_string())),
             };
         }
     };
-    let (report, list) = tokio::join!(report(&client, &address, deadline), async {
-        if list_too {
+    let (report, list) = tokio::join!(report(&client, &address, extras, deadline), async {
+        if extras.list {
             Some(client.etcd_members(false).await)
         } else {
             None
@@ -352,9 +400,16 @@ async fn ask(
 async fn report(
     client: &TalosClient,
     address: &str,
+    extras: Extras,
     deadline: Duration,
 ) -> Result<NodeReport, NoReport> {
-    let said = async { tokio::join!(client.etcd_status(), client.etcd_alarms()) };
+    let quota = async {
+        if !extras.quota {
+            return None;
+        }
+        Some(Box::pin(client.etcd_argument(Quota::ARGUMENT)).await)
+    };
+    let said = async { tokio::join!(client.etcd_status(), client.etcd_alarms(), quota) };
     let down = async {
         match client.service("etcd").await {
             // The member has left, or the machine is shutting down.
@@ -365,7 +420,7 @@ async fn report(
             _ => std::future::pending().await,
         }
     };
-    let (status, alarms) = tokio::select! {
+    let (status, alarms, quota) = tokio::select! {
         said = said => said,
         () = down => return Err(NoReport::EtcdDown(format!(
             "etcd is not responding on this machine (to see why: {})",
@@ -389,6 +444,17 @@ async fn report(
             applied_index: status.applied_index,
             learner: status.learner,
             alarms: alarms.unwrap_or_default().into_iter().map(alarm).collect(),
+            database: Database {
+                size: status.db_size,
+                size_in_use: status.db_size_in_use,
+                quota: quota.and_then(|read| {
+                    read.inspect_err(
+                        |error| tracing::warn!(address, %error, "failed to read etcd's quota"),
+                    )
+                    .ok()
+                    .map(|argument| Quota::from_argument(argument.as_deref()))
+                }),
+            },
         }),
         Err(CallError::Credentials(why)) => Err(
             match maintenance::meet(client.network(), address, deadline).await {
@@ -432,7 +498,7 @@ mod tests {
                     term: 2,
                     applied_index: 3,
                     learner,
-                    alarms: Vec::new(),
+                    ..NodeReport::default()
                 }),
                 list: Some(Err(CallError::Unreachable("timed out".to_owned()))),
             };
@@ -463,6 +529,7 @@ mod tests {
                     leader,
                     credentials_refused: None,
                     split: None,
+                    databases: BTreeMap::new(),
                 };
                 timers.note(&mut seen, now);
                 lost = matches!(

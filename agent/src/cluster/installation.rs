@@ -7,7 +7,7 @@ use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_talos::{CallError, TalosClient};
 use ichor_upgrade::compatibility::release;
-use ichor_upgrade::{Installer, Version, etcd, running};
+use ichor_upgrade::{Installer, Version, etcd, extensions, running};
 use serde_json::Value;
 
 use super::components::{ComponentError, documents};
@@ -28,6 +28,8 @@ const PRESERVED_ARGUMENTS: [&str; 9] = [
 
 /// The most names in one list of the status.
 const LIST_LIMIT: usize = 32;
+/// More than an installer entry can list, so that no listed extension is cut off.
+const EXTENSION_LIMIT: usize = 160;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SystemError {
@@ -62,10 +64,7 @@ impl System {
             .iter()
             .find(|d| d["kind"] == "UnattendedInstallConfig");
         let configured = unattended.map_or(&install["image"], |d| &d["installer"]["image"]);
-        let extensions = image
-            .extensions
-            .iter()
-            .filter(|_| image.schematic.is_none());
+        let extensions = image.extensions.iter().take(EXTENSION_LIMIT);
         // Without `machine.install`, the installer takes the command line from the image.
         let has_legacy_command_line = !image.uki
             && unattended.is_none()
@@ -80,7 +79,7 @@ impl System {
             .map(|(name, _)| name.as_str());
         let facts = InstallerFacts {
             boot_id: one_line(boot_id, 128),
-            extensions: bounded(extensions.map(String::as_str)),
+            extensions: extensions.map(|name| one_line(name, 128)).collect(),
             schematic: image.schematic.map(|id| one_line(&id, 128)),
             factory: image.factory.map(|host| one_line(&host, 256)),
             secure_boot: image.secure_boot,
@@ -127,6 +126,7 @@ impl System {
                 && facts.signed_image.is_some()
                 && facts.endangered_kernel_args.is_empty()
                 && facts.outdated_etcd_args.is_empty()
+                && extensions::missing(cluster, machine).is_empty()
                 && !(facts.ignores_schematic_kernel_args && cluster.installer_for(machine).is_some())
                 && (!has_etcd || is_storage_final(machine, facts))
         });

@@ -71,8 +71,14 @@ async fn evaluate(
     target: &TalosMachine,
     waived: bool,
 ) -> Check {
+    let request = if target.is_being_deleted() {
+        workers::Request::Removal
+    } else {
+        workers::Request::Downtime
+    };
     let rule = |read: &[TalosMachine]| {
-        workers::last_worker(read, target, cluster.spec.schedulable, waived)
+        let check = workers::last_worker(read, target, cluster.spec.schedulable, waived);
+        workers::with_waiver(check, target, request)
     };
     let mut others: Vec<&TalosMachine> = machines
         .iter()

@@ -14,6 +14,7 @@ pub mod installation;
 pub mod key;
 pub mod last_worker;
 pub mod machines;
+pub mod mode;
 pub mod node;
 pub mod overrides;
 pub mod overwrite;

@@ -43,6 +43,10 @@ pub(crate) async fn look(
         }
     };
     let found = match who(&client, in_depth, deadline).await {
+        // Reporting health needs no boot ID, but every procedure does.
+        Ok(answer) if answer.boot_id.is_empty() => TargetFact::Credentials {
+            why: client.unreadable_boot_id().to_string(),
+        },
         Ok(answer) => TargetFact::Answers(Box::new(answer)),
         Err(NoAnswer::Maintenance(found, _)) => TargetFact::Maintenance {
             hardware_uuid: found.hardware_uuid,

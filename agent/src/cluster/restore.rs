@@ -16,6 +16,7 @@ use ichor_api::TalosCluster;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
 use ichor_k8s::reader::ReadError;
+use kube::ResourceExt as _;
 
 pub(crate) use self::decide::{Assessment, is_left_behind, note_discarded, update};
 pub(crate) use self::evidence::assess;
@@ -30,6 +31,11 @@ pub(crate) enum Hold {
     /// The message of the `Ready` condition.
     #[error("{0}")]
     MultipleClusters(String),
+    /// `spec.mode` is `Observe`.
+    #[error("{0}")]
+    Observed(String),
+    #[error("waiting for the agent to leave Observe mode")]
+    LeavingObserve,
     #[error("checking whether etcd was restored: {0}")]
     Suspected(decide::Suspicion),
     #[error("cannot check whether etcd was restored: {0}")]
@@ -45,6 +51,7 @@ impl Hold {
         match self {
             Self::Recorded(_) | Self::Suspected(_) => BlockedReason::Restored,
             Self::MultipleClusters(_) => BlockedReason::MultipleEtcdClusters,
+            Self::Observed(_) | Self::LeavingObserve => BlockedReason::ObserveMode,
             Self::OutdatedCrds => BlockedReason::OutcomeUnknown,
             // As for any other read that fails while the lock is taken.
             Self::Unreadable(_) => BlockedReason::ClusterLockHeld,
@@ -52,13 +59,21 @@ impl Hold {
     }
 }
 
-/// Checks the cluster before the lock is taken and before each call. Only the cluster controller
-/// writes the record.
+/// Checks the named cluster. Changes to machines use [`super::mode::admit_disruption`] instead.
 pub(crate) async fn check(ctx: &Context, namespace: &str, name: &str) -> Result<(), Hold> {
+    let cluster = ctx.reader.get::<TalosCluster>(namespace, name).await?;
+    check_cluster(ctx, cluster.as_ref()).await
+}
+
+/// Checks a cluster that was just read. Only the cluster controller writes the record.
+pub(super) async fn check_cluster(
+    ctx: &Context,
+    cluster: Option<&TalosCluster>,
+) -> Result<(), Hold> {
     if ctx.outdated_crds.load(Ordering::Relaxed) {
         return Err(Hold::OutdatedCrds);
     }
-    let Some(cluster) = ctx.reader.get::<TalosCluster>(namespace, name).await? else {
+    let Some(cluster) = cluster else {
         return Ok(());
     };
     if let (Some(_), Some(status)) = (cluster.restore_hold(), &cluster.status) {
@@ -68,10 +83,13 @@ pub(crate) async fn check(ctx: &Context, namespace: &str, name: &str) -> Result<
     if let Some(message) = cluster.untrusted_etcd() {
         return Err(Hold::MultipleClusters(message.to_owned()));
     }
-    match evidence::suspicion(ctx, &cluster).await? {
+    match evidence::suspicion(ctx, cluster).await? {
         None => Ok(()),
         Some(suspicion) => {
-            ctx.wake_cluster(namespace, name);
+            ctx.wake_cluster(
+                &cluster.namespace().unwrap_or_default(),
+                &cluster.name_any(),
+            );
             Err(Hold::Suspected(suspicion))
         }
     }

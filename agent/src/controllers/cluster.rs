@@ -2,6 +2,7 @@
 //! detects restores, and handles the cluster's deletion.
 
 mod hold;
+mod observing;
 mod teardown;
 
 use std::time::Duration;
@@ -17,9 +18,11 @@ use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::{Health, LiveEtcd, Member, Members, answers, end_alarms, why_unhealthy};
 use ichor_rules::owners::listens_at;
+use ichor_rules::roles::Ability;
 use ichor_rules::split::Split;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::transition::transitioning;
+use ichor_talos::config::TalosConfig;
 use ichor_text as text;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -27,6 +30,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use self::hold::RestoreCheck;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, History, Observation};
+use crate::cluster::installation::bounded;
 use crate::cluster::status::{Conditions, is_true, write};
 use crate::cluster::{activity, finalizers, overrides, restore};
 use crate::engine::abandoned::{self, Abandoned};
@@ -53,7 +57,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let Some(own) = own else {
         return Ok(None);
     };
-    let cluster = clusters.swap_remove(own);
+    let cluster = Box::pin(observing::update(ctx, clusters.swap_remove(own))).await?;
     if cluster.is_being_deleted() {
         if !cluster.has_finalizer() {
             return Ok(None);
@@ -96,6 +100,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         // Keep reporting an expired talosconfig until it is replaced.
         if let Some(config) = talosconfig {
             status.talosconfig_expires_at = Some(Time(config.expires_at));
+            status.talosconfig_roles = roles(&config);
         }
         overrides::note(status, &settled);
         restored.apply(status, &cluster);
@@ -149,14 +154,25 @@ async fn look(
         Err(error) => return (None, Some(error.to_string())),
     };
     let mut observation =
-        etcd::observe(ctx, &config, machines, History::of(Some(cluster)), None).await;
+        etcd::observe_with_quotas(ctx, &config, machines, History::of(Some(cluster))).await;
     let uid = cluster.metadata.uid.clone().unwrap_or_default();
     etcd::note(ctx, &uid, &mut observation).await;
     let refused = observation.credentials_refused.clone();
     if refused.is_some() {
         ctx.credentials.forget_talos(cluster).await;
     }
-    (Some(observation), refused)
+    let is_too_weak = !cluster.is_observed() && Ability::Manage.is_denied_by(&config.roles);
+    let too_weak = is_too_weak.then(|| {
+        format!(
+            "the talosconfig has only the roles {}, but Manage mode needs os:admin. Replace the talosconfig, or set spec.mode to Observe",
+            roles(&config).join(", ")
+        )
+    });
+    (Some(observation), refused.or(too_weak))
+}
+
+fn roles(config: &TalosConfig) -> Vec<String> {
+    bounded(config.roles.iter().map(String::as_str))
 }
 
 struct Facts<'f> {
@@ -206,8 +222,10 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     if let Some(observation) = facts.observation {
         status.etcd = Some(etcd_status(observation, status.etcd.as_ref(), now));
     }
+    // Once the cluster is at rest, any holder has expired, and no work takes the lock over.
     status.lock = facts
         .lease
+        .filter(|_| !facts.cluster.is_at_rest())
         .and_then(|lease| lock_status(lease, facts.cluster));
     abandoned::keep(status, &facts.left, now);
 
@@ -282,10 +300,11 @@ fn etcd_status(
                 .map(|m| {
                     let id = names::format_etcd_id(m.listed.id);
                     let healthy = m.healthy_voter();
-                    let since = before
-                        .and_then(|b| b.members.iter().find(|b| b.id == id))
-                        .and_then(|b| b.unhealthy_since.clone());
+                    let old = before.and_then(|b| b.members.iter().find(|b| b.id == id));
+                    let since = old.and_then(|old| old.unhealthy_since.clone());
                     EtcdMemberStatus {
+                        database: observation
+                            .database(m.listed.id, old.and_then(|old| old.database)),
                         name: m.listed.name.clone(),
                         peer_urls: m.listed.peer_urls.clone(),
                         machine: m.machine.clone(),

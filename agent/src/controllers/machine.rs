@@ -13,6 +13,7 @@ use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, nam
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::etcd::ListedMember;
 use ichor_rules::owners::listens_at;
+use ichor_rules::roles::Ability;
 use ichor_rules::unique::Same;
 use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
@@ -23,6 +24,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::facts::Answer;
 use crate::cluster::installation::System;
 use crate::cluster::key::Key;
+use crate::cluster::mode::{self, Work};
 use crate::cluster::node::{self, NodeSeen, is_down, node};
 use crate::cluster::owner::{self, Owner};
 use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
@@ -122,6 +124,8 @@ struct Found {
     talos_version: Option<String>,
     kubernetes_version: Option<String>,
     api_server_version: Option<String>,
+    /// The talosconfig's roles cannot read the API server's version, so an earlier one would go stale.
+    lacks_admin: bool,
     maintenance: Option<MaintenanceStatus>,
     platform: Option<String>,
     powers_off: Option<bool>,
@@ -145,6 +149,7 @@ impl Found {
             talos_version: None,
             kubernetes_version: None,
             api_server_version: None,
+            lacks_admin: false,
             maintenance: None,
             platform: None,
             powers_off: None,
@@ -275,7 +280,7 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
     }
     status.powers_off_after_reset = found.powers_off.or(status.powers_off_after_reset);
     status.maintenance = found.maintenance;
-    if found.api_server_version.is_some() {
+    if found.api_server_version.is_some() || found.lacks_admin {
         status.api_server_version = found.api_server_version.map(plain);
     }
     if found.kubernetes_version.is_some() {
@@ -392,7 +397,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::not_ready(
             Reason::RoleMismatch,
             format!(
-                "Talos reports machine type {}, but spec.role is {}. Recreate the TalosMachine with the correct role",
+                "Talos reports machine type {}, but spec.role is {}. Delete the TalosMachine, then run kubectl ichor add with the correct role",
                 answered.machine_type,
                 machine.spec.role.as_str()
             ),
@@ -468,7 +473,12 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         unread.as_deref(),
         &answered,
     );
-    let system = Box::pin(System::refresh(&client, &cluster, machine, &answered)).await;
+    let lacks_admin = Ability::Manage.is_denied_by(&config.roles);
+    let system = if lacks_admin {
+        None
+    } else {
+        Box::pin(System::refresh(&client, &cluster, machine, &answered)).await
+    };
     let (version, source) = tokio::join!(client.version(), client.platform());
     let (version, platform) = version.ok().map(|v| (v.tag, v.platform)).unzip();
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
@@ -490,7 +500,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         // The Node was read before it was uncordoned.
         ctx.wake(machine);
     }
-    let api_server_version = if control_plane {
+    let api_server_version = if control_plane && !lacks_admin {
         crate::cluster::components::api_server_version(&client).await
     } else {
         None
@@ -512,6 +522,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         talos_version: version,
         schedulable: node.as_ref().map(|n| n.schedulable),
         api_server_version,
+        lacks_admin,
         kubernetes_version: node.map(|n| n.kubelet_version),
         maintenance: None,
         platform,
@@ -543,7 +554,9 @@ async fn take_pods_again(
     if operations?.iter().any(is_at_work) {
         return Ok(false);
     }
-    if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node) {
+    if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node)
+        && let Ok(_admitted) = mode::admit(ctx, &key.namespace, &key.cluster, Work::Begun).await
+    {
         drain::uncordon(&client, node, None, by, Duration::from_secs(10)).await?;
         tracing::info!(machine = key.name, node, "uncordoned the Node");
         return Ok(true);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{FAILED, NOT_ACTED_ON, PROGRESSING};
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_api::{TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
@@ -60,6 +61,7 @@ fn was_declined(operation: &TalosOperation) -> bool {
 async fn decline(
     ctx: &Context,
     operation: &TalosOperation,
+    reason: Reason,
     message: &str,
 ) -> Result<Option<Duration>, PassError> {
     let generation = operation.metadata.generation;
@@ -68,7 +70,7 @@ async fn decline(
             status,
             generation,
             OperationPhase::Failed,
-            NOT_ACTED_ON,
+            reason.as_str(),
             message,
         );
         status.operation = operation.spec.operation().map(str::to_owned);
@@ -85,7 +87,7 @@ async fn reconcile(
     ctx: Arc<Context>,
 ) -> Result<Option<Duration>, PassError> {
     if let Some(message) = why_declined(&operation).filter(|_| !operation.phase().is_over()) {
-        return decline(&ctx, &operation, message).await;
+        return decline(&ctx, &operation, Reason::NotActedOn, message).await;
     }
     let meta = &operation.metadata;
     let uid = meta.uid.clone().unwrap_or_default();
@@ -109,7 +111,12 @@ async fn reconcile(
         match Box::pin(admission::check(&ctx, &operation)).await? {
             Verdict::Run => {}
             Verdict::Wait(delay) => return Ok(Some(delay)),
-            Verdict::Decline(message) => return decline(&ctx, &operation, message).await,
+            Verdict::Decline(message) => {
+                return decline(&ctx, &operation, Reason::NotActedOn, message).await;
+            }
+        }
+        if let Some(message) = Box::pin(rollout::operation::refusal(&ctx, &operation)).await? {
+            return decline(&ctx, &operation, Reason::ObserveMode, &message).await;
         }
     }
     if operation.spec.etcd_snapshot.is_some() {

@@ -19,8 +19,10 @@ use kube::api::{Api, DeleteParams, Preconditions};
 
 use self::decide::{Facts, Report, Step, is_marked, next};
 use crate::cluster::error::PassError;
+use crate::cluster::mode::{self, Work};
+use crate::cluster::restore::Hold;
 use crate::cluster::status::write;
-use crate::cluster::{events, finalizers, restore};
+use crate::cluster::{events, finalizers};
 use crate::engine::Outcome;
 use crate::procedures::remove;
 use crate::rollout;
@@ -85,14 +87,21 @@ async fn advance(
             remove::cancel(ctx, machine).await?;
             return Ok(poll(ctx));
         }
-        Step::Start(machine, request) => match restore::check(ctx, namespace, cluster_name).await {
-            Ok(()) => return Box::pin(start(ctx, operation, machine, request)).await,
-            Err(hold) => Report::new(
-                OperationPhase::Pending,
-                hold.reason().as_str(),
-                hold.to_string(),
-            ),
-        },
+        Step::Start(machine, request) => {
+            match mode::admit_disruption(ctx, namespace, cluster_name, Work::New).await {
+                Ok(_) => return Box::pin(start(ctx, operation, machine, request)).await,
+                Err(hold @ Hold::Observed(_)) => Report::new(
+                    OperationPhase::Failed,
+                    hold.reason().as_str(),
+                    format!("{name} was not reset, because {hold}"),
+                ),
+                Err(hold) => Report::new(
+                    OperationPhase::Pending,
+                    hold.reason().as_str(),
+                    hold.to_string(),
+                ),
+            }
+        }
     };
     Box::pin(publish(ctx, operation, machine.as_ref(), &report)).await
 }

@@ -17,6 +17,11 @@ impl Blocked {
         }
     }
 
+    /// `cluster` is in `Observe` mode.
+    pub fn observed(cluster: &ichor_api::TalosCluster) -> Self {
+        Self::new(Reason::ObserveMode, ichor_rules::mode::cause(cluster))
+    }
+
     /// A check before a Kubernetes upgrade failed, or could not be made.
     pub fn check(cause: impl std::fmt::Display) -> Self {
         Self::new(Reason::PreflightFailed, cause.to_string())

@@ -12,7 +12,8 @@ use ichor_lock::{
 };
 
 use super::share::Share;
-use crate::cluster::restore::{self, Hold};
+use crate::cluster::mode::{self, Work};
+use crate::cluster::restore::Hold;
 use crate::engine::view::ClusterView;
 use crate::runtime::context::Context;
 use crate::runtime::time::minutes;
@@ -61,19 +62,19 @@ pub(super) async fn acquire(
     cluster: &str,
     operation: &Operation,
     completes: bool,
+    work: Work,
 ) -> Result<DisruptiveLock, Refused> {
     let namespace = &operation.namespace;
-    if let Err(hold) = Box::pin(restore::check(ctx, namespace, cluster)).await {
-        return Err(Refused {
-            reason: hold.reason(),
-            message: hold.to_string(),
-            is_busy: false,
-            again: match hold {
-                Hold::Recorded(_) => ctx.settings.retry,
-                _ => ctx.settings.retry.min(Duration::from_secs(5)),
-            },
-        });
-    }
+    let admitted = mode::admit_disruption(ctx, namespace, cluster, work).await;
+    let _admitted = admitted.map_err(|hold| Refused {
+        reason: hold.reason(),
+        message: hold.to_string(),
+        is_busy: false,
+        again: match hold {
+            Hold::Recorded(_) | Hold::Observed(_) => ctx.settings.retry,
+            _ => ctx.settings.retry.min(Duration::from_secs(5)),
+        },
+    })?;
     let view = ClusterView::new(ctx, namespace, cluster);
     let store = Arc::new(ctx.lease(namespace, cluster));
     let refusal = match acquire_disruptive(&ctx.locks, store, &view, operation, completes).await {

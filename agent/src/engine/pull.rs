@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use ichor_api::TalosOperation;
 use ichor_talos::lifecycle::Namespace;
 use ichor_talos::{CallError, TalosClient};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cluster::mode::{self, Work};
 use crate::runtime::context::Context;
 
 /// Talos deletes an unused image after about an hour.
@@ -25,7 +27,8 @@ pub enum NotPulled {
 #[derive(Default)]
 pub struct Pull {
     images: Vec<(String, Namespace)>,
-    task: Option<AbortOnDropHandle<Pulled>>,
+    /// Ends without a result when the cluster switches to `Observe` mode.
+    task: Option<AbortOnDropHandle<Option<Pulled>>>,
     /// When the last attempt ended, and its result.
     last: Option<(Duration, Pulled)>,
 }
@@ -64,33 +67,63 @@ impl Pull {
     }
 
     /// Starts or retries the pull if that is due, and waits briefly for it.
-    pub async fn poll(&mut self, ctx: &Context, talos: &TalosClient) -> Result<(), NotPulled> {
+    pub async fn poll(
+        &mut self,
+        ctx: &Context,
+        talos: &TalosClient,
+        operation: &TalosOperation,
+    ) -> Result<(), NotPulled> {
         let backs_off = matches!(&self.last, Some((at, Err(_))) if ctx.clock.now().saturating_sub(*at) < ctx.settings.retry);
-        if self.task.is_none() && !backs_off && self.resolved(ctx).is_none() {
+        let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
+        let cluster = &operation.spec.cluster_ref.name;
+        // The operation reports a refusal in its next pass.
+        if self.task.is_none()
+            && !backs_off
+            && self.resolved(ctx).is_none()
+            && let Ok(admitted) = mode::admit(ctx, namespace, cluster, Work::New).await
+        {
             let (talos, images, deadline) = (
                 talos.clone(),
                 self.images.clone(),
                 ctx.settings.pull_deadline,
             );
-            self.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let pull = async move {
                 let mut resolved = String::new();
                 for (image, namespace) in images {
                     let pulled = talos.pull_image(&image, namespace, deadline).await;
                     resolved = pulled.map_err(|error| (image, error))?;
                 }
-                Ok(resolved)
+                Pulled::Ok(resolved)
+            };
+            let observed = until_observed(ctx.clone(), namespace.to_owned(), cluster.clone());
+            self.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                let _admitted = admitted;
+                tokio::select! {
+                    biased;
+                    pulled = pull => Some(pulled),
+                    () = observed => None,
+                }
             })));
         }
         if let Some(task) = &mut self.task
             && let Ok(ended) = tokio::time::timeout(ctx.settings.etcd_deadline, task).await
         {
             self.task = None;
-            self.last = ended.ok().map(|result| (ctx.clock.now(), result));
+            self.last = ended.ok().flatten().map(|result| (ctx.clock.now(), result));
         }
         match &self.last {
             _ if self.resolved(ctx).is_some() => Ok(()),
             Some((_, Err((image, error)))) => Err(NotPulled::Failed(image.clone(), error.clone())),
             _ => Err(NotPulled::Pulling),
+        }
+    }
+}
+
+async fn until_observed(ctx: Context, namespace: String, cluster: String) {
+    loop {
+        tokio::time::sleep(ctx.settings.wipe_poll).await;
+        if ctx.observed_cluster(&namespace, &cluster).is_some() {
+            return;
         }
     }
 }

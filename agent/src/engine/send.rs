@@ -17,7 +17,7 @@ use super::clearance::{Clearance, admit, is_alone};
 use super::intent::{IntentLog, intent_key, new_intent};
 use super::steps::Run;
 use crate::cluster::error::PassError;
-use crate::cluster::restore;
+use crate::cluster::mode::{self, Work};
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
@@ -178,14 +178,18 @@ async fn fenced<R: Request>(
         }
     };
     point("permit");
-    let renewed = ctx.clock.now();
 
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let cluster = &machine.spec.cluster_ref.name;
     run.is_final = true;
     let (rechecked, restored) = tokio::join!(
         Box::pin(request.recheck(ctx, run, before)),
-        Box::pin(restore::check(ctx, namespace, cluster))
+        Box::pin(mode::admit_disruption(
+            ctx,
+            namespace,
+            cluster,
+            Work::on(machine)
+        ))
     );
     run.is_final = false;
     let (now, ready) = match rechecked {
@@ -197,7 +201,9 @@ async fn fenced<R: Request>(
         }
     };
     let written = R::machine(&now).unwrap_or(&written);
-    let restored = restored.map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
+    let restored = restored
+        .map(drop)
+        .map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
     let clearance = R::clearance(before, &now);
     run.intents.cache_lags = is_alone(clearance).is_err();
     let admitted = |ready| admit(step, written, clearance).map(|()| ready);
@@ -225,11 +231,9 @@ async fn fenced<R: Request>(
         Err(CallError::PermitStale(_)) => {
             run.intents.stale_permits += 1;
             let why = format!(
-                "{step} was not sent: the final safety check must finish within {} s, but took {:.1} s (attempt {}). \
-                 The Kubernetes API or a control plane's Talos API is too slow",
+                "{step} was not sent, because the safety check timed out after {} s. \
+                 The Kubernetes API or a Talos API responded slowly",
                 ctx.settings.send_within.as_secs(),
-                ctx.clock.now().saturating_sub(renewed).as_secs_f64(),
-                run.intents.stale_permits
             );
             if run.intents.stale_permits > 1 {
                 Unsent::Refused(BlockedReason::ReadsTooSlow, why)

@@ -18,6 +18,7 @@ use super::share::{Pool, Share};
 use crate::cluster::error::PassError;
 use crate::cluster::facts::DrainFact;
 use crate::cluster::key::Key;
+use crate::cluster::mode::Work;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::waiters::{Priority, Ticket};
@@ -166,6 +167,7 @@ impl<S: Send + Sync> Run<S> {
                     &self.cluster,
                     &self.operation,
                     completes,
+                    self.work(ctx, priority),
                 ))
                 .await
             }
@@ -176,6 +178,20 @@ impl<S: Send + Sync> Run<S> {
         }
         self.leave_queue(ctx);
         result
+    }
+
+    /// Whether the lock is needed to finish work. Each call is admitted again, on a direct read.
+    fn work(&self, ctx: &Context, priority: Priority) -> Work {
+        if priority == Priority::InFlight {
+            return Work::Begun;
+        }
+        let name = if self.operation.kind == "TalosMachine" {
+            &self.operation.name
+        } else {
+            &self.part
+        };
+        let machine = ctx.watched_machine(&self.operation.namespace, name);
+        machine.map_or(Work::New, |machine| Work::on(&machine))
     }
 
     /// Keeps a place in the queue if only another machine's recovery blocks the work. Otherwise a

@@ -2,6 +2,7 @@
 
 use ichor_backup::contents::{Contents, Member, Objects};
 use ichor_backup::encryption_at_rest::Keys;
+use ichor_rules::etcd::database::Quota;
 use ichor_talos::proto::specs::VolumeType;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -11,8 +12,6 @@ use super::error::Refusal;
 use super::members::host;
 use super::survey::Machine;
 use crate::cluster::authority::Authority;
-
-const DEFAULT_QUOTA: u64 = 2 << 30;
 
 /// The values of an etcd flag in one configuration.
 fn etcd_flag<'a>(documents: &'a [Value], name: &'a str) -> impl Iterator<Item = String> + 'a {
@@ -57,13 +56,8 @@ pub(super) fn configuration(machine: &Machine) -> Result<(), Refusal> {
 /// Returns etcd's quota, if `bytes` of data fit into it.
 pub(super) fn quota(machine: &Machine, bytes: u64) -> Result<u64, Refusal> {
     let [running, next] = machine.configurations.each_ref().map(|documents| {
-        match etcd_flag(documents, "quota-backend-bytes")
-            .find_map(|value| value.parse::<i64>().ok())
-        {
-            None | Some(0) => DEFAULT_QUOTA,
-            // A negative value disables the quota.
-            Some(quota) => u64::try_from(quota).unwrap_or(u64::MAX),
-        }
+        let quota = Quota::from_argument(etcd_flag(documents, Quota::ARGUMENT).next().as_deref());
+        quota.bytes().map_or(u64::MAX, i64::unsigned_abs)
     });
     Some(running.min(next))
         .filter(|quota| bytes < *quota)

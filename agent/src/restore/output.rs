@@ -2,15 +2,31 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use ichor_text::printable;
+use ichor_text::wrap::wrap;
 
 use super::error::{Error, Result};
 
 /// Prints a line. A closed terminal must not interrupt a restore.
 pub(super) fn line(text: impl Display) {
-    let _ = writeln!(io::stdout(), "{}", printable(&text.to_string()));
+    let _ = writeln!(io::stdout(), "{}", prepare(text, io::stdout()));
+}
+
+/// Prints a line to stderr.
+pub(super) fn note(text: impl Display) {
+    let _ = writeln!(io::stderr(), "{}", prepare(text, io::stderr()));
+}
+
+/// Escapes `text`, and wraps it if `stream` is a terminal.
+fn prepare(text: impl Display, stream: impl AsFd) -> String {
+    let text = printable(&text.to_string()).into_owned();
+    match terminal_size::terminal_size_of(stream) {
+        Some((width, _)) => wrap(&text, width.0.into()),
+        None => text,
+    }
 }
 
 pub(super) fn heading(step: u8, title: &str) {

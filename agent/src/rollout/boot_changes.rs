@@ -295,6 +295,7 @@ pub async fn reboot_pending(
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
     let is_allowed = !cancel::is_held(ctx, cluster, machines).await?
         && policy == Some(Policy::Automatic)
+        && !cluster.is_observed()
         && !cluster.upgrade_is_due()
         && cluster.restore_hold().is_none()
         && !machines

@@ -6,16 +6,19 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY}
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{PlanError, Said, due, is_newer, on_record};
+use ichor_machine_config::{PlanError, Said, due, is_newer, on_record, wanted};
+use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 
 use super::order::CanaryFirst;
 use crate::cluster::error::PassError;
 use crate::cluster::key::{Key, lock_of};
+use crate::cluster::mode;
 use crate::cluster::overwrite::overwritten;
-use crate::cluster::status::is_true;
+use crate::cluster::status::{is_true, write};
 use crate::procedures::configure::{
-    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, waits_for,
+    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason,
+    waits_for,
 };
 use crate::runtime::context::Context;
 use crate::runtime::waiters::{Priority, Ticket};
@@ -31,6 +34,10 @@ enum Due {
     Locked(String),
     /// A newer release wrote the record.
     NewerRecord,
+    /// In `Observe` mode, the agent cannot read the configuration, for this cause.
+    Unknown(&'static str),
+    /// The same, but no patch concerns the machine.
+    Unpatched,
 }
 
 /// Configures the machine if its turn has come. Returns when to continue, if at all.
@@ -65,6 +72,17 @@ pub async fn run(
             )
             .await?;
         }
+        Due::Unknown(cause) => {
+            let message =
+                format!("whether the machine has its patches is unknown, because {cause}");
+            report(ctx, machine, ConfigurationReason::ObserveMode, &message).await?;
+        }
+        Due::Unpatched => {
+            write(&ctx.client, machine, |status| {
+                status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
+            })
+            .await?;
+        }
         Due::No => {}
     }
     configure::release_if_held(ctx, key).await;
@@ -79,6 +97,19 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     // An open request is still settled, so that the lock can be released.
     if is_newer(recorded) && machine.intent().is_none() {
         return Due::NewerRecord;
+    }
+    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
+    let observed = ctx
+        .observed_cluster(namespace, &machine.spec.cluster_ref.name)
+        .filter(|_| mode::unfinished(machine).is_none());
+    if let Some(cause) = observed.as_deref().and_then(unknown_effect) {
+        return if reported_reason(machine) == Some(ConfigurationReason::NotWell) {
+            Due::No
+        } else if recorded.is_empty() && wanted(&patches, machine).is_empty() {
+            Due::Unpatched
+        } else {
+            Due::Unknown(cause)
+        };
     }
     // A boot has to be noticed even while its reboot holds the lock.
     if is_in_progress(machine)
@@ -95,6 +126,15 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     all.retain(|other| is_of_one_cluster(other, machine));
     let others: Vec<&TalosMachine> = all.iter().map(AsRef::as_ref).collect();
     let changes = outstanding(&due(&patches, machine, &others), recorded, machine);
+    if !changes.is_empty() && observed.is_some() {
+        // Nothing queues. Each machine compares itself with its patches, which may go on for months.
+        let is_reported = reported_reason(machine) == Some(ConfigurationReason::ObserveMode);
+        return if is_reported && !is_its_turn(ctx, machine) {
+            Due::No
+        } else {
+            Due::Now
+        };
+    }
     if !changes.is_empty() {
         return match (
             CanaryFirst.ahead(machine, &changes, &patches, &others),

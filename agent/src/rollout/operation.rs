@@ -1,10 +1,12 @@
 //! Runs a TalosOperation: directly for one machine, and as a rollout for several.
 
-use ichor_api::{TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_lock::Operation;
+use ichor_machine_config::boot::is_reverting;
+use ichor_rules::mode;
 
 use super::member::Member;
-use super::{progress, runner, targets, upgrade};
+use super::{gates, progress, requests, runner, targets, upgrade};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers;
 use crate::engine::Outcome;
@@ -12,6 +14,7 @@ use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// Runs the operation until it ends or has to wait.
 pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
@@ -48,6 +51,70 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
         Some(ended) if ended.phase().is_over() => end(ctx, &ended).await,
         _ => Ok(Outcome::Gone),
     }
+}
+
+/// The waiting machine that an upgrade still boots in `Observe` mode, because its installer has run.
+pub fn next_to_boot<'o, 'm>(
+    operation: &'o TalosOperation,
+    cluster: &TalosCluster,
+    machine: impl Fn(&str) -> Option<&'m TalosMachine>,
+) -> Option<&'o str> {
+    let is_held = cluster.is_at_rest()
+        || operation.phase().is_over()
+        || operation.is_being_deleted()
+        || requests::pause(operation, Some(cluster)).is_some()
+        || (requests::obeys_schedule(operation) && gates::schedule(cluster, time::now()).is_err());
+    let mut entries = progress::entries(operation).iter();
+    let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
+    let installation = machine(&next.name)?.pending_installation()?;
+    let is_own = operation.metadata.uid.as_ref() == Some(&installation.operation_uid);
+    (is_own && !is_held).then_some(next.name.as_str())
+}
+
+/// Why a user's request fails in `Observe` mode, once none of its machines is in flight. Automatic
+/// work waits instead, because the objects that cause it are still there.
+pub async fn refusal(
+    ctx: &Context,
+    operation: &TalosOperation,
+) -> Result<Option<String>, PassError> {
+    let holder = lock_operation(operation);
+    let (namespace, name) = (&holder.namespace, &operation.spec.cluster_ref.name);
+    if ctx.observed_cluster(namespace, name).is_none()
+        || mode::allows(operation)
+        || requests::obeys_schedule(operation)
+        || operation.phase().is_over()
+        || operation.is_being_deleted()
+        || progress::entries(operation).iter().any(progress::is_active)
+    {
+        return Ok(None);
+    }
+    let cluster: Option<TalosCluster> = ctx.reader.get(namespace, name).await?;
+    let machines = ctx.reader.machines_of(namespace, name).await?;
+    let (own, node) = (holder.to_string(), operation.spec.node.as_ref());
+    let is_in_flight = |machine: &TalosMachine| {
+        let is_target =
+            node.is_some_and(|node| machine.metadata.name.as_ref() == Some(&node.machine_ref.name));
+        machine
+            .intent()
+            .is_some_and(|intent| intent.operation == own)
+            || (is_target && is_reverting(machine))
+    };
+    let find = |name: &str| {
+        machines
+            .iter()
+            .find(|m| m.metadata.name.as_deref() == Some(name))
+    };
+    let cluster = cluster.filter(|cluster| {
+        cluster.is_observed()
+            && !machines.iter().any(is_in_flight)
+            && next_to_boot(operation, cluster, find).is_none()
+    });
+    Ok(cluster.map(|cluster| {
+        format!(
+            "the operation was not completed, because {}. Repeat the request in Manage mode",
+            mode::cause(&cluster)
+        )
+    }))
 }
 
 async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {

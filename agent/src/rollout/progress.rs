@@ -128,7 +128,8 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     );
     // Before its own upgrade, a control plane waits only for the components of the others.
     let is_own = is_own && reason != Reason::ComponentNotReady;
-    if is_rollout && (has_failed || (phase == Pending && is_own)) {
+    if is_rollout && reason != Reason::ReadsTooSlow && (has_failed || (phase == Pending && is_own))
+    {
         sentences.push(skip_advice(operation, name));
     }
     let message = sentences.join(". ");

@@ -192,7 +192,10 @@ impl<'c> Runner<'c> {
             }
             if let Some(refusal) = proposal.refusal {
                 pause = match refusal.reason {
-                    Reason::WindowClosed | Reason::RolloutPaused | Reason::DrainFailed => pause,
+                    Reason::WindowClosed
+                    | Reason::RolloutPaused
+                    | Reason::DrainFailed
+                    | Reason::ObserveMode => pause,
                     Reason::WorkloadsNotReady => ctx.settings.wipe_poll,
                     _ => self.poll(),
                 };
@@ -388,7 +391,11 @@ async fn propose(
     let Some(cluster) = cluster.filter(|_| may_start) else {
         return proposal;
     };
+    let to_boot = super::operation::next_to_boot(operation, cluster, |name| survey.machine(name));
     let admission = async {
+        if cluster.is_observed() && to_boot.is_none() {
+            return Err(Blocked::observed(cluster));
+        }
         preflight::check(ctx, operation, cluster, survey).await?;
         Admission::read(ctx, cluster, Reads::Cached).await
     };
@@ -401,7 +408,9 @@ async fn propose(
             };
         }
     };
-    for at in admission.schedule(operation).candidates() {
+    let mut candidates = admission.schedule(operation).candidates();
+    candidates.retain(|&at| !cluster.is_observed() || to_boot == Some(all[at].name.as_str()));
+    for at in candidates {
         let verdict = match admission.check(ctx, operation, at).await {
             Ok(Start::Gated) => {
                 await_workloads(ctx, &admission.managed, operation, &mut proposal.recovered).await

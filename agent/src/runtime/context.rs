@@ -46,6 +46,8 @@ pub struct Inner {
     pub step_down: Arc<tokio::sync::Notify>,
     /// The cached machines. Use them for requeues and hints, never for decisions.
     pub machines: std::sync::OnceLock<Store<TalosMachine>>,
+    /// The cached TalosClusters, with the same restriction.
+    pub clusters: std::sync::OnceLock<Store<TalosCluster>>,
     /// Limits how many configuration passes list all machines at the same time.
     pub room: tokio::sync::Semaphore,
     /// Encrypts the secret values that are recorded in status.
@@ -124,6 +126,7 @@ impl Context {
             calls: TaskTracker::new(),
             step_down: Arc::default(),
             machines: std::sync::OnceLock::new(),
+            clusters: std::sync::OnceLock::new(),
             room: tokio::sync::Semaphore::new(16),
             key: tokio::sync::OnceCell::new(),
             patches: std::sync::RwLock::default(),
@@ -210,6 +213,22 @@ impl Context {
             m.metadata.namespace.as_deref() == Some(namespace) && m.spec.cluster_ref.name == cluster
         });
         machines
+    }
+
+    /// One machine as last watched.
+    pub fn watched_machine(&self, namespace: &str, name: &str) -> Option<Arc<TalosMachine>> {
+        self.machines
+            .get()?
+            .get(&ObjectRef::new(name).within(namespace))
+    }
+
+    /// The cluster as last watched, if it was in `Observe` mode.
+    pub fn observed_cluster(&self, namespace: &str, name: &str) -> Option<Arc<TalosCluster>> {
+        let cluster = self
+            .clusters
+            .get()?
+            .get(&ObjectRef::new(name).within(namespace));
+        cluster.filter(|cluster| cluster.is_observed())
     }
 
     /// The cached patches of every cluster.

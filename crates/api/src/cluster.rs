@@ -8,7 +8,8 @@ use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::common::{Condition, DrainOptions, SecretReference};
+use crate::common::{Condition, DrainOptions, SecretReference, find_condition};
+use crate::conditions::OBSERVING;
 use crate::machine::{ConfigurationEntry, MachineIdentity, TalosMachineSpec};
 use crate::names;
 
@@ -48,6 +49,16 @@ pub enum Schedulable {
     #[default]
     #[serde(rename = "auto")]
     Auto,
+}
+
+/// Whether Ichor changes machines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Mode {
+    /// Ichor applies versions, patches and requests.
+    #[default]
+    Manage,
+    /// Ichor reports health and takes backups, but changes no machine and no Node.
+    Observe,
 }
 
 /// How machines are approved.
@@ -119,7 +130,7 @@ pub struct TalosSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub version: Option<String>,
-    /// A Secret with an `os:admin` talosconfig, in the key `talosconfig` or `config`. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret.
+    /// A Secret with a talosconfig, in the key `talosconfig` or `config`. It needs the role `os:admin`, or `os:reader` and `os:etcd:backup` in `Observe` mode. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret.
     pub credentials_secret_ref: SecretReference,
     /// A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -211,6 +222,12 @@ impl DeletionPolicy {
         json_path = ".metadata.creationTimestamp"
     ),
     printcolumn(
+        name = "Mode",
+        type_ = "string",
+        json_path = ".spec.mode",
+        priority = 1
+    ),
+    printcolumn(
         name = "Lock",
         type_ = "string",
         json_path = ".status.lock.operation",
@@ -232,6 +249,9 @@ impl DeletionPolicy {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = ("!has(self.deletionPolicy) || self.deletionPolicy != 'Reset' || (has(self.kubernetes) && has(self.kubernetes.credentialsSecretRef))", "deletionPolicy Reset requires spec.kubernetes.credentialsSecretRef, because the agent cannot wipe the cluster that it runs in"))]
 pub struct TalosClusterSpec {
+    /// With `Observe`, Ichor reports health and takes backups, but changes no machine and no Node. Work in progress first reaches a safe state, and the condition `Observing` then becomes True. Defaults to `Manage`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
     /// The desired number of control planes.
     pub control_plane: ControlPlaneSpec,
     /// Settings for workers.
@@ -341,6 +361,22 @@ pub struct EtcdMemberStatus {
     /// Why the member is not healthy.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The member's database. Not set while the member does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<EtcdDatabase>,
+}
+
+/// The size of an etcd member's database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdDatabase {
+    /// The size on disk in bytes, rounded up to a whole MiB. It counts towards the quota.
+    pub size: i64,
+    /// The bytes that a defragmentation would keep, rounded up to a whole MiB.
+    pub size_in_use: i64,
+    /// The size in bytes at which the member raises `NOSPACE`: `quota-backend-bytes` in the machine's active configuration, or 2 GiB. Not set if the quota is disabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<i64>,
 }
 
 /// The type of an etcd alarm.
@@ -675,7 +711,7 @@ pub struct TeardownStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosClusterStatus {
-    /// The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning` and `Restored`.
+    /// The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning`, `Restored` and `Observing`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -697,6 +733,9 @@ pub struct TalosClusterStatus {
     /// When the client certificate in the talosconfig expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talosconfig_expires_at: Option<Time>,
+    /// The Talos roles of the client certificate in the talosconfig.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub talosconfig_roles: Vec<String>,
     /// The holder of the cluster lock. Absent while the lock is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockStatus>,
@@ -742,6 +781,22 @@ impl TalosCluster {
     /// Whether the object is being deleted.
     pub fn is_being_deleted(&self) -> bool {
         self.metadata.deletion_timestamp.is_some()
+    }
+
+    /// Whether `spec.mode` is `Observe`.
+    pub fn is_observed(&self) -> bool {
+        self.spec.mode == Some(Mode::Observe)
+    }
+
+    /// The condition `Observing`.
+    pub fn observing(&self) -> Option<&Condition> {
+        find_condition(&self.status.as_ref()?.conditions, OBSERVING)
+    }
+
+    /// Whether the condition `Observing` is True, after which the agent changes nothing.
+    pub fn is_at_rest(&self) -> bool {
+        self.observing()
+            .is_some_and(|c| c.status == crate::ConditionStatus::True)
     }
 
     /// Whether teardown has begun: the deletion was requested, confirmed and passed its checks.

@@ -75,6 +75,8 @@ pub const RESTORED: &str = "Restored";
 pub const UP_TO_DATE: &str = "UpToDate";
 /// `LegacyRules` on a TalosConfigPatch: True while documents keep the meaning that an earlier release gave them.
 pub const LEGACY_RULES: &str = "LegacyRules";
+/// `Observing` on a TalosCluster in `Observe` mode: True once no work is in progress.
+pub const OBSERVING: &str = "Observing";
 /// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
 pub const SCHEDULABLE: &str = "Schedulable";
 
@@ -155,6 +157,10 @@ reasons! {
         BackupRequired,
         /// The etcd of the new Talos version cannot start with a control plane's etcd version or arguments.
         EtcdIncompatible,
+        /// A machine has booted its installer without an extension that `spec.upgrades.installers` lists.
+        ExtensionMissing,
+        /// `spec.mode` is `Observe`, so no upgrade starts.
+        ObserveMode,
     }
 }
 
@@ -204,6 +210,16 @@ reasons! {
         ControlPlanesUnreachable,
         /// An administrator released the held work.
         Acknowledged,
+    }
+}
+
+reasons! {
+    /// Reasons of `Observing`.
+    ObservingReason {
+        /// No work is in progress. Ichor changes no machine and no Node until the mode is `Manage`.
+        ObserveMode,
+        /// Work that began in `Manage` mode has not reached a safe state yet.
+        FinishingWork,
     }
 }
 
@@ -318,6 +334,8 @@ reasons! {
         Restored,
         /// The machine is being reinstalled, but its join configuration is missing or does not fit.
         CannotRejoin,
+        /// `spec.mode` of the TalosCluster is `Observe`.
+        ObserveMode,
     }
 }
 
@@ -376,6 +394,8 @@ reasons! {
         OutcomeUnknown,
         /// etcd was, or may have been, restored. The request needs to be confirmed again.
         Restored,
+        /// `spec.mode` of the TalosCluster is `Observe`.
+        ObserveMode,
     }
 }
 
@@ -402,6 +422,8 @@ reasons! {
         NotWell,
         /// A boot-time change left this or another machine unhealthy, and is not retried automatically.
         Reverted,
+        /// `spec.mode` of the TalosCluster is `Observe`, so changes are not applied.
+        ObserveMode,
     }
 }
 
@@ -542,6 +564,8 @@ reasons! {
         NoMachines,
         /// A machine that was removed without a wipe responds again.
         NotWipedSeenAgain,
+        /// The deletion would wipe the machines, and `spec.mode` is `Observe`.
+        ObserveMode,
     }
 }
 

@@ -123,7 +123,7 @@ table! {
         PullingImages UpgradingComponent ApplyingManifests BackingUp TearingDown Teardown;
     Chosen =>
         RolloutPaused WindowClosed Delay RebootPending Rejected RolloutHeld RolloutCanceled
-        PoweredOff NotWiped;
+        PoweredOff NotWiped ObserveMode;
     Behind =>
         ClusterLockHeld Yielded Queued Waiting UpgradeWaiting;
     Waits(10, RepairPeer) =>
@@ -134,6 +134,8 @@ table! {
         LearnerPresent Rejoining;
     Waits(20, StopSender) =>
         OutcomeUnknown;
+    Waits(30, CheckAgent) =>
+        FinishingWork;
     Waits(60, FixGate) =>
         StorageRecovering;
     Needs(RepairMachine) =>
@@ -165,7 +167,7 @@ table! {
         UnknownVersion UnsupportedPair MinorSkipped Downgrade EtcdDowngrade NotUpgradable
         InstallerUnknown InstallerMismatch KernelArgsEndangered ConfigurationStaged BackupRequired
         EtcdIncompatible InstallerUnavailable NoPreviousImage PreflightFailed RemovedFeatureInUse
-        ImageUnavailable;
+        ImageUnavailable ExtensionMissing;
     Needs(CorrectPatch) =>
         Conflict Refused NeedsUpgrade NeedsFile NotWell Reverted Unusable NotActedOn;
     Needs(FixBackup) =>

@@ -85,9 +85,12 @@ pub struct HealthCheck {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 1024))]
     pub selector: Option<String>,
-    /// A CEL expression that must be true for every selected object. Its variables are `metadata`, `spec`, `status`, `data`, and `object` for the whole object. The check fails if no object is selected.
+    /// A CEL expression that must be true for every selected object. Its variables are `metadata`, `spec`, `status`, `data`, and `object` for the whole object.
     #[schemars(length(min = 1, max = 1024))]
     pub expression: String,
+    /// Lets the check pass if no object is selected, as in "no backup is running". A misspelled namespace, name or selector then also passes. An unknown kind or a missing permission still fails the check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
 }
 
 impl HealthCheck {

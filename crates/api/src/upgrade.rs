@@ -64,6 +64,13 @@ pub struct InstallerChoice {
         regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[a-z0-9][A-Za-z0-9._-]*)+$")
     )]
     pub repository: String,
+    /// The system extensions in the repository's schematic, such as `siderolabs/iscsi-tools`. The list installs nothing: `kubectl ichor extensions` writes it together with `repository`. Upgrades stop if a machine boots this installer without one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 128),
+        inner(length(max = 128), regex(pattern = r"^[a-z0-9][a-z0-9._/-]*$"))
+    )]
+    pub extensions: Vec<String>,
 }
 
 /// What the machine reports about its running system. Upgrades derive its installer image from this.
@@ -85,7 +92,7 @@ pub struct InstallerFacts {
     /// Whether the running image has the key that unseals TPM-encrypted disks, which only Secure Boot images have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_image: Option<bool>,
-    /// The system extensions of a machine that has no schematic.
+    /// The running system extensions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extensions: Vec<String>,
     /// The installer image in the machine configuration. Upgrades do not update it.
@@ -115,6 +122,12 @@ impl InstallerFacts {
     /// Whether the machine needs a `-secureboot` installer, to boot or to open its disks.
     pub fn needs_signed_image(&self) -> bool {
         self.secure_boot || self.signed_image == Some(true)
+    }
+
+    /// Whether `extensions` is complete. The releases that recorded no `signedImage` omitted the
+    /// extensions of a schematic.
+    pub fn lists_extensions(&self) -> bool {
+        self.signed_image.is_some()
     }
 }
 
@@ -322,13 +335,16 @@ impl TalosCluster {
         self.spec.upgrades.as_ref().map_or(&[], |u| &u.installers)
     }
 
-    /// The repository of the first entry of `spec.upgrades.installers` that selects `machine`.
-    pub fn installer_for(&self, machine: &TalosMachine) -> Option<&str> {
-        let choice = self
-            .installers()
+    /// The first entry of `spec.upgrades.installers` that selects `machine`.
+    pub fn installer_entry(&self, machine: &TalosMachine) -> Option<&InstallerChoice> {
+        self.installers()
             .iter()
-            .find(|c| c.target.includes(machine))?;
-        Some(&choice.repository)
+            .find(|c| c.target.includes(machine))
+    }
+
+    /// The repository of [`installer_entry`](Self::installer_entry).
+    pub fn installer_for(&self, machine: &TalosMachine) -> Option<&str> {
+        Some(&self.installer_entry(machine)?.repository)
     }
 
     /// Whether an upgrade to a new minor version waits for a backup.
@@ -355,6 +371,11 @@ impl TalosCluster {
         } else {
             &[]
         };
+        // The list of extensions changes no image.
+        let installers: Vec<_> = installers
+            .iter()
+            .map(|c| serde_json::json!({"target": c.target, "repository": c.repository}))
+            .collect();
         let mut target = serde_json::json!([
             self.target_version(component),
             self.via(component),

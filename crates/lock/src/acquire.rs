@@ -19,7 +19,7 @@ const TRIES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
     /// Another operation, or this operation in another agent, holds the lock (`ClusterLockHeld`).
-    #[error("waiting for the cluster lock, held by {}{}", who(.operation.as_ref(), .lease, .holder), since_text(.since.as_deref()))]
+    #[error("waiting {} (cluster lock held{})", who(.operation.as_ref(), .lease, .holder), since_text(.since.as_deref()))]
     Held {
         /// The lock's Lease.
         lease: LeaseKey,
@@ -54,8 +54,10 @@ fn who(operation: Option<&Operation>, lease: &LeaseKey, holder: &str) -> String 
             name,
             purpose,
             ..
-        }) => format!("the {purpose} of {kind} {name}"),
-        None => format!("{holder:?} (not an Ichor operation; see Lease {lease})"),
+        }) => format!("while {}", ichor_text::lock_holder(purpose, kind, name)),
+        None => {
+            format!("for {holder:?}, which is not an Ichor operation, to release Lease {lease}")
+        }
     }
 }
 
@@ -231,7 +233,10 @@ mod tests {
             until_hint: Some(Duration::from_millis(239_500)),
         }
         .to_string();
-        for part in ["removal", "TalosMachine cp-1", "2026-01-01T00:00:00Z"] {
+        for part in [
+            "while TalosMachine cp-1 is being removed",
+            "2026-01-01T00:00:00Z",
+        ] {
             assert!(text.contains(part), "{text}");
         }
     }

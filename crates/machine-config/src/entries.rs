@@ -71,11 +71,26 @@ struct Origin {
     kind: String,
 }
 
+/// What a patch does to an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edit {
+    /// It sets a value.
+    Set,
+    /// It deletes the entry.
+    Delete,
+    /// It deletes some fields or list items of the entry, and sets nothing.
+    DeleteParts,
+    /// It does not name the entry, but deletes the document that can hold it.
+    DeleteWithDocument,
+}
+
 /// How one entry of a patch would be applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
     /// The entry.
     pub entry: Entry,
+    /// What the patch does to it.
+    pub edit: Edit,
     /// The highest risk of the paths that the patch names.
     pub risk: Risk,
     /// The names that `spec.allow` needs, unless the machine already has the value.
@@ -206,6 +221,7 @@ impl Entries {
                 let paths: Vec<_> = named.into_iter().map(|(path, _)| path).collect();
                 Preview {
                     entry: entry.clone(),
+                    edit: self.edit(entry, &values),
                     risk: risk::of_paths(&paths, talos_version),
                     guards,
                     needs_talos: values.iter().find_map(|value| {
@@ -214,6 +230,31 @@ impl Entries {
                 }
             });
         each.collect()
+    }
+
+    /// `values` are those of the parts of `entry`.
+    fn edit(&self, entry: &Entry, values: &[Value]) -> Edit {
+        let is_implied = |part: &Part| {
+            self.parts.iter().any(|document| {
+                document.entry.is_document()
+                    && document.entry != *entry
+                    && document.origin == part.origin
+                    && document.value == codec::ABSENT
+            })
+        };
+        let mut parts = self.parts.iter().filter(|part| part.entry == *entry);
+        if parts.all(is_implied) {
+            Edit::DeleteWithDocument
+        } else if values.last().is_some_and(is_deletion) {
+            Edit::Delete
+        } else if values
+            .iter()
+            .all(|value| without_deletions(value).is_none())
+        {
+            Edit::DeleteParts
+        } else {
+            Edit::Set
+        }
     }
 
     fn exposed_secrets(&self) -> impl Iterator<Item = PatchError> {

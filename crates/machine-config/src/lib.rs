@@ -33,11 +33,13 @@ pub use self::earlier_releases::{
     DocumentRules, REJECTED_EARLIER, depends_on_status, document_rules, dormancy, parse,
     preview_secret,
 };
-pub use self::entries::{Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot};
+pub use self::entries::{
+    Edit, Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot,
+};
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
-    Context, NodeChanges, Plan, PlanError, Taint, Trial, is_in_between, merge_all, plan,
-    without_staged,
+    Context, NodeChanges, Plan, PlanError, Taint, Trial, expected_hold, is_in_between, merge_all,
+    plan, without_staged,
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};

@@ -16,7 +16,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
 use self::holds::Held;
-pub use self::node::{NodeChanges, Taint};
+pub use self::node::{NodeChanges, Taint, expected_hold};
 use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
 use crate::config::Config;
@@ -401,7 +401,7 @@ fn held_change(
         value: new.map(|(value, _)| value.clone()),
         patch: patch.cloned().unwrap_or_default(),
         reason: why.reason(),
-        message: format!("{} is not changed: {why}", entry.title()),
+        message: why.message(entry),
         generation: match why {
             Held::SinceUpgrade(generation) => Some(*generation),
             _ => None,

@@ -103,6 +103,7 @@ mod tests {
         let mut cluster = TalosCluster::new(
             "demo",
             TalosClusterSpec {
+                mode: None,
                 control_plane: ControlPlaneSpec { count: 3 },
                 workers: None,
                 schedulable: ichor_api::cluster::Schedulable::Auto,

@@ -1,12 +1,15 @@
 //! Assesses the health of etcd's members, and implements the rules that depend on it: `live-etcd`,
 //! `member-owners` and `away`.
 
+pub mod database;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names::format_etcd_id;
 
+use self::database::Database;
 use crate::owners::{Contested, host};
 use crate::verdict::{Check, Rule};
 use ichor_text::shell::Command;
@@ -81,6 +84,8 @@ pub struct NodeReport {
     pub learner: bool,
     /// The alarms of all members.
     pub alarms: Vec<Alarm>,
+    /// Its database.
+    pub database: Database,
 }
 
 /// The health of a voter.
@@ -313,13 +318,17 @@ pub fn end_alarms(members: &Members) -> Option<String> {
             .to_string()
     };
     let mut steps = Vec::new();
-    for member in &members.all {
+    // All members store the same data, so the others would raise NOSPACE next.
+    let is_full = members.alarms.iter().any(|a| a.kind == AlarmKind::NoSpace);
+    let mut leader_last: Vec<_> = members.all.iter().collect();
+    leader_last.sort_by_key(|member| Some(member.listed.id) == members.leader);
+    for member in leader_last {
         if raised(AlarmKind::Corrupt, member) {
             steps.push(format!(
                 "replace control plane {}, whose etcd data is corrupt",
                 member.listed
             ));
-        } else if raised(AlarmKind::NoSpace, member) {
+        } else if raised(AlarmKind::NoSpace, member) || (is_full && member.healthy_voter()) {
             steps.push(talosctl(member, "defrag"));
         }
     }
@@ -428,8 +437,8 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             reason(&all),
             numbers(healthy, healthy_others),
             format!(
-                "too few etcd voters are healthy: {healthy} of {voters} ({healthy_others} without {name}), but quorum requires {majority} ({}). {}",
-                why_unhealthy(&all),
+                "too few etcd voters are healthy ({healthy} of {voters}, {healthy_others} without {name}; {majority} required), because {}. {}",
+                causes(&all),
                 remedy(members, &all, "Repair the unhealthy members first")
             ),
         );
@@ -449,8 +458,8 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             reason(&others),
             numbers(healthy, healthy_others),
             format!(
-                "removing {name} would leave {healthy_others} of {after} etcd voters healthy ({healthy} of {voters} now), but quorum requires {needed_after} ({}). {}",
-                why_unhealthy(&others),
+                "etcd would lose quorum without {name}, because {}. Healthy voters: {healthy} of {voters} now, {healthy_others} of {after} after. {}",
+                causes(&others),
                 remedy(
                     members,
                     &others,
@@ -470,13 +479,8 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
                 reason(&bad),
                 numbers(healthy, healthy_others),
                 format!(
-                    "cannot remove {name} while {} ({}). Healthy voters: {healthy} of {voters} now, {healthy_others} of {after} after. {}",
-                    if only_unknown(&bad) {
-                        "the health of another etcd member is unknown"
-                    } else {
-                        "another etcd member is unhealthy"
-                    },
-                    why_unhealthy(&bad),
+                    "cannot remove {name} while {}. Healthy voters: {healthy} of {voters} now, {healthy_others} of {after} after. {}",
+                    causes(&bad),
                     remedy(members, &bad, "Repair or remove the unhealthy member first")
                 ),
             );
@@ -528,6 +532,23 @@ pub fn why_unhealthy(members: &[&Member]) -> String {
         })
         .collect::<Vec<_>>()
         .join("; ")
+}
+
+/// Like [`why_unhealthy`], as clauses of a sentence.
+fn causes(members: &[&Member]) -> String {
+    let clauses = members.iter().filter_map(|m| match &m.health {
+        Health::Unhealthy(why) => Some(format!(
+            "member {} is unhealthy: {}",
+            m.listed,
+            printable(why)
+        )),
+        Health::Unknown => Some(format!(
+            "member {} has no TalosMachine, so its health is unknown",
+            m.listed
+        )),
+        Health::Healthy => None,
+    });
+    clauses.collect::<Vec<_>>().join("; ")
 }
 
 /// Whether the only problem with `members` is that some cannot be queried.
@@ -710,9 +731,9 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
             "Add another control plane first".to_owned()
         } else {
             format!(
-                "{} ({})",
-                remedy(members, &others, "Repair the unhealthy members first"),
-                why_unhealthy(&others)
+                "Currently, {}. {}",
+                causes(&others),
+                remedy(members, &others, "Repair the unhealthy members first")
             )
         };
         return Check::wait(

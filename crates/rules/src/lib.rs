@@ -11,7 +11,9 @@ pub mod disruption;
 pub mod drain;
 pub mod etcd;
 pub mod membership;
+pub mod mode;
 pub mod owners;
+pub mod roles;
 pub mod split;
 pub mod taken_back;
 #[cfg(test)]

@@ -122,27 +122,57 @@ pub fn last_worker(
     let cause = if schedulable == Schedulable::False {
         "the TalosCluster's spec.schedulable is \"false\""
     } else {
-        candidates.extend(remaining(machines, MachineRole::ControlPlane));
-        "no control plane is known to accept pods"
+        // Control planes are tainted by default, which needs no explanation.
+        let control_planes = remaining(machines, MachineRole::ControlPlane);
+        candidates.extend(control_planes.filter(|m| Availability::of(m) != Availability::Tainted));
+        "no control plane accepts pods"
     };
-    let mut waive = Command::new("kubectl annotate")
-        .object("tm", &name)
-        .arg(format_args!("{}=true", names::ALLOW_LAST_WORKER))
-        .words("--overwrite");
-    if let Some(namespace) = target.namespace() {
-        waive = waive.namespace(namespace);
-    }
     Check::refuse(
         Rule::LastWorker,
         BlockedReason::LastWorker,
         numbers,
         format!(
-            "{name} is the last worker (1 now, 0 after) and {cause}, so workloads would have nowhere to run.{} \
-             Add, repair or uncordon another worker first. A user with the RBAC verb override can proceed anyway \
-             (with --override for a reboot or shutdown), or allow a removal: {waive}",
+            "{name} is the only available worker (1 now, 0 after), and {cause}.{} \
+             Add, repair or uncordon another worker first",
             unavailable(&candidates)
         ),
     )
+}
+
+/// The request that [`last_worker`] has checked. Each has its own way to waive the rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// A removal or a reset.
+    Removal,
+    /// A reboot, a shutdown or an upgrade.
+    Downtime,
+    /// Withdrawing the approval.
+    Withdrawal,
+}
+
+/// Adds to a refusal of [`last_worker`] how to waive it for `request`.
+pub fn with_waiver(mut check: Check, target: &TalosMachine, request: Request) -> Check {
+    if check.reason != Some(BlockedReason::LastWorker) {
+        return check;
+    }
+    let waiver = match request {
+        Request::Removal => {
+            let mut waive = Command::new("kubectl annotate")
+                .object("tm", target.name_any())
+                .arg(format_args!("{}=true", names::ALLOW_LAST_WORKER))
+                .words("--overwrite");
+            if let Some(namespace) = target.namespace() {
+                waive = waive.namespace(namespace);
+            }
+            format!("To remove it anyway, which requires the RBAC verb override: {waive}")
+        }
+        Request::Downtime => {
+            "To accept the downtime, repeat the request with --override. Automatic work requires spec.rollout.allowDowntime".to_owned()
+        }
+        Request::Withdrawal => "A user with the RBAC verb override can proceed anyway".to_owned(),
+    };
+    check.message = format!("{}. {waiver}", check.message);
+    check
 }
 
 /// Why the cluster can do without its last worker.

@@ -361,6 +361,21 @@ impl TalosClient {
 
     /// The kernel's boot ID, from a resource or, before Talos 1.14, a file that needs `os:admin`.
     pub async fn boot_id(&self) -> Result<String, CallError> {
+        self.readable_boot_id()
+            .await?
+            .ok_or_else(|| self.unreadable_boot_id())
+    }
+
+    /// The error for work that needs the boot ID, if the caller's roles cannot read it.
+    pub fn unreadable_boot_id(&self) -> CallError {
+        CallError::Credentials(format!(
+            "{}: before Talos 1.14, reading the boot ID needs the role os:admin",
+            self.label("Read")
+        ))
+    }
+
+    /// Like [`Self::boot_id`], but `None` if the caller's roles cannot read it.
+    pub async fn readable_boot_id(&self) -> Result<Option<String>, CallError> {
         let coordinates = at("runtime", "BootIDs.runtime.talos.dev", "boot-id");
         let id = match self.get_raw::<specs::BootId>(&coordinates).await? {
             Ok(boot) => boot.boot_id,
@@ -369,16 +384,18 @@ impl TalosClient {
                 if status.source_is_none()
                     && matches!(status.code(), Code::NotFound | Code::PermissionDenied) =>
             {
-                String::from_utf8_lossy(&self.read_file("/proc/sys/kernel/random/boot_id").await?)
-                    .trim()
-                    .to_owned()
+                match self.read_file("/proc/sys/kernel/random/boot_id").await {
+                    // The machine has just accepted the certificate, so only the role is missing.
+                    Err(CallError::Credentials(_)) => return Ok(None),
+                    content => String::from_utf8_lossy(&content?).trim().to_owned(),
+                }
             }
             Err(status) => return Err(classify(Kind::Read, &self.label("BootID"), &status)),
         };
         if id.is_empty() {
             Err(self.odd("BootID", "the boot ID is empty"))
         } else {
-            Ok(id)
+            Ok(Some(id))
         }
     }
 
@@ -692,7 +709,7 @@ impl TalosClient {
     }
 
     /// Reads the machine's identity and state within one read deadline. Fails if any read fails,
-    /// because a partial identity is unusable.
+    /// because a partial identity is unusable. The boot ID is empty if the caller cannot read it.
     pub async fn snapshot(&self) -> Result<Snapshot, CallError> {
         let all = async {
             // Run this call first, so that an unreachable node always produces the same error.
@@ -700,7 +717,7 @@ impl TalosClient {
             let rest = tokio::try_join!(
                 self.hardware_uuid(),
                 self.identity(),
-                self.boot_id(),
+                self.readable_boot_id(),
                 self.machine_status(),
                 self.machine_type(),
                 self.node_name(),
@@ -725,7 +742,7 @@ impl TalosClient {
         Ok(Snapshot {
             hardware_uuid,
             node_id,
-            boot_id,
+            boot_id: boot_id.unwrap_or_default(),
             status,
             machine_type,
             node_name,

@@ -47,6 +47,8 @@ pub struct TalosConfig {
     pub key_pem: String,
     /// When the client certificate expires.
     pub expires_at: Timestamp,
+    /// The Talos roles in the client certificate, sorted.
+    pub roles: Vec<String>,
     tls: Arc<ClientConfig>,
 }
 
@@ -119,7 +121,7 @@ impl TalosConfig {
         let cert_pem = pem(context.crt.as_deref(), "crt")?;
         let key_pem =
             pem(context.key.as_deref(), "key")?.replace(TALOS_KEY_LABEL, STANDARD_KEY_LABEL);
-        let expires_at = expiry(&cert_pem)?;
+        let (expires_at, roles) = expiry_and_roles(&cert_pem)?;
         let tls = Arc::new(client_tls(&ca_pem, &cert_pem, &key_pem)?);
         let config = Self {
             endpoints: context.endpoints.unwrap_or_default(),
@@ -127,6 +129,7 @@ impl TalosConfig {
             cert_pem,
             key_pem,
             expires_at,
+            roles,
             tls,
         };
         config.check(now)?;
@@ -159,14 +162,24 @@ fn pem(field: Option<&str>, name: &str) -> Result<String, ConfigError> {
         .map_err(|_| ConfigError::Malformed(format!("`{name}` is not base64-encoded PEM")))
 }
 
-fn expiry(cert_pem: &str) -> Result<Timestamp, ConfigError> {
+/// Talos reads the organizations of a certificate as roles.
+fn expiry_and_roles(cert_pem: &str) -> Result<(Timestamp, Vec<String>), ConfigError> {
     let malformed = |why: &str| ConfigError::Malformed(format!("`crt` {why}"));
     let der = CertificateDer::from_pem_slice(cert_pem.as_bytes())
         .map_err(|_| malformed("contains no PEM certificate"))?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der)
         .map_err(|_| malformed("is not a valid X.509 certificate"))?;
-    Timestamp::from_second(certificate.validity().not_after.timestamp())
-        .map_err(|_| malformed("has an invalid expiration time"))
+    let expires_at = Timestamp::from_second(certificate.validity().not_after.timestamp())
+        .map_err(|_| malformed("has an invalid expiration time"))?;
+    let mut roles: Vec<String> = certificate
+        .subject()
+        .iter_organization()
+        .filter_map(|organization| organization.as_str().ok())
+        .filter(|role| role.starts_with("os:"))
+        .map(str::to_owned)
+        .collect();
+    roles.sort();
+    Ok((expires_at, roles))
 }
 
 fn client_tls(ca_pem: &str, cert_pem: &str, key_pem: &str) -> Result<ClientConfig, ConfigError> {

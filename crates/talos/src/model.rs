@@ -234,6 +234,8 @@ pub struct EtcdStatus {
     pub errors: Vec<String>,
     /// Bytes on disk.
     pub db_size: i64,
+    /// The bytes that a defragmentation would keep.
+    pub db_size_in_use: i64,
     /// The version of its data format. An older etcd cannot read the data.
     pub storage_version: String,
     /// etcd's version.
@@ -253,6 +255,7 @@ impl From<machine::EtcdMemberStatus> for EtcdStatus {
             learner: status.is_learner,
             errors: status.errors,
             db_size: status.db_size,
+            db_size_in_use: status.db_size_in_use,
             storage_version: status.storage_version,
             version: status.protocol_version,
         }

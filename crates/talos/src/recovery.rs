@@ -1,5 +1,6 @@
 //! The calls that rescue and restore etcd's data.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -63,6 +64,24 @@ impl TalosClient {
         }
         let mut specs: Vec<Spec> = self.yaml_specs("etcd", "EtcdSpecs.etcd.talos.dev").await?;
         Ok(specs.pop().map(|spec| spec.image))
+    }
+
+    /// The value of an argument in the active `cluster.etcd.extraArgs`. Unlike the configuration,
+    /// it is readable with `os:reader`. After a change, etcd keeps the old value until it restarts.
+    pub async fn etcd_argument(&self, name: &str) -> Result<Option<String>, CallError> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Spec {
+            extra_args: BTreeMap<String, Argument>,
+        }
+        #[derive(Deserialize)]
+        struct Argument {
+            values: Vec<String>,
+        }
+        let mut specs: Vec<Spec> = self.yaml_specs("etcd", "EtcdSpecs.etcd.talos.dev").await?;
+        let missing = || self.odd("EtcdSpecs", "etcd is not configured");
+        let argument = specs.pop().ok_or_else(missing)?.extra_args.remove(name);
+        Ok(argument.and_then(|mut argument| argument.values.pop()))
     }
 
     /// The names in a directory. Empty if `path` does not exist or is a file.

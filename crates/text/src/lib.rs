@@ -1,6 +1,7 @@
 //! Formats counts, commands and untrusted text for messages.
 
 pub mod shell;
+pub mod wrap;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -50,6 +51,17 @@ pub fn count(number: impl Display, noun: &str) -> String {
     } else {
         format!("{number} {noun}s")
     }
+}
+
+/// What the holder of a cluster lock does, as a clause: "TalosMachine cp-1 is being removed".
+pub fn lock_holder(purpose: &str, kind: &str, name: &str) -> String {
+    let activity = match purpose {
+        "removal" => "is being removed",
+        "join" => "is joining",
+        "configure" => "is being configured",
+        _ => "is running",
+    };
+    format!("{kind} {name} {activity}")
 }
 
 /// Decodes a text file: UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.

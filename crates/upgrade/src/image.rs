@@ -1,7 +1,7 @@
 //! Chooses each machine's installer image.
 
 use ichor_api::conditions::UpgradeReason;
-use ichor_api::upgrade::InstallerFacts;
+use ichor_api::upgrade::{Component, InstallerFacts};
 use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::running::{self, name};
@@ -10,9 +10,10 @@ use crate::{Blocker, Minor, Version};
 const DEFAULT_FACTORY: &str = "factory.talos.dev";
 const PRE_RELEASES: [&str; 3] = ["-alpha", "-beta", "-rc"];
 /// The ID of the schematic without customizations, which replaces the generic installer.
-const EMPTY_SCHEMATIC: &str = "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
+pub const EMPTY_SCHEMATIC: &str =
+    "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
 /// The generic installer's repository, without its registry.
-const GENERIC: &str = "/siderolabs/installer";
+pub const GENERIC: &str = "/siderolabs/installer";
 /// The last Talos version for which the generic installer is published.
 const LAST_GENERIC: Minor = Minor(1, 13);
 pub(crate) const METAL: &str = "metal";
@@ -31,15 +32,20 @@ pub struct Installer {
 }
 
 /// The parts of `FACTORY/[PLATFORM-]installer[-secureboot]/SCHEMATIC`.
-pub(crate) struct FactoryRepository<'a> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FactoryRepository<'a> {
+    /// The registry: an Image Factory, or a mirror of one.
     pub factory: &'a str,
     /// Absent in the older form, which is the image for `metal`.
     pub platform: Option<&'a str>,
+    /// Whether the image is signed for Secure Boot.
     pub secure_boot: bool,
+    /// The ID of the schematic.
     pub schematic: &'a str,
 }
 
 impl<'a> FactoryRepository<'a> {
+    /// Reads a reference without a tag. `None` if it does not name a schematic.
     pub fn parse(repository: &'a str) -> Option<Self> {
         let (rest, schematic) = repository.rsplit_once('/')?;
         let (factory, kind) = rest.rsplit_once('/')?;
@@ -241,7 +247,7 @@ pub fn needs_install(cluster: &TalosCluster, machine: &TalosMachine, version: &V
     }
 }
 
-fn runs(machine: &TalosMachine, repository: &str, version: &Version) -> bool {
+pub(crate) fn runs(machine: &TalosMachine, repository: &str, version: &Version) -> bool {
     let Some(facts) = machine.installer_facts() else {
         return false;
     };
@@ -250,4 +256,20 @@ fn runs(machine: &TalosMachine, repository: &str, version: &Version) -> bool {
         (None, Some(installed)) => split(installed).0 == repository,
         (None, None) => facts.configured_image == Some(format!("{repository}:{version}")),
     }
+}
+
+/// Whether a rollback of the machine would undo an earlier upgrade than the cluster's last one.
+pub fn predates_last_upgrade(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
+    let history = cluster.upgrade_status().map_or(&[][..], |s| &s.history);
+    let last = history
+        .iter()
+        .rev()
+        .filter(|record| record.component == Component::Talos)
+        .find_map(|record| record.to.as_deref());
+    let installed = machine.installation().filter(|record| !record.rollback);
+    last.zip(installed)
+        .is_some_and(|(to, record)| match to.parse::<Version>() {
+            Ok(version) => !Installer::parse(&record.image).installs(&version),
+            Err(_) => record.image != to,
+        })
 }

@@ -7,6 +7,7 @@ mod blocker;
 mod checks;
 pub mod compatibility;
 pub mod etcd;
+pub mod extensions;
 mod image;
 pub mod kubernetes;
 mod plan;
@@ -17,6 +18,9 @@ mod version;
 
 pub use blocker::Blocker;
 pub use checks::{check_backup, check_install, check_kubernetes};
-pub use image::{Installer, installer, needs_install};
+pub use image::{
+    EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
+    predates_last_upgrade,
+};
 pub use plan::{Hop, Plan, PlannedMachine, plan};
 pub use version::{InvalidVersion, Minor, Version};

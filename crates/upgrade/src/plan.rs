@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::checks::{check_backup, check_kubernetes, check_machine, check_pair};
 use crate::compatibility::{release, releases};
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version, etcd, installer, needs_install};
+use crate::{Blocker, Minor, Version, etcd, extensions, installer, needs_install};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -119,6 +119,9 @@ pub fn plan<'a>(
             "no running control plane is approved. To list the machines: kubectl ichor status",
         ));
     }
+    for machine in &machines {
+        plan.require(extensions::check(cluster, machine, &machines));
+    }
     let members = machines.iter().filter_map(|&machine| {
         Some(Member {
             machine,
@@ -142,6 +145,15 @@ pub fn plan<'a>(
         unusable = unusable.or(ordered.err());
     }
     let mut plan = planner.plan;
+    let is_unknown = |blocker: &Blocker| blocker.reason == Reason::MachineUnknown;
+    if let Some(cause) = ichor_rules::mode::unknown_effect(cluster)
+        && plan.blockers.iter().any(is_unknown)
+    {
+        plan.blockers.retain(|blocker| !is_unknown(blocker));
+        let message = format!("whether the machines can be upgraded is unknown, because {cause}");
+        plan.blockers
+            .push(Blocker::new(Reason::ObserveMode, message));
+    }
     let Some(first) = plan.hops.first() else {
         plan.blockers.extend(unusable);
         return plan;
@@ -193,7 +205,7 @@ impl Planner<'_> {
         match versions.max_by_key(|(_, version)| *version) {
             Some((machine, newest)) if *newest > target => {
                 let other = match component {
-                    Component::Talos => ", or go back with a rollback operation",
+                    Component::Talos => ", or go back with kubectl ichor rollback",
                     Component::Kubernetes if newest.minor() == target.minor() => {
                         ", or lower the patch version with a TalosOperation that sets upgrade.kubernetes"
                     }

@@ -115,6 +115,28 @@ fn a_secure_boot_image_is_kept_although_the_firmware_does_not_enforce_it() {
 }
 
 #[test]
+fn listed_extensions_are_verified_once_the_machine_runs_the_installer() {
+    let blockers = |schematic: &str, listed: &str, facts: Value| {
+        let mut spec = installers(&format!("factory.test/metal-installer/{schematic}"));
+        let unlisted = cluster(&spec).target_id(Component::Talos);
+        spec["upgrades"]["installers"][0]["extensions"] = json!([listed]);
+        assert_eq!(cluster(&spec).target_id(Component::Talos), unlisted);
+        reasons(&planned(&spec, &json!({"installer": facts})))
+    };
+    let facts = || json!({"signedImage": false, "extensions": ["i915", "modules.dep"]});
+    assert_eq!(
+        blockers("RUNNING", "siderolabs/zfs", facts()),
+        [Reason::ExtensionMissing]
+    );
+    for listed in ["siderolabs/i915", "i915", "siderolabs/i915-ucode"] {
+        assert_eq!(blockers("RUNNING", listed, facts()), [], "{listed}");
+    }
+    assert_eq!(blockers("OTHER", "siderolabs/zfs", facts()), []);
+    // An earlier release recorded these facts.
+    assert_eq!(blockers("RUNNING", "siderolabs/zfs", json!({})), []);
+}
+
+#[test]
 fn the_older_factory_name_fits_only_metal() {
     let spec = installers("factory.talos.dev/installer/RUNNING");
     assert_eq!(reasons(&planned(&spec, &json!({}))), []);

@@ -1,17 +1,20 @@
 //! Looks up the completion candidates of arguments in the cluster and the kubeconfig.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use clap_complete::engine::CompletionCandidate;
+use futures::future::join_all;
 
+use super::kinds::{self, Kind};
 use super::{Cli, ConnectionFlags, Timeout};
 use crate::error::{Error, Request};
 use crate::io::Env;
 use crate::kubeconfig;
-use crate::resources;
+use crate::resources::{self, name_of};
 use crate::session::Session;
 
 /// The timeout for a completion. A slower result is not useful.
@@ -73,99 +76,115 @@ fn matching<T: Into<CompletionCandidate>>(
         .collect()
 }
 
-fn machine_candidates(session_machines: Vec<ichor_api::TalosMachine>) -> Vec<CompletionCandidate> {
-    session_machines
-        .into_iter()
-        .filter_map(|machine| {
-            let help = format!("{} of {}", machine.spec.role, machine.spec.cluster_ref.name);
-            Some(CompletionCandidate::new(machine.metadata.name?).help(Some(help.into())))
-        })
-        .collect()
+/// The objects of one type in the namespace.
+async fn objects(session: &Session, kind: Kind) -> Result<Vec<CompletionCandidate>, Error> {
+    let namespace = Some(session.namespace.as_str());
+    let candidate =
+        |name: &str, help: String| CompletionCandidate::new(name).help(Some(help.into()));
+    Ok(match kind {
+        Kind::Cluster => resources::clusters(session, namespace, None)
+            .await?
+            .iter()
+            .map(|cluster| CompletionCandidate::new(name_of(&cluster.metadata)))
+            .collect(),
+        Kind::Machine => resources::machines(session, namespace, None)
+            .await?
+            .iter()
+            .map(|m| {
+                let help = format!("{} of {}", m.spec.role, m.spec.cluster_ref.name);
+                candidate(name_of(&m.metadata), help)
+            })
+            .collect(),
+        Kind::Node => resources::machines(session, namespace, None)
+            .await?
+            .iter()
+            .filter_map(|m| {
+                let help = format!("Node of {}", name_of(&m.metadata));
+                Some(candidate(&resources::node_of(m)?, help))
+            })
+            .collect(),
+        Kind::Operation => resources::operations(session, namespace)
+            .await?
+            .iter()
+            .map(|o| candidate(name_of(&o.metadata), o.phase().as_str().to_owned()))
+            .collect(),
+        Kind::Patch => resources::config_patches(session, &session.namespace)
+            .await?
+            .iter()
+            .map(|(name, cluster)| candidate(name, format!("patch of {cluster}")))
+            .collect(),
+    })
+}
+
+/// The names of the `bare` types or, after `TYPE/`, of that type if it is one of `typed`.
+fn names(current: &OsStr, bare: &[Kind], typed: &[Kind]) -> Vec<CompletionCandidate> {
+    let text = current.to_string_lossy();
+    let (prefix, kinds) = match text.split_once('/') {
+        Some((kind, _)) => (format!("{kind}/"), Vec::from_iter(Kind::find(kind, typed))),
+        None => (String::new(), bare.to_vec()),
+    };
+    let mut found = ask(async |session| {
+        let lists = join_all(kinds.iter().map(|kind| objects(session, *kind))).await;
+        Ok(lists.into_iter().flatten().flatten().collect::<Vec<_>>())
+    });
+    // A Node usually has the name of its machine.
+    let mut seen = BTreeSet::new();
+    found.retain(|candidate| seen.insert(candidate.get_value().to_owned()));
+    matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
 }
 
 /// Names of the TalosMachines.
 pub fn complete_machine(current: &OsStr) -> Vec<CompletionCandidate> {
-    let machines = ask(async |session| {
-        let namespace = session.namespace.clone();
-        resources::machines(session, Some(&namespace), None).await
-    });
-    matching(current, machine_candidates(machines))
+    names(current, &[Kind::Machine], &[Kind::Machine])
 }
 
 /// Names of the TalosMachines, and of their Nodes where those differ.
 pub fn complete_machine_or_node(current: &OsStr) -> Vec<CompletionCandidate> {
-    let machines = ask(async |session| {
-        let namespace = session.namespace.clone();
-        resources::machines(session, Some(&namespace), None).await
-    });
-    let nodes: Vec<CompletionCandidate> = machines
-        .iter()
-        .filter_map(|machine| {
-            let node = resources::node_of(machine)?;
-            let name = machine.metadata.name.as_deref()?;
-            (node != name).then(|| {
-                CompletionCandidate::new(node).help(Some(format!("Node of {name}").into()))
-            })
-        })
-        .collect();
-    let mut all = machine_candidates(machines);
-    all.extend(nodes);
-    matching(current, all)
+    names(current, kinds::MACHINE_OR_NODE, kinds::MACHINE_OR_NODE)
 }
 
 /// Names of the TalosClusters.
 pub fn complete_cluster(current: &OsStr) -> Vec<CompletionCandidate> {
-    let clusters = ask(async |session| {
-        let namespace = session.namespace.clone();
-        resources::clusters(session, Some(&namespace), None).await
-    });
-    let names = clusters
-        .into_iter()
-        .filter_map(|cluster| cluster.metadata.name);
-    matching(current, names.map(CompletionCandidate::new))
-}
-
-/// Names of the TalosClusters, the TalosMachines and their Nodes.
-pub fn complete_cluster_or_machine(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = complete_cluster(current);
-    all.extend(complete_machine_or_node(current));
-    all
+    names(current, &[Kind::Cluster], &[Kind::Cluster])
 }
 
 /// Names of the TalosConfigPatches.
 pub fn complete_config_patch(current: &OsStr) -> Vec<CompletionCandidate> {
-    matching(current, config_patch_candidates(""))
+    names(current, &[Kind::Patch], &[Kind::Patch])
 }
 
-/// Names of the TalosMachines or, after `KIND/`, of the objects of that kind.
+/// The argument of `status`.
+pub fn complete_status_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let bare = [Kind::Cluster, Kind::Machine, Kind::Node];
+    names(current, &bare, kinds::STATUS)
+}
+
+/// The argument of `why`.
+pub fn complete_why_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, kinds::MACHINE_OR_NODE, kinds::WHY)
+}
+
+/// The argument of `where` and `override check`.
 pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
-    let typed = current.to_string_lossy();
-    let Some((kind, _)) = typed.split_once('/') else {
-        return complete_machine(current);
-    };
-    let prefix = format!("{kind}/");
-    let kind = kind.to_ascii_lowercase();
-    match kind.strip_suffix(".ichor.maesh.dev").unwrap_or(&kind) {
-        "talosconfigpatch" | "talosconfigpatches" | "tcp" => {
-            matching(current, config_patch_candidates(&prefix))
-        }
-        "taloscluster" | "talosclusters" | "tcl" => {
-            let found = complete_cluster(OsStr::new(""));
-            matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
-        }
-        "talosmachine" | "talosmachines" | "tm" => {
-            let found = complete_machine(OsStr::new(""));
-            matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
-        }
-        _ => Vec::new(),
-    }
+    names(current, &[Kind::Machine], kinds::DECLARED)
 }
 
-/// The unfinished rollouts, or objects of the kind that has been typed.
-pub fn complete_rollout(current: &OsStr) -> Vec<CompletionCandidate> {
-    if current.to_string_lossy().contains('/') {
-        return complete_object(current);
-    }
+/// The argument of `pause`.
+pub fn complete_pause_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = names(current, &[], kinds::PAUSE);
+    all.extend(rollouts(current));
+    all
+}
+
+/// The argument of `resume`.
+pub fn complete_resume_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = names(current, &[Kind::Machine], kinds::RESUME);
+    all.extend(rollouts(current));
+    all
+}
+
+/// Names of the unfinished rollouts.
+fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
     let operations =
         ask(async |session| resources::operations(session, Some(&session.namespace)).await);
     let rollouts = operations
@@ -173,20 +192,8 @@ pub fn complete_rollout(current: &OsStr) -> Vec<CompletionCandidate> {
         .filter(|o| resources::is_active_rollout(o));
     matching(
         current,
-        rollouts.map(|o| CompletionCandidate::new(resources::name_of(&o.metadata))),
+        rollouts.map(|o| CompletionCandidate::new(name_of(&o.metadata))),
     )
-}
-
-fn config_patch_candidates(prefix: &str) -> Vec<CompletionCandidate> {
-    let patches = ask(async |session| {
-        let namespace = session.namespace.clone();
-        resources::config_patches(session, &namespace).await
-    });
-    let candidate = |(name, cluster): (String, String)| {
-        let help = format!("patch of {cluster}");
-        CompletionCandidate::new(format!("{prefix}{name}")).help(Some(help.into()))
-    };
-    patches.into_iter().map(candidate).collect()
 }
 
 /// Names of the namespaces.

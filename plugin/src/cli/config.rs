@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueHint};
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
 
-use super::parse::{parse_cluster, parse_config_patch, parse_machine};
+use super::complete::{complete_cluster, complete_machine};
+use super::parse::{parse_cluster, parse_machine, role};
 
 /// Arguments of `config import`.
 #[derive(Args, Clone, Debug)]
@@ -21,13 +22,13 @@ pub struct ImportArgs {
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
     pub base_dir: Option<PathBuf>,
     /// The TalosCluster to target. Defaults to the cluster name in the input
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
     pub of: Option<String>,
     /// The role that plain patch files target. Defaults to both roles
     #[arg(long, value_parser = role())]
     pub role: Option<MachineRole>,
     /// A TalosMachine that plain patch files target. Can be repeated
-    #[arg(long, value_name = "MACHINE", value_parser = parse_machine)]
+    #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
     pub machine: Vec<String>,
     /// The TalosMachine of a host or Omni machine ID, if it is not named after the host. Can be repeated
     #[arg(long, value_name = "HOST=MACHINE", value_parser = parse_rename)]
@@ -75,41 +76,6 @@ pub struct ConfigPlanArgs {
     /// The role that a Talos patch targets. Defaults to both roles. Manifests have their own target
     #[arg(long, value_parser = role())]
     pub role: Option<MachineRole>,
-}
-
-/// An object name that may refer to a TalosConfigPatch.
-#[derive(Clone, Debug)]
-pub struct Named {
-    /// The name without its kind.
-    pub name: String,
-    /// Whether it was given as `tcp/NAME`.
-    pub is_patch: bool,
-}
-
-/// Extends a parser of names to accept `tcp/NAME`.
-pub(super) fn or_patch(
-    parse: fn(&str) -> Result<String, String>,
-) -> impl TypedValueParser<Value = Named> {
-    move |text: &str| match parse_config_patch(text) {
-        Ok(name) if text.contains('/') => Ok(Named {
-            name,
-            is_patch: true,
-        }),
-        _ => parse(text).map(|name| Named {
-            name,
-            is_patch: false,
-        }),
-    }
-}
-
-fn role() -> impl TypedValueParser<Value = MachineRole> {
-    PossibleValuesParser::new(["controlplane", "worker"]).map(|role| {
-        if role == "worker" {
-            MachineRole::Worker
-        } else {
-            MachineRole::ControlPlane
-        }
-    })
 }
 
 fn parse_rename(text: &str) -> Result<(String, String), String> {

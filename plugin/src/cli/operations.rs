@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
 use super::DryRun;
-use super::complete::{complete_machine_or_node, complete_object, complete_rollout};
+use super::complete::{complete_machine_or_node, complete_pause_target, complete_resume_target};
 use super::parse::{parse_machine_or_node, parse_pause_target, parse_resume_target};
 
 /// The machines of `reboot` and `plan reboot`.
@@ -45,8 +45,8 @@ pub struct OperateArgs {
     /// Queue the operation if it is blocked. It starts automatically once it is safe
     #[arg(long, alias = "wait")]
     pub queue: bool,
-    /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
-    #[arg(long = "override")]
+    /// Allow downtime of the last worker or the only control plane. Also spelled --allow-downtime, because here it does not concern Git. Requires the RBAC verb override
+    #[arg(long = "override", alias = "allow-downtime")]
     pub override_: bool,
     /// Skip the confirmation prompt, which is shown only on a terminal
     #[arg(short, long)]
@@ -71,7 +71,7 @@ pub enum Target {
 #[derive(Args, Debug)]
 pub struct PauseArgs {
     /// A TalosOperation, or a TalosCluster as tcl/NAME
-    #[arg(value_name = "NAME", value_parser = parse_pause_target, add = ArgValueCompleter::new(complete_rollout))]
+    #[arg(value_name = "NAME", value_parser = parse_pause_target, add = ArgValueCompleter::new(complete_pause_target))]
     pub target: Target,
     /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
     #[arg(long = "override")]
@@ -82,7 +82,7 @@ pub struct PauseArgs {
 #[derive(Args, Debug)]
 pub struct ResumeArgs {
     /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional with --skip
-    #[arg(value_name = "NAME", required_unless_present = "skip", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_object))]
+    #[arg(value_name = "NAME", required_unless_present = "skip", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_resume_target))]
     pub target: Option<Target>,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
     #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ichor_api::MachineRole;
 use k8s_openapi::jiff::SignedDuration;
 
+use super::kinds::{self, Kind, Named};
 use super::{DryRun, Object, Target, Timeout};
 
 /// Gated writes have no client dry run, because everything they show depends on the API server.
@@ -40,91 +43,90 @@ fn check_name(name: &str) -> Result<String, String> {
     }
 }
 
-/// Also accepts `KIND/NAME`, as printed by `-o name`.
-pub(super) fn parse_kinds(text: &str, kinds: &[&str]) -> Result<String, String> {
+/// Accepts `NAME`, or `TYPE/NAME` for one of `kinds`, as printed by `-o name`.
+fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
     let Some((kind, name)) = text.split_once('/') else {
-        return check_name(text);
+        return check_name(text).map(|name| Named { name, kind: None });
     };
-    let kind = kind.to_ascii_lowercase();
-    let kind = kind.strip_suffix(".ichor.maesh.dev").unwrap_or(&kind);
-    if kinds.contains(&kind) {
-        check_name(name)
-    } else {
-        Err(format!(
+    let found = Kind::find(kind, kinds).ok_or_else(|| {
+        let valid: Vec<_> = kinds.iter().map(ToString::to_string).collect();
+        format!(
             "unsupported resource type {kind:?}; expected one of: {}",
-            kinds.join(", ")
-        ))
-    }
-}
-
-const MACHINE_KINDS: [&str; 3] = ["talosmachine", "talosmachines", "tm"];
-
-pub(super) fn parse_machine(text: &str) -> Result<String, String> {
-    parse_kinds(text, &MACHINE_KINDS)
-}
-
-pub(super) fn parse_machine_or_node(text: &str) -> Result<String, String> {
-    parse_kinds(
-        text,
-        &["talosmachine", "talosmachines", "tm", "node", "nodes", "no"],
-    )
-}
-
-pub(super) fn parse_cluster_or_machine(text: &str) -> Result<String, String> {
-    parse_cluster(text).or_else(|_| parse_machine_or_node(text))
-}
-
-const CLUSTER_KINDS: [&str; 3] = ["taloscluster", "talosclusters", "tcl"];
-
-pub(super) fn parse_cluster(text: &str) -> Result<String, String> {
-    parse_kinds(text, &CLUSTER_KINDS)
-}
-
-const OPERATION_KINDS: [&str; 3] = ["talosoperation", "talosoperations", "top"];
-
-pub(super) fn parse_machine_or_operation(text: &str) -> Result<String, String> {
-    parse_kinds(text, &OPERATION_KINDS).or_else(|_| parse_machine_or_node(text))
-}
-
-pub(super) fn parse_pause_target(text: &str) -> Result<Target, String> {
-    parse_kinds(text, &[OPERATION_KINDS, CLUSTER_KINDS].concat())?;
-    parse_resume_target(text)
-}
-
-/// A bare name never selects a cluster, because resuming one releases all of its held work.
-pub(super) fn parse_resume_target(text: &str) -> Result<Target, String> {
-    if text.contains('/')
-        && let Ok(name) = parse_config_patch(text)
-    {
-        return Ok(Target::Patch(name));
-    }
-    let name = parse_kinds(
-        text,
-        &[MACHINE_KINDS, OPERATION_KINDS, CLUSTER_KINDS].concat(),
-    )?;
-    Ok(if text.contains('/') && parse_cluster(text).is_ok() {
-        Target::Cluster(name)
-    } else {
-        Target::Work(name)
+            valid.join(", ")
+        )
+    })?;
+    Ok(Named {
+        name: check_name(name)?,
+        kind: Some(found),
     })
 }
 
+pub(super) fn parse_machine(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, &[Kind::Machine])?.name)
+}
+
+pub(super) fn parse_machine_or_node(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, kinds::MACHINE_OR_NODE)?.name)
+}
+
+pub(super) fn parse_cluster(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, &[Kind::Cluster])?.name)
+}
+
 pub(super) fn parse_config_patch(text: &str) -> Result<String, String> {
-    parse_kinds(text, &["talosconfigpatch", "talosconfigpatches", "tcp"])
+    Ok(parse_named(text, &[Kind::Patch])?.name)
+}
+
+pub(super) fn parse_status_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::STATUS)
+}
+
+pub(super) fn parse_why_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::WHY)
+}
+
+pub(super) fn parse_pause_target(text: &str) -> Result<Target, String> {
+    parse_named(text, kinds::PAUSE).map(target)
+}
+
+pub(super) fn parse_resume_target(text: &str) -> Result<Target, String> {
+    parse_named(text, kinds::RESUME).map(target)
+}
+
+/// A bare name never selects a cluster, because resuming one releases all of its held work.
+fn target(Named { name, kind }: Named) -> Target {
+    match kind {
+        Some(Kind::Cluster) => Target::Cluster(name),
+        Some(Kind::Patch) => Target::Patch(name),
+        _ => Target::Work(name),
+    }
 }
 
 pub(super) fn parse_object(text: &str) -> Result<Object, String> {
-    let of = |plural, kind, name| Object { plural, kind, name };
-    if let Ok(name) = parse_machine(text) {
-        return Ok(of("talosmachines", "TalosMachine", name));
-    }
-    if let Ok(name) = parse_cluster(text) {
-        return Ok(of("talosclusters", "TalosCluster", name));
-    }
-    match parse_config_patch(text) {
-        Ok(name) => Ok(of("talosconfigpatches", "TalosConfigPatch", name)),
-        Err(_) => Err("expected KIND/NAME, where KIND is talosmachine (tm), taloscluster (tcl) or talosconfigpatch (tcp)".to_owned()),
-    }
+    let Named { name, kind } = parse_named(text, kinds::DECLARED)?;
+    let (plural, kind) = match kind {
+        Some(Kind::Cluster) => ("talosclusters", "TalosCluster"),
+        Some(Kind::Patch) => ("talosconfigpatches", "TalosConfigPatch"),
+        _ => ("talosmachines", "TalosMachine"),
+    };
+    Ok(Object { plural, kind, name })
+}
+
+pub(super) fn role() -> impl TypedValueParser<Value = MachineRole> {
+    PossibleValuesParser::new(["controlplane", "worker"]).map(|role| {
+        if role == "worker" {
+            MachineRole::Worker
+        } else {
+            MachineRole::ControlPlane
+        }
+    })
+}
+
+/// The API server validates the key and the value.
+pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
+    let label = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    let (key, value) = label.ok_or("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 pub(super) fn parse_namespace(text: &str) -> Result<String, String> {

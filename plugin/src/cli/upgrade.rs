@@ -1,16 +1,18 @@
 //! Defines the arguments of `upgrade` and `plan upgrade`.
 
 use clap::{ArgGroup, Args};
+use clap_complete::engine::ArgValueCompleter;
 use ichor_upgrade::Version;
 
 use super::DryRun;
+use super::complete::complete_cluster;
 use super::parse::{parse_cluster, parse_server_dry_run};
 
 /// A cluster and its target versions.
 #[derive(Args, Clone, Debug)]
 pub struct VersionsArgs {
     /// Name of the TalosCluster. Defaults to the only one in the namespace
-    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
     pub cluster: Option<String>,
     /// The Talos version, such as v1.14.1. Defaults to spec.talos.version
     #[arg(long, value_name = "VERSION")]
@@ -18,6 +20,9 @@ pub struct VersionsArgs {
     /// The Kubernetes version, such as v1.37.0. Defaults to spec.kubernetes.version
     #[arg(long, value_name = "VERSION")]
     pub kubernetes: Option<Version>,
+    /// URL of the Image Factory that is asked about the machines' extensions. Defaults to ICHOR_FACTORY, then the registry of each installer. "none" skips the check
+    #[arg(long, value_name = "URL")]
+    pub factory: Option<String>,
 }
 
 /// Arguments of `override upgrade`.

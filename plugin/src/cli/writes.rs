@@ -38,6 +38,9 @@ pub struct RemoveWriteArgs {
     /// Whether `replace` is removing a failed control plane before its replacement joins.
     #[arg(skip)]
     pub before_replacement: bool,
+    /// Whether the command is `reset`.
+    #[arg(skip)]
+    pub reset: bool,
 }
 
 /// Arguments of `replace`.

@@ -57,6 +57,7 @@ pub async fn run_until(
             name,
             content: None,
             versions: &[],
+            base: None,
             fingerprint: known.as_deref(),
             override_asked: args.override_,
             dry_run: shown.dry_run,

@@ -118,7 +118,8 @@ async fn list(
             "The agent has reported no verified backup of {name}. To take one:\n  {create}"
         ));
     } else {
-        io.out_lines(backup::table(&status.verified, clock, output.is_some()).lines());
+        let table = backup::table(&status.verified, clock, output.is_some());
+        io.out_lines(table.folded(session.format(io).width));
         let machines = resources::machines(session, Some(&session.namespace), Some(name))
             .await
             .unwrap_or_default();

@@ -6,7 +6,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use clap::CommandFactory as _;
+use clap::{CommandFactory as _, ValueHint};
 use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::{Bash, EnvCompleter, Fish, Powershell, Zsh};
 
@@ -101,17 +101,21 @@ pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
     let candidates = candidates(line, env);
     // For an empty word, clap also offers every flag. Hide flags until the user types a dash.
     let only_words = !current.to_string_lossy().starts_with('-');
+    // After `--flag=`, kubectl expects only the value.
+    let flag = current.to_str().and_then(|word| word.split_once('='));
+    let flag = flag.map_or_else(String::new, |(flag, _)| format!("{flag}="));
     let mut lines: Vec<String> = candidates
         .iter()
         .filter(|c| !(only_words && c.get_value().to_string_lossy().starts_with('-')))
         .map(|c| {
             let value = c.get_value().to_string_lossy();
+            let value = value.strip_prefix(&flag).unwrap_or(&value);
             match c.get_help() {
                 Some(help) => format!(
                     "{value}\t{}",
                     help.to_string().lines().next().unwrap_or_default()
                 ),
-                None => value.into_owned(),
+                None => value.to_owned(),
             }
         })
         .collect();
@@ -126,20 +130,21 @@ pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
 
 /// Whether the previous word is a flag that takes a path.
 fn wants_a_file(words: &[OsString]) -> bool {
+    fn has_path_flag(command: &clap::Command, word: &str) -> bool {
+        let is_it = |arg: &clap::Arg| {
+            let long = arg.get_long().map(|long| format!("--{long}"));
+            let short = arg.get_short().map(|short| format!("-{short}"));
+            [long, short].iter().flatten().any(|flag| flag == word)
+                && matches!(
+                    arg.get_value_hint(),
+                    ValueHint::AnyPath | ValueHint::FilePath | ValueHint::DirPath
+                )
+        };
+        command.get_arguments().any(is_it)
+            || command.get_subcommands().any(|c| has_path_flag(c, word))
+    }
     let before = words.len().checked_sub(2).and_then(|i| words.get(i));
-    before.is_some_and(|flag| {
-        [
-            "--kubeconfig",
-            "--certificate-authority",
-            "--client-certificate",
-            "--client-key",
-            "--install",
-            "--filename",
-            "-f",
-        ]
-        .iter()
-        .any(|file_flag| flag == OsStr::new(file_flag))
-    })
+    before.is_some_and(|word| has_path_flag(&Cli::command(), &word.to_string_lossy()))
 }
 
 fn candidates(line: Vec<OsString>, env: &Env) -> Vec<CompletionCandidate> {

@@ -55,7 +55,7 @@ fn manages_kubernetes(cluster: &TalosCluster) -> bool {
         .is_some_and(|kubernetes| kubernetes.version.is_some())
 }
 
-/// Warns if the agent has stopped reporting on the cluster of one of `machines`.
+/// Warns if the agent has stopped reporting on the cluster of one of `machines`, or cannot read them.
 async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io<'_>) -> bool {
     let clusters = resources::clusters(session, Some(&session.namespace), None)
         .await
@@ -68,6 +68,13 @@ async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io
             is_stale = true;
             io.note(&format!(
                 "Warning: the agent has not reported on TalosCluster {}{lasting}, so this report may be stale.",
+                group.name
+            ));
+        }
+        if let Some(cause) = group.cluster.and_then(ichor_rules::mode::unknown_effect) {
+            is_stale = true;
+            io.note(&format!(
+                "Warning: the values on the machines of TalosCluster {} are unknown, because {cause}.",
                 group.name
             ));
         }
@@ -119,7 +126,11 @@ pub async fn diff(
         output::document(io, form, &report)?;
         return Ok(code);
     }
-    io.out_lines(report.lines());
+    if report.machines.is_empty() {
+        io.out_lines(report.lines());
+    } else {
+        io.out_verbatim(&report.lines().join("\n"));
+    }
     for note in report.age(session.clock()) {
         io.note(&note);
     }

@@ -21,11 +21,12 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, namespace_of};
 use crate::session::Session;
-use crate::view::doctor::{self, Found, Seen, State};
+use crate::view::doctor::{self, Check, Found, Seen, State};
 
 const POLL: Duration = Duration::from_secs(2);
 
-/// Returns 0 if all checks pass, else 4. Waits up to `timeout` for components that are starting.
+/// Returns 0 if every check passes or only warns, else 4. Waits up to `timeout` for components that
+/// are starting.
 pub async fn run(
     session: &Session,
     timeout: Duration,
@@ -53,7 +54,8 @@ pub async fn run(
         Some(form) => output::document(io, form, &checks)?,
         None => io.out_lines(doctor::lines(&checks)),
     }
-    if checks.iter().all(|check| check.state == State::Ok) {
+    let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
+    if checks.iter().all(passes) {
         Ok(exit::DONE)
     } else {
         Ok(exit::WAIT)

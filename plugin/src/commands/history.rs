@@ -34,7 +34,7 @@ pub async fn run(
         let none = "No finished removals or operations found.";
         io.note(&resources::or_elsewhere(session, all, none, "history").await);
     } else {
-        io.out_lines(history::lines(&entries, session.clock()));
+        io.out_lines(history::lines(&entries, &session.format(io)));
     }
     Ok(exit::DONE)
 }

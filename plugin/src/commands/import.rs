@@ -53,11 +53,12 @@ pub fn run(
         ));
     }
     write_files(&mut manifests, args, io)?;
+    let has_patches = !manifests.patches.is_empty();
     print(manifests, format, io)?;
-    if args.rendered.is_some() {
+    if has_patches && args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
     }
-    if args.prefix.is_none() {
+    if has_patches && args.prefix.is_none() {
         io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
     }
     Ok(exit::DONE)

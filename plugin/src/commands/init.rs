@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ichor_api::cluster::Mode;
 use ichor_api::names;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
@@ -131,6 +132,11 @@ async fn declare(
         talos_access: match talos {
             Err(error) if error.is_not_found() => false,
             answer => answer.map(|_| true)?,
+        },
+        mode: if args.observe {
+            Mode::Observe
+        } else {
+            Mode::Manage
         },
         given: session.given.clone(),
     };

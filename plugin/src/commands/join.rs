@@ -18,6 +18,7 @@ use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::resources;
 use crate::session::Session;
+use crate::view::trouble;
 
 /// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
 /// mode.
@@ -49,8 +50,8 @@ pub async fn confirmed(
     let cluster = reader
         .get::<TalosCluster>(&session.namespace, cluster)
         .await;
-    let has_configurations = |c: TalosCluster| c.spec.talos.config_secret_ref.is_some();
-    if !cluster.ok().flatten().is_some_and(has_configurations) {
+    let has_configurations = |c: &TalosCluster| c.spec.talos.config_secret_ref.is_some();
+    let Some(cluster) = cluster.ok().flatten().filter(has_configurations) else {
         let command = Command::new("talosctl")
             .flag("-n", &machine.spec.address)
             .words("apply-config --insecure")
@@ -62,7 +63,7 @@ pub async fn confirmed(
             "{name} is in maintenance mode, but Ichor cannot configure the machine because its TalosCluster does not set spec.talos.configSecretRef. After the approval, apply the machine configuration yourself:\n  {command}"
         ));
         return Ok(None);
-    }
+    };
     let disks: Vec<_> = shown.disks.iter().map(|disk| printable(disk)).collect();
     io.note(&format!(
         "{name} is in maintenance mode at {}. Joining sends the secrets of cluster {} to this machine.\n  fingerprint    {}\n  hardware UUID  {}\n  disks          {}",
@@ -79,6 +80,9 @@ pub async fn confirmed(
     let fingerprint = Ok(Some(shown.fingerprint.clone()));
     if args.yes || args.dry_run != DryRun::None {
         return fingerprint;
+    }
+    for warning in trouble::obstacles(&cluster, session.clock()) {
+        io.note(&warning);
     }
     if io.confirm("Is this the fingerprint on the machine's console?") {
         return fingerprint;

@@ -10,6 +10,7 @@ use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use kube::api::{Api, PostParams};
 use serde::Serialize;
 
+pub(crate) use self::progress::{first_report, follow, lines};
 pub use self::selection::Selection;
 use crate::cli::{DryRun, OperateArgs, Output};
 use crate::error::{Error, Request, exit};
@@ -81,29 +82,34 @@ pub async fn run(
         if !args.watch {
             Box::pin(this.check_plan()).await?;
         }
-        this.confirm(io).await?;
+        Box::pin(this.confirm(io)).await?;
         this.create().await?
     };
     session.tell(io);
     if !args.watch {
-        operation = this.first_report(operation).await;
+        operation = first_report(session, operation).await;
         if created && !args.queue {
             operation = this.cancel_if_blocked(operation).await?;
         }
     }
     this.print_result(&operation, created, output, io).await?;
-    if args.watch {
-        return this.follow(operation, io).await;
-    }
     let advice = this.quorum_advice().await;
-    io.out_lines(this.lines(&operation, advice, &session.format(io)));
+    if args.watch {
+        return follow(session, operation, &this.machines, advice, io).await;
+    }
+    io.out_lines(lines(
+        &operation,
+        &this.machines,
+        advice,
+        &session.format(io),
+    ));
     let name = name_of(&operation.metadata);
     match operation.phase() {
         OperationPhase::Failed => return Ok(exit::ERROR),
         OperationPhase::Complete => {}
         _ => io.note(&format!(
             "To watch:\n  {}\nTo cancel:\n  {}",
-            session.suggest("kubectl get talosoperation", name, "-w"),
+            session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
             this.cancel_command(name)
         )),
     }
@@ -126,11 +132,6 @@ fn is_power_cycle(spec: &TalosOperationSpec) -> bool {
 impl Operate<'_> {
     fn api(&self) -> Api<TalosOperation> {
         Api::namespaced(self.session.client(), &self.session.namespace)
-    }
-
-    async fn get(&self, name: &str) -> Result<TalosOperation, Error> {
-        let request = Request::one("get", OPERATIONS, &self.session.namespace, name);
-        self.session.bounded(request, self.api().get(name)).await
     }
 
     /// The kind and name of the machine, or of the cluster for a rolling reboot.

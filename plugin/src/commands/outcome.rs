@@ -116,7 +116,10 @@ impl Shown {
             "\nYou have permission to override. If you do, {name} is {} in the cluster immediately, and {git}.\n{}",
             words.written, offer.forecast
         ));
-        let yes = io.confirm(&format!("Run \"{command} {name} --override\" now?"));
+        let yes = io.confirm(&match self.action {
+            Action::Extensions => "Repeat the command with --override now?".to_owned(),
+            _ => format!("Run \"{command} {name} --override\" now?"),
+        });
         if !yes {
             io.note("Override declined; the cluster was not changed.");
         }
@@ -134,6 +137,7 @@ impl Shown {
             Ok(finished) => self.finished(finished, name, io),
             Err(failed) => {
                 self.patch(failed.patch.as_deref(), io);
+                output::blocked(io, self.output, &failed.error);
                 match &failed.state {
                     Some(state) => io.note(state),
                     None => io.note(&failed.error.render()),
@@ -149,9 +153,9 @@ impl Shown {
             return;
         };
         if self.output.is_none() {
-            io.out_lines(patch.lines());
+            io.out_verbatim(patch);
         } else {
-            io.note(patch.trim_end());
+            io.note_verbatim(patch);
         }
     }
 

@@ -175,6 +175,7 @@ pub(super) async fn set_paused(
             content: None,
             fingerprint: None,
             versions: &[],
+            base: None,
             override_asked: true,
             dry_run: false,
             interactive: io.is_interactive(),

@@ -1,6 +1,5 @@
 //! `kubectl ichor plan`: checks a removal, replacement, upgrade, reboot or shutdown without starting it.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::operation::NodeAction;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -16,10 +15,6 @@ use crate::plan::gather::{self, Snapshot};
 use crate::plan::render;
 use crate::plan::rollout::RolloutPlan;
 use crate::session::Session;
-use ichor_rules::membership::is_member;
-
-/// How many machines are planned at a time.
-const CONCURRENCY: usize = 8;
 
 /// Prints the plan. The exit code gives its verdict.
 pub async fn run(
@@ -34,7 +29,7 @@ pub async fn run(
     let (machine, action) = match action {
         PlanAction::Remove { machine } => (machine, None),
         PlanAction::Upgrade(args) => {
-            return Box::pin(upgrade::plan(session, args, output, io)).await;
+            return Box::pin(upgrade::plan(session, args, output, env, io)).await;
         }
         PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
         PlanAction::Reboot(args) => match Selection::new(args)? {
@@ -79,11 +74,7 @@ async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutP
     let machines = selection.machines(session).await?;
     let spec = selection.spec(session, &machines, NodeAction::Reboot, None, false)?;
     let snapshot = Snapshot::read(session, &spec.cluster_ref.name).await?;
-    let plans = stream::iter(machines.iter().filter(|m| is_member(m)))
-        .map(|machine| gather::plan_in(session, &snapshot, machine, Some(NodeAction::Reboot)))
-        .buffered(CONCURRENCY)
-        .try_collect()
-        .await?;
+    let plans = gather::plans_in(session, &snapshot, &machines, NodeAction::Reboot).await?;
     let start = selection
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");

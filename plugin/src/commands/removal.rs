@@ -80,7 +80,8 @@ pub async fn show(
 /// A machine's cluster, and that cluster's machines, as far as the caller can read them.
 #[derive(Debug, Default)]
 pub struct Around {
-    clusters: Vec<TalosCluster>,
+    /// `None` if they could not be listed.
+    clusters: Option<Vec<TalosCluster>>,
     machines: Vec<TalosMachine>,
     operations: Vec<TalosOperation>,
 }
@@ -96,7 +97,7 @@ impl Around {
             resources::operations(session, namespace),
         );
         Self {
-            clusters: clusters.unwrap_or_default(),
+            clusters: clusters.ok(),
             machines: machines.unwrap_or_default(),
             operations: operations.unwrap_or_default(),
         }
@@ -113,8 +114,12 @@ impl Around {
             .iter()
             .filter(|m| m.metadata.uid != machine.metadata.uid);
         let machines = others.chain([machine]);
-        let mut groups = status::group_all(&self.clusters, machines, &self.operations, None);
-        groups.swap_remove(0)
+        let clusters = self.clusters.iter().flatten();
+        let mut groups = status::group_all(clusters, machines, &self.operations, None);
+        Group {
+            is_cluster_unknown: self.clusters.is_none(),
+            ..groups.swap_remove(0)
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `kubectl ichor remove`: shows the plan, asks for confirmation and deletes the TalosMachine.
 //! Also resumes a held removal, and cancels one with `--cancel`.
 
+pub mod reset;
 mod tracked;
 mod writes;
 
@@ -22,7 +23,7 @@ use crate::output;
 use crate::plan::{self, gather, render};
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::advice::Advice;
+use crate::view::advice::{self, Advice};
 use crate::view::removal;
 use crate::write::gather::ARGOCD_VARIABLE;
 use crate::write::plan::Action;
@@ -153,7 +154,11 @@ impl Remove<'_> {
 
     /// This command again, with further accepted claims and flags.
     fn repeat(&self, claims: &[String], flags: &'static str) -> String {
-        let verb = if self.args.again { "replace" } else { "remove" };
+        let verb = match (self.args.reset, self.args.again) {
+            (true, _) => "reset",
+            (_, true) => "replace",
+            _ => "remove",
+        };
         let mut command = Command::new("kubectl ichor").words(verb).arg(&self.name);
         let claims = [&self.args.accept_data_loss[..], claims].concat().join(",");
         if !claims.is_empty() {
@@ -252,34 +257,49 @@ impl Remove<'_> {
             self.accepted.append(&mut plan.lost);
             plan = without;
         }
+        let reasons = plan.blocking().iter().filter_map(|c| c.reason).collect();
         let queue = self
             .session
             .suggest("kubectl ichor remove", &self.name, "--queue");
+        let removal = format!("{} ", Command::new("kubectl ichor remove").arg(&self.name));
+        let removes = |command: &String| {
+            *command == queue || (self.args.reset && format!("{command} ").starts_with(&removal))
+        };
         let next = plan
             .next
-            .filter(|next| next.command.as_ref() != Some(&queue));
+            .filter(|next| !next.command.as_ref().is_some_and(removes));
+        let (verb, noun, doing) = if self.args.reset {
+            ("reset", "reset", "resetting")
+        } else {
+            ("remove", "removal", "removing")
+        };
         let next: String = next
             .into_iter()
             .flat_map(Advice::lines)
             .map(|line| line + "\n")
             .collect();
         let name = &self.name;
-        match plan.verdict {
-            Verdict::Proceed => Ok(()),
-            Verdict::Wait if self.args.wait => Ok(()),
-            Verdict::Wait if !plan.lost.is_empty() => Err(Error::WouldWait(format!(
-                "removing {name} would lose data; no changes were made.\nTo accept the loss:\n  {}",
+        let message = match plan.verdict {
+            Verdict::Proceed => return Ok(()),
+            Verdict::Wait if self.args.wait => return Ok(()),
+            Verdict::Wait if !plan.lost.is_empty() => format!(
+                "{doing} {name} would lose data; no changes were made.\nTo accept the loss:\n  {}",
                 self.repeat(&plan.lost, "")
-            ))),
-            Verdict::Wait => Err(Error::WouldWait(format!(
-                "the removal of {name} is blocked; no changes were made.\n{next}To queue the removal, so that it continues automatically once it is safe:\n  {}",
+            ),
+            Verdict::Wait => format!(
+                "the {noun} of {name} is blocked; no changes were made.\n{next}To queue the {noun}, so that it continues automatically once it is safe:\n  {}",
                 self.repeat(&[], "--queue")
-            ))),
-            Verdict::Refuse => Err(Error::Refused(format!(
-                "cannot remove {name}; no changes were made.\n{}",
+            ),
+            Verdict::Refuse => format!(
+                "cannot {verb} {name}; no changes were made.\n{}",
                 next.trim_end()
-            ))),
-        }
+            ),
+        };
+        Err(Error::Blocked {
+            is_refused: plan.verdict == Verdict::Refuse,
+            reasons,
+            message,
+        })
     }
 
     /// Continues only if the user types `word`.
@@ -393,20 +413,33 @@ impl Remove<'_> {
         (!self.accepted.is_empty()).then_some((names::ACCEPT_DATA_LOSS, claims))
     }
 
+    /// How to delete a TalosMachine that has no cluster, and no removal to cancel.
+    async fn orphan_advice(&self, machine: &TalosMachine, io: &Io<'_>) -> Option<String> {
+        if machine.is_being_deleted() {
+            return None;
+        }
+        let around = Around::of(self.session, machine).await;
+        let (group, format) = (around.group(machine), self.session.format(io));
+        let advice = advice::blocked(BlockedReason::ClusterMissing, machine, &group, &format);
+        let lines: Vec<_> = advice.lines().collect();
+        group.is_orphaned().then(|| lines.join("\n"))
+    }
+
     async fn cancel(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let read = resources::machine(self.session, &self.name).await;
         self.session.tell(io);
         let machine = read?;
+        let orphan_advice = self.orphan_advice(&machine, io).await;
         let judge = |m: &TalosMachine| {
             let name = name_of(&m.metadata);
             if !m.is_being_deleted() {
                 return Err(Error::Failed {
                     what: format!("{name} is not being removed, so there is nothing to cancel"),
-                    next: String::new(),
+                    next: orphan_advice.clone().unwrap_or_default(),
                 });
             }
             if m.is_past_leave() {
-                return Err(Error::Refused(too_late(m)));
+                return Err(Error::Refused(too_late(m, self.session)));
             }
             Ok(vec![(names::CANCEL_REMOVAL, "true".to_owned())])
         };
@@ -481,16 +514,21 @@ fn step(machine: &TalosMachine) -> &str {
         .unwrap_or("LeaveEtcd")
 }
 
-fn too_late(machine: &TalosMachine) -> String {
+fn too_late(machine: &TalosMachine, session: &Session) -> String {
     let what = if machine.is_control_plane() {
         "the machine has already left etcd"
     } else {
         "the reset has already been sent"
     };
+    let name = name_of(&machine.metadata);
+    let add = Command::new("kubectl ichor add")
+        .arg(name)
+        .flag("--address", &machine.spec.address)
+        .flag("--role", machine.spec.role.as_str());
     format!(
-        "cannot cancel the removal of {}: {what} (step {}). To reuse the machine, create a new TalosMachine after the removal finishes",
-        name_of(&machine.metadata),
-        step(machine)
+        "cannot cancel the removal of {name}: {what} (step {}). To reuse the machine after the removal:\n  {add}{}",
+        step(machine),
+        session.given.at(&session.namespace)
     )
 }
 

@@ -16,10 +16,11 @@ use k8s_openapi::jiff::Timestamp;
 use crate::age::seconds_between;
 use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, Output, RemoveWriteArgs, ReplaceArgs};
 use crate::commands::removal::{Around, became, find};
-use crate::commands::{approve, remove};
+use crate::commands::{add, approve, remove};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::output;
+use crate::plan::render::warnings;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::{reachability, removal};
@@ -53,6 +54,16 @@ pub async fn run(
         (Err(error), _) => return Err(error),
     };
     let new_name = args.with.as_deref().unwrap_or(&name);
+    // The steps print no documents of their own.
+    let stopped = format!(
+        "the replacement of {name} has stopped. To see why:\n  {}",
+        session.suggest("kubectl ichor why", new_name, "")
+    );
+    match code {
+        exit::WAIT => output::blocked(io, output, &Error::WouldWait(stopped)),
+        exit::REFUSED => output::blocked(io, output, &Error::Refused(stopped)),
+        _ => {}
+    }
     if code == exit::DONE && is_well(&resources::machine(session, new_name).await?) {
         Box::pin(patches::wait(session, new_name, None, io)).await?;
     }
@@ -78,7 +89,7 @@ async fn exchange(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let new = resources::machine(session, with).await?;
+    let new = add::replacement(session, with, &old).await?;
     let (name, yes) = (name_of(&old.metadata), args.yes);
     check_pair(session, &old, &new).await?;
     let has_joined = new.identity().node_id.is_some();
@@ -92,6 +103,11 @@ async fn exchange(
             Box::pin(preflight::before_dead_removal(session, &old, with, env, io)).await?;
         }
         if !yes {
+            let report = Box::pin(plan::gather(session, name, Some(with), env)).await;
+            let plans = report.as_ref().map(|r| std::slice::from_ref(&r.plan));
+            for line in warnings("replacement", plans) {
+                io.note(&line);
+            }
             let question = format!(
                 "{with} replaces {name}. {name} will be REMOVED and WIPED.{}\nType {name} to continue: ",
                 if powers_off(&old) {
@@ -115,6 +131,7 @@ async fn exchange(
         dry_run: DryRun::None,
         again: false,
         before_replacement: false,
+        reset: false,
     };
     if !dead {
         // The agent may not have noticed a failure yet.
@@ -229,9 +246,9 @@ async fn reinstall(
                 format!(
                     "The replacement of {name} is already complete: it was reinstalled within the last hour. No changes were made."
                 ),
-                "To wipe the machine again, remove it and then recreate its TalosMachine:"
+                "To wipe the machine again, which requires the RBAC verb override:"
                     .to_owned(),
-                format!("  {}", session.suggest("kubectl ichor remove", name, "")),
+                format!("  {}", session.suggest("kubectl ichor reset", name, "")),
             ]);
             return Ok(exit::DONE);
         } else {
@@ -296,6 +313,7 @@ async fn wipe(
         dry_run: DryRun::None,
         again: true,
         before_replacement: false,
+        reset: false,
     };
     let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;
     if code == exit::DONE && powers_off(machine) {

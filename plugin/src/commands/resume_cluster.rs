@@ -16,7 +16,7 @@ use crate::io::{Env, Io};
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::rollout;
+use crate::view::{rollout, trouble};
 use crate::write::plan::Action;
 
 /// Acknowledging a restore does not also resume rollouts that a user has stopped.
@@ -66,12 +66,13 @@ pub async fn run(
             .upgrade_hold()
             .map(|hold| (names::RESUME_UPGRADE, &hold.token)),
     ];
-    if tokens.iter().any(Option::is_some)
-        && !args.yes
-        && io.is_interactive()
-        && !io.confirm("Continue?")
-    {
-        return Err(Error::declined());
+    if tokens.iter().any(Option::is_some) && !args.yes && io.is_interactive() {
+        for warning in trouble::obstacles(&cluster, session.clock()) {
+            io.note(&warning);
+        }
+        if !io.confirm("Continue?") {
+            return Err(Error::declined());
+        }
     }
     for (key, token) in tokens.into_iter().flatten() {
         let patch = json!({"metadata": {"annotations": {key: token}}});

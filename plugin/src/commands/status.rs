@@ -10,7 +10,7 @@ use kube::Resource;
 use kube::api::Api;
 use kube::runtime::watcher;
 
-use crate::cli::{Named, Output, StatusArgs};
+use crate::cli::{Kind, Named, Output, StatusArgs};
 use crate::commands::config::patch;
 use crate::commands::removal;
 use crate::error::{Error, exit};
@@ -31,7 +31,7 @@ pub async fn run(
     let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
     if let Some(Named {
         name,
-        is_patch: true,
+        kind: Some(Kind::Patch),
     }) = &args.name
     {
         let found = patch::get(session, name).await?;

@@ -99,6 +99,7 @@ impl Update<'_> {
         let mut call = Call {
             fingerprint: None,
             versions: &[],
+            base: None,
             session: self.session,
             env: self.env,
             action: ACTION,
@@ -280,7 +281,8 @@ impl Edit {
         match draft.write("", typed) {
             Ok(()) => io.note(&draft.kept()),
             Err(error) => {
-                io.note(&format!("{error}. Your edited version was:\n{typed}"));
+                io.note(&format!("{error}. Your edited version was:"));
+                io.note_verbatim(typed);
             }
         }
     }

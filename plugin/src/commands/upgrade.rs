@@ -7,8 +7,10 @@ use ichor_api::upgrade::Component;
 use ichor_text::printable;
 
 use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
+use crate::commands::extensions::availability;
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
+use crate::factory::Factories;
 use crate::io::{Env, Io};
 use crate::propose::Change;
 use crate::resources::{self, name_of};
@@ -23,9 +25,11 @@ pub async fn plan(
     session: &Session,
     args: &VersionsArgs,
     output: Option<Output>,
+    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let preview = preview(session, &with_targets(session, args).await?).await?;
+    let cluster = with_targets(session, args).await?;
+    let preview = preview(session, &cluster, factories(args, env)).await?;
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
         _ => io.out_lines(preview.lines(output == Some(Output::Wide))),
@@ -53,49 +57,20 @@ pub async fn run(
         output::only(output, &[], "upgrade without a version")?;
         return Box::pin(watch::run(session, name, &args.versions, io)).await;
     }
-    let preview = preview(session, &cluster).await?;
-    io.note(&preview.lines(false).join("\n"));
-    if preview.is_blocked() && !args.queue {
-        io.note("\nNothing was changed. To set the versions anyway, so that the upgrade starts once it is possible, add --queue.");
-        return Ok(exit::WAIT);
-    }
-    let dry_run = args.dry_run != DryRun::None;
-    if !args.yes
-        && !dry_run
-        && io.is_interactive()
-        && !io.confirm(&format!(
-            "\nSet these versions for TalosCluster {}/{name} ({})?",
-            session.namespace,
-            printable(&session.place)
-        ))
-    {
-        return Err(Error::declined());
-    }
-    let action = Action::Upgrade;
-    let shown = Shown {
-        action,
-        output,
-        fingerprint_only: false,
-        silent: args.yes,
-        dry_run,
-    };
-    let mut call = Call {
-        session,
-        env,
-        action,
+    let preview = preview(session, &cluster, factories(&args.versions, env)).await?;
+    let request = Request {
+        action: Action::Upgrade,
         name,
-        content: None,
-        fingerprint: None,
-        versions: &changes,
+        changes: &changes,
+        base: None,
+        yes: args.yes,
+        queue: args.queue,
         override_asked,
-        dry_run,
-        interactive: io.is_interactive(),
+        dry_run: args.dry_run != DryRun::None,
     };
-    let ended = shown
-        .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))
-        .await?;
-    if ended.code != exit::DONE || dry_run {
-        return Ok(ended.code);
+    let code = Box::pin(request.submit(session, Some(&preview), output, env, io)).await?;
+    if code != exit::DONE || request.dry_run {
+        return Ok(code);
     }
     if args.watch {
         io.lines_to_stderr = output.is_some();
@@ -108,6 +83,96 @@ pub async fn run(
         ));
     }
     Ok(exit::DONE)
+}
+
+/// A change to the versions or installers of a cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub action: Action,
+    pub name: &'a str,
+    pub changes: &'a [Change],
+    /// See [`Call::base`].
+    pub base: Option<&'a Change>,
+    pub yes: bool,
+    pub queue: bool,
+    pub override_asked: bool,
+    pub dry_run: bool,
+}
+
+impl Request<'_> {
+    /// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
+    pub(super) async fn submit(
+        self,
+        session: &Session,
+        preview: Option<&Preview>,
+        output: Option<Output>,
+        env: &Env,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let Self {
+            action,
+            name,
+            dry_run,
+            ..
+        } = self;
+        if let Some(preview) = preview {
+            let what = if action == Action::Upgrade {
+                "versions"
+            } else {
+                "installers"
+            };
+            io.note(&preview.lines(false).join("\n"));
+            if preview.is_blocked() && !self.queue {
+                io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
+                output::blocked(
+                    io,
+                    output,
+                    &Error::WouldWait(preview.lines(false).join("\n")),
+                );
+                return Ok(exit::WAIT);
+            }
+            if !self.yes
+                && !dry_run
+                && io.is_interactive()
+                && !io.confirm(&format!(
+                    "\nSet these {what} for TalosCluster {}/{name} ({})?",
+                    session.namespace,
+                    printable(&session.place)
+                ))
+            {
+                return Err(Error::declined());
+            }
+        }
+        let shown = Shown {
+            action,
+            output,
+            fingerprint_only: false,
+            silent: self.yes,
+            dry_run,
+        };
+        let mut call = Call {
+            session,
+            env,
+            action,
+            name,
+            content: None,
+            fingerprint: None,
+            versions: self.changes,
+            base: self.base,
+            override_asked: self.override_asked,
+            dry_run,
+            interactive: io.is_interactive(),
+        };
+        let ended = shown
+            .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))
+            .await?;
+        Ok(ended.code)
+    }
+}
+
+fn factories<'a>(args: &'a VersionsArgs, env: &'a Env) -> Factories<'a> {
+    let flag = args.factory.as_deref();
+    Factories { flag, env }
 }
 
 fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String)> {
@@ -149,12 +214,18 @@ async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosClu
     Ok(cluster)
 }
 
-async fn preview(session: &Session, cluster: &TalosCluster) -> Result<Preview, Error> {
+/// Plans the upgrade of `cluster`, which may differ from the stored one.
+pub(super) async fn preview(
+    session: &Session,
+    cluster: &TalosCluster,
+    factories: Factories<'_>,
+) -> Result<Preview, Error> {
     let name = name_of(&cluster.metadata);
     let machines = resources::machines(session, Some(&session.namespace), Some(name)).await?;
-    Ok(Preview::new(
-        cluster,
-        &machines,
-        &session.given.at(&session.namespace),
-    ))
+    let here = session.given.at(&session.namespace);
+    let mut preview = Preview::new(cluster, &machines, &here);
+    let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
+    let unchecked = Box::pin(checked).await;
+    preview.notes.extend(unchecked);
+    Ok(preview)
 }

@@ -80,7 +80,7 @@ pub async fn run(
             .line
             .map_or(file.clone(), |line| format!("{file}:{line}")),
     ]);
-    io.out_lines(table.lines());
+    io.out_lines(table.folded(session.format(io).width));
     if found.manager.is_none() {
         match &found.notice {
             Some(notice) => io.note(notice),

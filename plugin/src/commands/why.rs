@@ -5,7 +5,7 @@ use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use kube::api::{Api, ListParams};
 
-use crate::cli::{Named, Output};
+use crate::cli::{Kind, Named, Output};
 use crate::commands::config::patch;
 use crate::commands::removal;
 use crate::error::{Error, Request, exit};
@@ -45,7 +45,7 @@ pub async fn run(
     output::only(output, &output::DOCUMENTS, "why")?;
     if let Some(Named {
         name,
-        is_patch: true,
+        kind: Some(Kind::Patch),
     }) = subject
     {
         return Box::pin(patch::why(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
@@ -12,6 +13,7 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::drain::{DrainPolicy, Operator};
 use ichor_rules::etcd::nobody_else_leaves;
+use ichor_rules::membership::is_member;
 use ichor_storage::{self as local_data, Seen as Kept};
 use ichor_text::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -33,6 +35,9 @@ use crate::session::Session;
 use crate::view::advice::{self, Advice};
 use crate::view::status::{self, Group};
 use crate::view::trouble;
+
+/// How many machines are planned at a time.
+const CONCURRENCY: usize = 8;
 
 /// The objects that the plans of all machines of a cluster share.
 #[derive(Debug)]
@@ -77,6 +82,20 @@ pub async fn plan_for(
 ) -> Result<Plan, Error> {
     let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
     Box::pin(plan_in(session, &snapshot, machine, action)).await
+}
+
+/// Plans `action` for each of `machines` that is a member of the cluster.
+pub async fn plans_in(
+    session: &Session,
+    snapshot: &Snapshot,
+    machines: &[TalosMachine],
+    action: NodeAction,
+) -> Result<Vec<Plan>, Error> {
+    stream::iter(machines.iter().filter(|m| is_member(m)))
+        .map(|machine| plan_in(session, snapshot, machine, Some(action)))
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await
 }
 
 /// Like [`plan_for`], in a cluster that has already been read.
@@ -134,7 +153,7 @@ pub async fn plan_in(
         checks = judge::checks(&facts);
     }
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
-    let touched = machine.spec.approved || machine.has_finalizer();
+    let touched = !judge::is_unadopted(machine);
     let mut pods = Vec::new();
     let mut lost = Vec::new();
     if let Some(cluster) = cluster.as_ref().filter(|_| governed && touched) {
@@ -218,6 +237,16 @@ pub async fn plan_in(
                 ..check
             },
         );
+    }
+    let is_refused = |cluster: &&TalosCluster| match action {
+        Some(_) => cluster.is_observed(),
+        None => ichor_rules::mode::refuses_removal(cluster, machine),
+    };
+    if let Some(cluster) = cluster.as_ref().filter(is_refused) {
+        let (rule, cause) = (ichor_rules::mode::RULE, ichor_rules::mode::cause(cluster));
+        let check = PlanCheck::own(rule, ichor_rules::Verdict::Refuse, cause);
+        let reason = Some(BlockedReason::ObserveMode);
+        checks.insert(0, PlanCheck { reason, ..check });
     }
     let plan = Plan {
         action,

@@ -69,6 +69,16 @@ pub struct Facts<'a> {
 /// Runs the checks that do not read the Node, in the order that a removal runs them.
 pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     let mut checks = match belonging(facts.machine, facts.cluster) {
+        Belonging::Governed | Belonging::Missing
+            if !facts.reboot && is_unadopted(facts.machine) =>
+        {
+            let message = format!(
+                "{} was never approved, so only this TalosMachine is deleted and the machine is not changed",
+                name_of(&facts.machine.metadata)
+            );
+            let removal = PlanCheck::own(REMOVAL, Verdict::Proceed, message);
+            vec![allow_delete(facts), removal]
+        }
         Belonging::Governed => governed(facts),
         Belonging::TearingDown => vec![PlanCheck::own(
             CLUSTER,
@@ -101,6 +111,11 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     };
     checks.extend(under_way(facts));
     checks
+}
+
+/// Whether deleting the TalosMachine leaves the agent nothing to do.
+pub fn is_unadopted(machine: &TalosMachine) -> bool {
+    !machine.spec.approved && !machine.has_finalizer()
 }
 
 /// Creates a `cluster` check that blocks the removal.
@@ -150,18 +165,6 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         checks.extend(safeguards(Disruption::Reboot, facts, cluster, &seen));
         checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
         return checks;
-    }
-    if !machine.spec.approved && !machine.has_finalizer() {
-        return vec![
-            allow_delete(facts),
-            PlanCheck::own(
-                REMOVAL,
-                Verdict::Proceed,
-                format!(
-                    "{name} was never approved, so only this TalosMachine is deleted and the machine is not changed"
-                ),
-            ),
-        ];
     }
     let mut checks = Vec::new();
     if let Some(ready) = machine.condition(READY) {

@@ -4,12 +4,16 @@ use anstyle::AnsiColor;
 use ichor_api::operation::NodeAction;
 use ichor_rules::{Rule, Verdict};
 
+use crate::error::Error;
 use crate::format::{Format, abridged, escaped};
-use crate::plan::{DRAIN, Plan, PlanCheck};
+use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod};
 use crate::table::Table;
 
 /// The maximum number of pods to list for one reason.
 const PODS: usize = 3;
+
+/// The maximum number of warnings before a prompt.
+const WARNINGS: usize = 5;
 
 fn number(number: Option<i64>) -> String {
     number.map_or_else(|| "-".to_owned(), |n| n.to_string())
@@ -64,7 +68,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
     let mut lines = Vec::new();
     if wide {
         lines.push(String::new());
-        lines.extend(tables(plan));
+        lines.extend(tables(plan, format.width));
     } else {
         let others = blocking.iter().skip(1);
         lines.extend(others.map(|check| format!("Also: {}.", check.message)));
@@ -73,20 +77,9 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         let passing = plan.checks.iter().filter(|check| check.passes());
         let worth_knowing = passing.filter(|check| check.rule == DRAIN || is_last(check));
         lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
-        let mut named: Vec<(&str, Vec<String>)> = Vec::new();
-        for pod in &plan.pods {
-            if pod.blocked_by.is_none() && !pod.has_note {
-                continue;
-            }
-            let name = format!("{}/{}", pod.namespace, pod.name);
-            match named.iter_mut().find(|(why, _)| *why == pod.detail) {
-                Some((_, pods)) => pods.push(name),
-                None => named.push((&pod.detail, vec![name])),
-            }
-        }
-        for (why, pods) in named {
-            lines.push(format!("  {}: {why}", abridged(&pods, PODS)));
-        }
+        lines.extend(pod_lines(plan, |pod| {
+            pod.blocked_by.is_some() || pod.has_note
+        }));
     }
     lines.extend(
         plan.unseen
@@ -103,7 +96,59 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
     [vec![headline], escaped(lines)].concat()
 }
 
-fn tables(plan: &Plan) -> Vec<String> {
+/// Lists the pods for which `is_shown` holds, grouped by their explanation.
+fn pod_lines(plan: &Plan, is_shown: impl Fn(&PlanPod) -> bool) -> Vec<String> {
+    let mut named: Vec<(&str, Vec<String>)> = Vec::new();
+    for pod in plan.pods.iter().filter(|pod| is_shown(pod)) {
+        let name = format!("{}/{}", pod.namespace, pod.name);
+        match named.iter_mut().find(|(why, _)| *why == pod.detail) {
+            Some((_, pods)) => pods.push(name),
+            None => named.push((&pod.detail, vec![name])),
+        }
+    }
+    let lines = named.into_iter();
+    lines
+        .map(|(why, pods)| format!("  {}: {why}", abridged(&pods, PODS)))
+        .collect()
+}
+
+/// An indented line for each blocking check, followed by the pods that cannot be evicted.
+pub fn causes(plan: &Plan) -> Vec<String> {
+    let checks = plan.blocking().into_iter();
+    let checks = checks.map(|check| format!("  {}", check.message));
+    escaped(checks.chain(pod_lines(plan, |pod| pod.blocked_by.is_some())))
+}
+
+/// Warns before a prompt about what blocks `work`, such as "reboot". Machines with the same causes
+/// share a warning.
+pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
+    let plans = match plans {
+        Ok(plans) => plans,
+        Err(error) => return escaped([format!("Not checked: what may block the {work}: {error}")]),
+    };
+    let mut blocked: Vec<(Vec<String>, Vec<&str>)> = Vec::new();
+    for plan in plans.iter().filter(|plan| !plan.blocking().is_empty()) {
+        let causes = causes(plan);
+        match blocked.iter_mut().find(|(other, _)| *other == causes) {
+            Some((_, machines)) => machines.push(&plan.machine),
+            None => blocked.push((causes, vec![&plan.machine])),
+        }
+    }
+    let others = blocked.split_off(blocked.len().min(WARNINGS));
+    let mut lines = Vec::new();
+    for (causes, machines) in blocked {
+        let machines = abridged(&machines, WARNINGS);
+        lines.push(format!("Warning: the {work} of {machines} is blocked:"));
+        lines.extend(causes);
+    }
+    let others: Vec<&str> = others.into_iter().flat_map(|(_, names)| names).collect();
+    if !others.is_empty() {
+        lines.push(format!("Also blocked: {}", abridged(&others, 20)));
+    }
+    lines
+}
+
+fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
     let mut rules = Table::new(["RULE", "VERDICT", "BEFORE", "AFTER", "MESSAGE"]);
     for check in &plan.checks {
         rules.row([
@@ -114,7 +159,7 @@ fn tables(plan: &Plan) -> Vec<String> {
             check.message.clone(),
         ]);
     }
-    let mut lines = rules.lines();
+    let mut lines = rules.folded(width);
     if !plan.pods.is_empty() {
         let mut pods = Table::new(["NAMESPACE", "POD", "ACTION", "BLOCKED BY", "WHY"]);
         for pod in &plan.pods {
@@ -127,7 +172,7 @@ fn tables(plan: &Plan) -> Vec<String> {
             ]);
         }
         lines.push(String::new());
-        lines.extend(pods.lines());
+        lines.extend(pods.folded(width));
     }
     lines
 }

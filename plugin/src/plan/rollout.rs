@@ -223,7 +223,7 @@ impl RolloutPlan {
             ]);
         }
         let mut lines = vec![format.headline(colour, word, &summary), String::new()];
-        lines.extend(table.lines());
+        lines.extend(table.folded(format.width));
         for plan in self.machines.iter().filter(|_| wide) {
             lines.extend([String::new(), format!("{}:", plan.machine)]);
             lines.extend(render::answer(plan, format, true));

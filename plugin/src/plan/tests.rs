@@ -346,7 +346,9 @@ fn held_lock_waits_and_reports_holder_and_age() {
     let check = check(&plan, "lock");
     assert_eq!(check.verdict, Verdict::Wait);
     assert!(
-        check.message.contains("removal of TalosMachine cp-4")
+        check
+            .message
+            .contains("while TalosMachine cp-4 is being removed")
             && check.message.contains("agent pod-1")
             && check.message.contains("for 90s")
             && check.message.contains("renewed 30s ago"),
@@ -383,7 +385,7 @@ fn unreadable_lease_falls_back_to_the_reported_lock() {
     assert!(
         check(&plan, "lock")
             .message
-            .contains("removal of TalosMachine cp-4")
+            .contains("while TalosMachine cp-4 is being removed")
     );
     *scene.machine("cp-4") = deleted(control_plane("cp-4"));
     assert_eq!(verdict(&scene.plan("cp-4"), "lock"), Verdict::Proceed);

@@ -11,7 +11,7 @@ use super::files::{below, child};
 use super::locate::{Manifest, abridged};
 use super::patch::{Reach, Site, owned};
 use super::source::{self, Source};
-use super::{Cause, Change, Checkout, Error, Object, Work, items, text};
+use super::{Cause, Change, Checkout, Error, Object, Work, items};
 
 /// How many patches, and how many manifests, are tried for one change. Each costs a build.
 const TRIES: usize = 8;
@@ -139,7 +139,7 @@ impl<'e> Editor<'e> {
         let has_variable = rendered.variables(old).is_some()
             && [&change.value, change.read(old)]
                 .iter()
-                .any(|value| text(value, "").contains("${"));
+                .any(|value| value.to_string().contains("${"));
         let sites = self.sites(rendered, old, change)?;
         let mut refusal = None;
         for site in &sites {

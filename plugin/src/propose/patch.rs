@@ -120,6 +120,9 @@ impl Site {
 
 fn set(content: &str, document: usize, path: &[String], value: &Value) -> Option<String> {
     let (file, path) = (File::read(content)?, borrowed(path));
+    if value.is_array() {
+        return file.set_structure(document, &path, value);
+    }
     file.set(document, &path, value)
         .or_else(|| File::read(&file.unshared(document, &path)?)?.set(document, &path, value))
 }

@@ -5,7 +5,9 @@
 
 use super::branch::{self, OVERRIDE, is_about, is_override, lists, mark};
 use super::source::Source;
-use super::{Access, Checkout, Error, Host, Object, Prepared, PullRequest, Remote, Work, checkout};
+use super::{
+    Access, Change, Checkout, Error, Host, Object, Prepared, PullRequest, Remote, Work, checkout,
+};
 
 /// GitLab and Gitea limit titles to 255 characters.
 const TITLE: usize = 250;
@@ -104,6 +106,14 @@ pub struct Proposal<'p> {
 }
 
 impl Proposal<'_> {
+    /// The change that sets a list. It is computed from the cluster's list, and written whole.
+    fn list(&self) -> Option<&Change> {
+        let Work::Set(changes, _) = self.work else {
+            return None;
+        };
+        changes.iter().find(|change| change.value.is_array())
+    }
+
     fn title(&self) -> String {
         let prefix = if self.description.overridden {
             OVERRIDE
@@ -197,6 +207,9 @@ impl Checkout {
                 .and_then(Outcome::request)
                 .map(|request| request.number);
             for other in open.iter().filter(|other| Some(other.number) != reused) {
+                if outcome.is_none() {
+                    check_list_is_free(other, proposal)?;
+                }
                 warnings.extend(report_conflict(api, other, proposal).await);
             }
         }
@@ -218,9 +231,11 @@ impl Checkout {
         // The text of a person, and the claim that a change is applied, yield only to an override.
         let may_rewrite = proposal.description.overridden
             || (request.body.contains(&mark(proposal.object)) && !is_override(request));
+        // The new list lacks the items of the pull request's, unless an override has applied them.
+        let may_replace = may_rewrite && (proposal.list().is_none() || is_override(request));
         let saved = self.save_state().await?;
         let fit = self.fit(&saved.commit, &request.branch, proposal).await?;
-        if fit == Fit::Other || (fit == Fit::Replaced && !may_rewrite) {
+        if fit == Fit::Other || (fit == Fit::Replaced && !may_replace) {
             self.return_to(&saved).await?;
             return Ok(None);
         }
@@ -325,6 +340,19 @@ impl Checkout {
 fn edits(diff: &str) -> impl Iterator<Item = &str> {
     let is_edit = |line: &&str| !line.starts_with([' ', '@']) && !line.starts_with("index ");
     diff.lines().filter(is_edit)
+}
+
+/// Two pull requests for one list would conflict, or the second would undo the first.
+fn check_list_is_free(other: &PullRequest, proposal: Proposal<'_>) -> Result<(), Error> {
+    match proposal.list() {
+        Some(list) if !proposal.description.overridden && lists(other, &format!("{list}`")) => {
+            Err(Error::Failed {
+                what: format!("the open pull request {} already changes {list}", other.url),
+                next: "Merge or close it, then run the command again after the sync.".to_owned(),
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Warns if another open pull request sets a field of the proposal. If that one claims to be

@@ -11,9 +11,9 @@ mod restore;
 mod rollout;
 mod upgrade;
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, ObservingReason};
 use ichor_api::restore::HeldWork;
-use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde::Serialize;
@@ -154,6 +154,21 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
     if matter.is_held(group) {
         return advisor.restored();
     }
+    match ObservingReason::parse(&matter.on.reason) {
+        Some(ObservingReason::ObserveMode)
+            if !group.cluster.is_some_and(TalosCluster::is_being_deleted) =>
+        {
+            advisor.manage()
+        }
+        Some(ObservingReason::FinishingWork) => advisor.doctor(
+            "Wait until the condition Observing is True before you change machines without Ichor. If no work is in progress, check the agent:",
+        ),
+        _ => advisor.in_mode(for_subject(&advisor, matter)),
+    }
+}
+
+fn for_subject(advisor: &Advisor<'_>, matter: &Trouble<'_>) -> Advice {
+    let group = advisor.group;
     match matter.subject {
         Subject::Agent => advisor.doctor("Check whether the agent is running:"),
         Subject::Cluster

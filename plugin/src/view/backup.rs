@@ -86,9 +86,32 @@ pub fn progress(operation: &TalosOperation) -> String {
         .status
         .as_ref()
         .map_or("waiting for the agent", |status| &status.message);
+    let separator = if message.is_empty() { "" } else { ": " };
     printable(&format!(
-        "{}: backup {state}: {message}",
+        "{}: backup {state}{separator}{message}",
         operation.spec.cluster_ref.name
     ))
     .into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn progress_has_a_detail_only_if_the_agent_reported_one() {
+        for (message, expected) in [
+            ("", "demo: backup queued"),
+            ("retrying", "demo: backup queued: retrying"),
+        ] {
+            let operation = json!({
+                "metadata": {}, "spec": {"clusterRef": {"name": "demo"}, "etcdSnapshot": {}},
+                "status": {"phase": "Pending", "message": message},
+            });
+            let operation = serde_json::from_value(operation).unwrap();
+            assert_eq!(progress(&operation), expected);
+        }
+    }
 }

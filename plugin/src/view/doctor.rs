@@ -4,6 +4,7 @@ mod admission;
 mod backup;
 mod credentials;
 mod election;
+mod etcd;
 mod health_checks;
 mod installation;
 mod machines;
@@ -32,7 +33,7 @@ use serde_json::Value;
 use self::admission::{authority, gitops, webhook};
 pub use self::credentials::needs_credentials;
 use self::credentials::{clusters, namespaces};
-pub use self::health_checks::Access;
+pub use self::health_checks::{Access, Matches};
 pub use self::installation::shipped;
 use self::installation::{agent, in_step};
 use self::machines::machines;
@@ -122,6 +123,8 @@ pub enum State {
     Wrong,
     /// The result could not be determined.
     Unknown,
+    /// The check found a risk that does not change the exit code.
+    Warning,
     /// The check passed.
     Ok,
 }
@@ -194,6 +197,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend(namespaces(found));
     checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));
+    checks.extend(etcd::checks(found, clock));
     checks.extend(backup::checks(found, clock));
     checks.extend(restore::holds(found, clock));
     checks.extend(
@@ -225,6 +229,7 @@ pub fn lines(checks: &[Check]) -> Vec<String> {
         let state = match check.state {
             State::Wrong => "WRONG",
             State::Unknown => "unknown",
+            State::Warning => "warning",
             State::Ok => "ok",
         };
         let mut message = check.message.lines();

@@ -92,7 +92,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
     if let Some(at) = &drain.started_at {
         head = format!("{head}; started {}", clock.ago(at));
     }
-    if let Some(at) = drain.last_pass_at.as_ref().filter(|_| !clock.absolute) {
+    if let Some(at) = drain.last_pass_at.as_ref().filter(|_| !format.is_log()) {
         head = format!("{head}, last checked {}", clock.ago(at));
     }
     let mut lines = vec![head];
@@ -113,7 +113,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
         ]);
     }
     lines.push(String::new());
-    lines.extend(table.fitting(format.width));
+    lines.extend(table.folded(format.width));
     let shown = i32::try_from(drain.pods.len()).unwrap_or(i32::MAX);
     if let more @ 1.. = drain.remaining - shown {
         lines.push(format!("and {more} more"));

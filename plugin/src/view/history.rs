@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
 use crate::age::{Clock, human, seconds_between};
-use crate::format::abridged;
+use crate::format::{Format, abridged};
 use crate::resources::{name_of, namespace_of};
 use crate::table::Table;
 use crate::view::operation::single_machine;
@@ -268,8 +268,8 @@ pub fn entries<'a>(
     entries
 }
 
-/// Renders the entries as a table.
-pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
+/// Renders the entries as a table. A terminal omits the namespace and the cluster if there is only one.
+pub fn lines(entries: &[Entry<'_>], format: &Format) -> Vec<String> {
     const UNKNOWN: &str = "<unknown>";
     let mut table = Table::new([
         "NAMESPACE",
@@ -321,7 +321,7 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
                 || UNKNOWN.to_owned(),
                 |(start, end)| human(seconds_between(start, end.0)),
             ),
-            clock.age(entry.finished_at),
+            format.clock.age(entry.finished_at),
             match entry.requested_by {
                 Some(AUTOMATIC_USER) => "<automatic>",
                 user => user.unwrap_or(UNKNOWN),
@@ -331,5 +331,9 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
             details.join("; "),
         ]);
     }
-    table.lines()
+    if format.width.is_some() {
+        table.omit_uniform("NAMESPACE");
+        table.omit_uniform("CLUSTER");
+    }
+    table.folded(format.width)
 }

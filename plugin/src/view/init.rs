@@ -1,6 +1,9 @@
 //! Builds the objects that `init` creates from a running cluster's Nodes.
 
+use ichor_api::cluster::Mode;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
+use ichor_rules::roles::needed_for;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
@@ -23,6 +26,8 @@ pub struct Found {
     pub machines: Vec<TalosMachine>,
     /// Whether Talos generates talosconfigs for workloads in the cluster.
     pub talos_access: bool,
+    /// The mode of a new TalosCluster.
+    pub mode: Mode,
     /// The connection flags for suggested commands.
     pub given: Given,
 }
@@ -66,6 +71,21 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         elsewhere.is_none_or(|elsewhere| elsewhere.credentials_secret_ref.is_none())
     };
     let there = found.clusters.iter().find(is_this_one);
+    if let Some(cluster) = there.filter(|c| found.mode == Mode::Observe && !c.is_observed()) {
+        let name = name_of(&cluster.metadata);
+        let observe = Command::new("kubectl patch tcl")
+            .arg(name)
+            .merge_patch(&json!({"spec": {"mode": Mode::Observe}}));
+        return Err(Error::Failed {
+            what: format!(
+                "TalosCluster {name} already exists in Manage mode, and init changes no existing object"
+            ),
+            next: format!(
+                "To switch it to Observe mode:\n  {observe}{}",
+                found.given.named(namespace_of(&cluster.metadata))
+            ),
+        });
+    }
     let there = there.map(|c| (namespace_of(&c.metadata), name_of(&c.metadata)));
     if let Some((namespace, cluster)) = there
         && (at.is_some_and(|at| at != namespace) || name.is_some_and(|name| name != cluster))
@@ -112,7 +132,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             .flat_map(|s| s.addresses.iter().flatten());
         let Some(address) = addresses.find(|a| a.type_ == "InternalIP") else {
             let note = format!(
-                "Node {name} was skipped because it has no InternalIP. Create its TalosMachine manually."
+                "Node {name} was skipped because it has no InternalIP. Add it with kubectl ichor add."
             );
             declared.notes.push(note);
             continue;
@@ -153,21 +173,23 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         declared.there.push(format!("TalosCluster {cluster}"));
     } else {
         let secret = format!("{cluster}-talosconfig");
+        let roles = needed_for(found.mode);
         if found.talos_access {
-            let mut account = object(
-                "ServiceAccount",
-                at,
-                &secret,
-                &json!({"roles": ["os:admin"]}),
-            );
+            let mut account = object("ServiceAccount", at, &secret, &json!({"roles": roles}));
             account["apiVersion"] = json!("talos.dev/v1alpha1");
             declared.objects.push(account);
             declared.notes.push(format!(
-                "Talos issues the agent's talosconfig if its machine configuration allows role os:admin in namespace {at}. If it does not, kubectl ichor doctor prints the fix."
+                "Talos issues the agent's talosconfig if its machine configuration allows {} in namespace {at}. If it does not, kubectl ichor doctor prints the fix.",
+                roles.join(" and ")
             ));
         } else {
-            let commands =
-                advice::new_talosconfig(at, &secret, &control_planes, &found.given.flags());
+            let commands = advice::new_talosconfig(
+                found.mode,
+                at,
+                &secret,
+                &control_planes,
+                &found.given.flags(),
+            );
             declared.notes.push(format!(
                 "The agent needs a talosconfig. After these objects are applied, create one:\n  {}",
                 commands.join("\n  ")
@@ -179,10 +201,13 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             2..=4 => 3,
             _ => 5,
         };
-        let spec = json!({
+        let mut spec = json!({
             "controlPlane": {"count": count},
             "talos": {"credentialsSecretRef": {"name": secret}},
         });
+        if found.mode == Mode::Observe {
+            spec["mode"] = json!(found.mode);
+        }
         let object = object("TalosCluster", at, cluster, &spec);
         declared.objects.push(object);
     }
@@ -281,6 +306,26 @@ mod tests {
             "{notes}"
         );
         assert!(!notes.contains("secret"), "{notes}");
+    }
+
+    #[test]
+    fn observe_mode_asks_for_no_admin_role_and_changes_no_existing_cluster() {
+        for talos_access in [false, true] {
+            let mut found = Found {
+                mode: Mode::Observe,
+                talos_access,
+                ..nodes(1)
+            };
+            let declared = declare(&found, None, None).unwrap();
+            let text = format!("{} {:?}", json!(declared.objects), declared.notes);
+            for part in [r#""mode":"Observe""#, "os:reader", "os:etcd:backup"] {
+                assert!(text.contains(part), "{part}: {text}");
+            }
+            assert!(!text.contains("os:admin"), "{text}");
+            found.clusters.push(cluster(&["cp-1"]));
+            let refused = declare(&found, None, None).unwrap_err().render();
+            assert!(refused.contains("kubectl patch tcl demo"), "{refused}");
+        }
     }
 
     #[test]

@@ -67,6 +67,11 @@ pub fn is_starting(operation: &TalosOperation) -> bool {
     progressing(operation).is_some_and(|c| c.reason == OperationPhase::Pending.as_str())
 }
 
+/// Whether a rollout has finished one machine, and has not checked the next one yet.
+pub fn is_between_machines(operation: &TalosOperation) -> bool {
+    progressing(operation).is_some_and(|c| c.reason == OperationPhase::Running.as_str())
+}
+
 /// The state of the whole operation, reported under `name`.
 fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
     let (action, phase) = (action(operation), operation.phase());

@@ -4,6 +4,7 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use crate::table::Table;
 use crate::view::advice::{self, Advice};
 use crate::view::drain;
 use crate::view::operation::of_an_operation;
-use crate::view::status::{Group, etcd_word};
+use crate::view::status::{Group, etcd_word, is_cordoned};
 use crate::view::trouble;
 
 /// Returns the suggested next step, if there is one.
@@ -84,6 +85,7 @@ fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
             machine.spec.role, machine.spec.cluster_ref.name, machine.spec.address
         )),
         node_of(machine).map(|node| format!("Node {node}")),
+        is_cordoned(machine).then(|| "cordoned".to_owned()),
         (etcd.is_some() && machine.is_control_plane())
             .then(|| format!("etcd {}", etcd_word(machine, etcd))),
         version("Talos", status.and_then(|s| s.talos_version.as_ref())),
@@ -103,8 +105,6 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
     for step in &removal.steps {
         let (finished, took) = match &step.finished_at {
             Some(at) => (point(at), human(seconds_between(&step.started_at, at.0))),
-            // The step is still running. Piped output must not change as time passes.
-            None if clock.absolute => (String::new(), String::new()),
             None => (
                 String::new(),
                 format!(
@@ -126,7 +126,10 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
             of_an_operation(machine, group).or_else(|| trouble::awaiting_power_on(machine, group))
     {
         let advice = advice::of(&matter, group, format);
-        let told = [matter.headline(format), matter.cause()];
+        let mut told = vec![matter.headline(format), matter.cause()];
+        if format.is_log() {
+            told = vec![told.join(": ")];
+        }
         let last = [place(machine, group), String::new()];
         return escaped(told.into_iter().chain(last).chain(advice.lines()));
     }
@@ -138,7 +141,13 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     };
     let condition = machine.condition(type_);
     let told = condition.filter(|c| !c.message.is_empty() && c.reason != "Healthy");
-    lines.extend(told.map(|c| c.message.clone()));
+    let mut headline = headline(machine, format);
+    match told {
+        Some(told) if format.is_log() => {
+            headline = format!("{headline}: {}", printable(&told.message));
+        }
+        _ => lines.extend(told.map(|c| c.message.clone())),
+    }
     if let Some(pods) = machine
         .unready_control_plane()
         .filter(|_| !machine.is_being_deleted())
@@ -155,7 +164,8 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     if machine.is_being_deleted() {
         if let Some(removal) = status.and_then(|s| s.removal.as_ref()) {
             let table = steps(removal, clock);
-            if !table.is_empty() {
+            // In a log, each step already has its line.
+            if !table.is_empty() && !format.is_log() {
                 lines.push(String::new());
                 lines.extend(table);
             }
@@ -204,7 +214,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
             lines.extend(["To cancel the removal:".to_owned(), cancel]);
         }
     }
-    [vec![headline(machine, format)], escaped(lines)].concat()
+    [vec![headline], escaped(lines)].concat()
 }
 
 /// The output of `-o json` and `-o yaml`.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::RolloutHold;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::PROGRESSING;
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -11,8 +13,9 @@ use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
 use crate::age::{Clock, human, seconds_between};
-use crate::format::{Format, abridged};
+use crate::format::{Format, abridged, escaped};
 use crate::resources::{is_active_rollout, name_of};
+use crate::view::operation::is_between_machines;
 
 const BAR_WIDTH: usize = 20;
 
@@ -95,7 +98,8 @@ pub fn progress<'a>(
     let Machines {
         skipped, in_flight, ..
     } = Machines::of(operation);
-    if !in_flight.is_empty() {
+    // In a log, the bar must change only when a machine finishes.
+    if !in_flight.is_empty() && !clock.absolute {
         parts.push(format!("{} in flight", in_flight.len()));
     }
     let control_planes = machines.into_iter().filter(|m| m.is_control_plane());
@@ -112,6 +116,7 @@ pub fn progress<'a>(
         parts.push(format!("step {number} of 5 ({name})"));
     } else if operation.phase() == OperationPhase::Running
         && done < total
+        && !clock.absolute
         && let Some(seconds) = estimate(entries(operation), &control_planes, clock.now)
     {
         parts.push(match (seconds + 59) / 60 {
@@ -125,18 +130,52 @@ pub fn progress<'a>(
     Some(parts.join(", "))
 }
 
-/// One line for each machine that a rollout is working on.
-pub fn in_flight(operation: &TalosOperation, format: &Format) -> Vec<String> {
-    entries(operation)
-        .iter()
-        .filter(|entry| operation.is_rollout() && entry.phase == OperationPhase::Running)
-        .map(|entry| {
+/// The operation's message, unless it only repeats the line of a machine in flight.
+pub fn own_message(operation: &TalosOperation) -> Option<&str> {
+    let status = operation.status.as_ref()?;
+    let (message, progressing) = (
+        &status.message,
+        find_condition(&status.conditions, PROGRESSING),
+    );
+    let is_repeated = operation.phase() == OperationPhase::Running
+        && working(operation).any(|entry| progressing.is_some_and(|c| c.reason == entry.reason));
+    (!message.is_empty() && !is_repeated && !is_between_machines(operation))
+        .then_some(message.as_str())
+}
+
+fn working(operation: &TalosOperation) -> impl Iterator<Item = &OperationMachine> {
+    let entries = entries(operation).iter();
+    entries.filter(move |entry| operation.is_rollout() && entry.phase == OperationPhase::Running)
+}
+
+/// Renders `headline` with the progress bar and the machines in flight. A log gets a line for each
+/// step of each machine instead, and the headline only if it has news of its own.
+pub fn lines(
+    operation: &TalosOperation,
+    headline: String,
+    machines: &[TalosMachine],
+    format: &Format,
+) -> Vec<String> {
+    if !format.is_log() || !operation.is_rollout() {
+        let mut lines = vec![headline];
+        lines.extend(progress(operation, machines, format.clock));
+        lines.extend(working(operation).map(|entry| {
             let lasting = format.clock.lasting(entry.started_at.as_ref());
-            format.cut(
-                printable(&format!("  {}{lasting}: {}", entry.name, entry.message)).into_owned(),
-            )
-        })
-        .collect()
+            format!("  {}{lasting}: {}", entry.name, entry.message)
+        }));
+        return escaped(lines);
+    }
+    let total = entries(operation).len();
+    let numbered = entries(operation).iter().zip(1_usize..);
+    let mut started: Vec<_> = numbered
+        .filter(|(entry, _)| entry.phase == OperationPhase::Running || entry.phase.is_over())
+        .collect();
+    started.sort_by_key(|(entry, _)| !entry.phase.is_over());
+    let steps = started
+        .into_iter()
+        .map(|(entry, number)| format!("[{number}/{total}] {}: {}", entry.name, entry.message));
+    let has_news = own_message(operation).is_some() || operation.phase() != OperationPhase::Running;
+    escaped(steps.chain(has_news.then_some(headline)))
 }
 
 /// The seconds left, from the median time of a machine and the highest concurrency so far.

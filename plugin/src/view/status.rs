@@ -7,7 +7,9 @@ use ichor_api::cluster::{
     AbandonedRemoval, EtcdMemberStatus, EtcdStatus, LockStatus, NotWiped, RoleCounts,
 };
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{ClusterReason, READY, REMOVAL, TRANSITIONING};
+use ichor_api::conditions::{
+    ClusterReason, READY, REMOVAL, SCHEDULABLE, SchedulableReason, TRANSITIONING,
+};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::restore::HeldWork;
 use ichor_api::rollout::natural_order;
@@ -15,15 +17,18 @@ use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
 };
 use ichor_rules::count::counts_as_approved;
+use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
-use ichor_text::{count, printable};
+use ichor_text::{count, lock_holder, printable};
 use serde::Serialize;
 
 use crate::age::{Clock, seconds_between};
 use crate::format::{Format, Given, abridged, escaped};
 use crate::resources::{is_active_rollout, name_of, namespace_of, node_of};
 use crate::table::Table;
-use crate::view::operation::{action, running_operation, single_machine};
+use crate::view::advice::Advice;
+use crate::view::backup::size;
+use crate::view::operation::{action, is_between_machines, running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
 use crate::view::{advice, reachability, rollout};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -43,6 +48,8 @@ pub struct Group<'a> {
     pub name: &'a str,
     /// The TalosCluster, or `None` if the machines refer to one that does not exist.
     pub cluster: Option<&'a TalosCluster>,
+    /// Whether the TalosCluster could not be read, and so may exist.
+    pub is_cluster_unknown: bool,
     /// Its machines: control planes first, then by name.
     pub machines: Vec<&'a TalosMachine>,
     /// The cluster's operations, including finished ones.
@@ -56,6 +63,11 @@ impl<'a> Group<'a> {
         let times = since.zip(etcd.and_then(|etcd| etcd.observed_at.as_ref()));
         let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
         age.unwrap_or_default()
+    }
+
+    /// Whether the machines refer to a TalosCluster that does not exist.
+    pub fn is_orphaned(&self) -> bool {
+        self.cluster.is_none() && !self.is_cluster_unknown
     }
 
     /// The work that is held after a possible etcd restore.
@@ -109,6 +121,7 @@ pub fn group<'a>(
                 namespace: key.0,
                 name: key.1,
                 cluster: Some(cluster),
+                is_cluster_unknown: false,
                 machines: Vec::new(),
                 operations: Vec::new(),
             };
@@ -130,6 +143,7 @@ pub fn group<'a>(
                 namespace: key.0,
                 name: key.1,
                 cluster: None,
+                is_cluster_unknown: false,
                 machines: Vec::new(),
                 operations: Vec::new(),
             })
@@ -222,12 +236,19 @@ fn removal_word(machine: &TalosMachine) -> Option<String> {
 pub fn state(machine: &TalosMachine) -> String {
     match removal_word(machine) {
         Some(state) => state,
-        None if is_ready(machine) => machine
-            .unready_control_plane()
-            .map_or("Ready", |pods| &pods.reason)
-            .to_owned(),
-        None => ready_word(machine),
+        None if !is_ready(machine) => ready_word(machine),
+        None => match machine.unready_control_plane() {
+            Some(pods) => pods.reason.clone(),
+            None if is_cordoned(machine) => SchedulableReason::Cordoned.as_str().to_owned(),
+            None => "Ready".to_owned(),
+        },
     }
+}
+
+/// Whether the machine's Node was cordoned at the agent's last probe.
+pub fn is_cordoned(machine: &TalosMachine) -> bool {
+    let schedulable = machine.condition(SCHEDULABLE);
+    schedulable.is_some_and(|c| c.reason == SchedulableReason::Cordoned.as_str())
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {
@@ -316,10 +337,12 @@ fn as_of(etcd: &EtcdStatus, clock: Clock) -> String {
 pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
     match lock {
         Some(lock) if !lock.operation.is_empty() || !lock.holder.is_empty() => {
-            let operation = if lock.operation.is_empty() {
-                "an unnamed operation"
-            } else {
-                &lock.operation
+            let operation = match lock.operation.split(' ').collect::<Vec<_>>()[..] {
+                [purpose, "of", kind, name] => {
+                    format!("while {}", lock_holder(purpose, kind, name))
+                }
+                [""] => "by an unnamed operation".to_owned(),
+                _ => format!("by {}", lock.operation),
             };
             let agent = if lock.holder.is_empty() {
                 String::new()
@@ -327,7 +350,7 @@ pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
                 format!(" (agent {})", lock.holder)
             };
             format!(
-                "held by {operation}{}{agent}",
+                "held{} {operation}{agent}",
                 clock.lasting(lock.since.as_ref())
             )
         }
@@ -367,6 +390,40 @@ fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<Strin
         format!("Lock:            {lock}"),
         format!("Transition:      {}", transition_line(cluster, clock)),
     ]
+}
+
+/// The size of each etcd database, if `wide` or if one is close to its quota.
+fn databases(etcd: &EtcdStatus, here: &str, format: &Format, wide: bool) -> Vec<String> {
+    let members = etcd.members.iter();
+    let sizes: Vec<_> = members
+        .filter_map(|member| Some((&member.name, member.database?)))
+        .collect();
+    let is_full = sizes
+        .iter()
+        .any(|(_, database)| Fullness::of(database.size, database.quota) > Fullness::Normal);
+    let mut lines = Vec::new();
+    // A log would get new lines at each probe.
+    if (wide || is_full) && !format.is_log() {
+        for (name, database) in sizes {
+            let label = if lines.is_empty() {
+                "etcd database:"
+            } else {
+                ""
+            };
+            let share = percent(database.size, database.quota);
+            let share = share.map_or_else(String::new, |share| format!(", {share}% of the quota"));
+            lines.push(format!(
+                "{label:17}{name}: {} ({} in use){share}",
+                size(database.size),
+                size(database.size_in_use)
+            ));
+        }
+    }
+    if is_full {
+        let text = "etcd is close to its quota. For the steps to make room:";
+        lines.extend(Advice::run(text, Command::new("kubectl ichor doctor"), here).lines());
+    }
+    escaped(lines)
 }
 
 /// Builds the table of `machines`. `wide` adds more columns.
@@ -585,14 +642,20 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             lines.push(String::new());
         }
         let all = trouble::matters(group);
-        let matters = trouble::merged(&all, group);
-        lines.push(verdict(group, &matters, format));
+        let mut matters = trouble::merged(&all, group);
+        // The progress bar already shows the rollout.
+        matters.retain(|m| !matches!(m.subject, Subject::Operation(o) if is_between_machines(o)));
+        // A log would call the cluster healthy again after each machine of a rollout.
+        let is_filler = format.is_log()
+            && group.operations.iter().any(|o| is_between_machines(o))
+            && !matters.iter().any(|matter| matter.needs_action(group));
+        if !is_filler {
+            lines.push(verdict(group, &matters, format));
+        }
         lines.extend(group.cluster.and_then(super::upgrade::versions));
         for operation in group.operations.iter().filter(|o| is_active_rollout(o)) {
             let bar = rollout::progress(operation, group.machines.iter().copied(), format.clock);
-            lines.extend(
-                bar.map(|bar| format.cut(format!("  {}: {bar}", name_of(&operation.metadata)))),
-            );
+            lines.extend(bar.map(|bar| format!("  {}: {bar}", name_of(&operation.metadata))));
         }
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
@@ -607,8 +670,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 matter.cause()
             };
             let colon = if message.is_empty() { "" } else { ": " };
-            let line = format!("  {}{colon}{message}", matter.headline(format));
-            lines.push(if wide { line } else { format.cut(line) });
+            lines.push(format!("  {}{colon}{message}", matter.headline(format)));
         }
         if let more @ 1.. = matters.len().saturating_sub(shown) {
             lines.push(format!("  and {more} more"));
@@ -635,11 +697,20 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         }
         let status = group.cluster.and_then(|cluster| cluster.status.as_ref());
         let etcd = status.and_then(|status| status.etcd.as_ref());
+        if let Some(etcd) = etcd {
+            lines.extend(databases(
+                etcd,
+                &format.given.at(group.namespace),
+                format,
+                wide,
+            ));
+        }
         let is_quiet = |machine: &&TalosMachine| {
             let name = name_of(&machine.metadata);
             !wide
                 && machine.spec.role == MachineRole::Worker
                 && is_ready(machine)
+                && !is_cordoned(machine)
                 && !all.iter().any(|matter| {
                     matter.on.name == name
                         && (matter.needs_action(group)
@@ -734,6 +805,8 @@ struct MachineReport<'a> {
     ready: String,
     etcd: &'static str,
     removal: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    cordoned: bool,
 }
 
 #[derive(Serialize)]
@@ -777,6 +850,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
                 ready: ready_word(machine),
                 etcd: etcd_word(machine, etcd),
                 removal: removal_word(machine),
+                cordoned: is_cordoned(machine),
             })
             .collect(),
         going_on: trouble::going_on(group)

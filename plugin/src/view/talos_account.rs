@@ -1,5 +1,7 @@
 //! Talos ServiceAccounts, for which Talos issues and renews a talosconfig.
 
+use ichor_api::cluster::Mode;
+use ichor_rules::roles::needed_for;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::{Value, json};
@@ -40,8 +42,18 @@ pub fn rejection(account: &Value, control_planes: &[&str], flags: &str) -> Optio
             commands: vec![kubectl("describe")],
         });
     }
+    let asked = account["spec"]["roles"].as_array();
+    let mode = if asked.is_some_and(|asked| !asked.contains(&json!("os:admin"))) {
+        Mode::Observe
+    } else {
+        Mode::Manage
+    };
+    let granted = match mode {
+        Mode::Manage => "os:admin, which is root on all machines",
+        Mode::Observe => "os:etcd:backup, which can copy all of etcd",
+    };
     let mut field =
-        json!({"allowedRoles": ["os:admin"], "allowedKubernetesNamespaces": [namespace]});
+        json!({"allowedRoles": needed_for(mode), "allowedKubernetesNamespaces": [namespace]});
     let mut document = field.clone();
     field["enabled"] = json!(true);
     let field = json!({"machine": {"features": {"kubernetesTalosAPIAccess": field}}});
@@ -54,7 +66,7 @@ pub fn rejection(account: &Value, control_planes: &[&str], flags: &str) -> Optio
     Some(Rejection {
         message: format!(
             "{cause}.\n\
-             Warning: the patch below also gives os:admin, which is root on all machines, to every namespace that is already allowed.\n\
+             Warning: the patch below also gives {granted}, to every namespace that is already allowed.\n\
              To use a Secret instead, run \"{delete}\", then \"kubectl ichor doctor{flags}\".\n\
              Talos accepts only the form of the patch that the machine configuration already uses:"
         ),

@@ -112,11 +112,12 @@ fn busy_cluster_status_fits_each_width() {
     };
     for width in [80, 120, 200] {
         let lines = status::lines(&groups, &at(width, false), false);
+        let text = ichor_text::wrap::wrap(&joined(&lines), width);
         assert!(
-            lines.iter().all(|line| line.chars().count() <= width),
-            "{lines:#?}"
+            text.lines().all(|line| line.chars().count() <= width),
+            "{text}"
         );
-        insta::assert_snapshot!(joined(&lines));
+        insta::assert_snapshot!(text);
     }
     let coloured = joined(&status::lines(&groups, &at(80, true), false));
     assert!(
@@ -296,6 +297,62 @@ fn status_reports_unhealthy_etcd() {
     let machines = names.map(control_plane);
     let groups = status::group(&clusters, &machines, None);
     insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
+}
+
+#[test]
+fn status_shows_the_size_of_etcd_when_it_nears_the_quota() {
+    let shown = |mebibytes: i64, format: &Format, wide| {
+        let mut cluster = cluster(&["cp-1"]);
+        let etcd = cluster.status.as_mut().unwrap().etcd.as_mut().unwrap();
+        etcd.members[0].database = Some(ichor_api::cluster::EtcdDatabase {
+            size: mebibytes << 20,
+            size_in_use: 100 << 20,
+            quota: Some(1000 << 20),
+        });
+        let groups = status::group([&cluster], [], None);
+        let text = joined(&status::lines(&groups, format, wide));
+        let sizes = format!("cp-1: {mebibytes}Mi (100Mi in use), {}%", mebibytes / 10);
+        (text.contains(&sizes), text.contains("close to its quota"))
+    };
+    let log = Format {
+        clock: clock().for_lines(),
+        ..format()
+    };
+    assert_eq!(shown(200, &format(), false), (false, false));
+    assert_eq!(shown(200, &format(), true), (true, false));
+    assert_eq!(shown(750, &format(), false), (true, true));
+    assert_eq!(shown(750, &log, true), (false, true));
+}
+
+#[test]
+fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
+    let names = ["cp-1", "cp-2", "cp-3"];
+    let (cluster, machines) = (cluster(&names), names.map(control_plane));
+    let filler = "checking the remaining machines";
+    let operation: TalosOperation = serde_json::from_value(json!({
+        "metadata": {"name": "rolling", "namespace": "default"},
+        "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "controlplane"}}},
+        "status": {
+            "phase": "Running", "message": filler,
+            "conditions": [{"type": "Progressing", "status": "True", "reason": "Running", "message": filler, "lastTransitionTime": ago(1)}],
+            "machines": [{"name": "cp-1", "phase": "Complete", "message": "rebooted"}, {"name": "cp-2", "phase": "Pending"}],
+        },
+    }))
+    .unwrap();
+    let log = Format {
+        clock: clock().for_lines(),
+        ..format()
+    };
+    let groups = status::group_all([&cluster], &machines, [&operation], None);
+    let text = joined(&status::lines(&groups, &log, false));
+    assert!(
+        text.starts_with("  rolling: [") && !text.contains(filler),
+        "{text}"
+    );
+    assert_eq!(
+        super::rollout::lines(&operation, filler.to_owned(), &machines, &log),
+        ["[1/2] cp-1: rebooted"]
+    );
 }
 
 #[test]
@@ -527,12 +584,23 @@ fn finished_removals_are_listed_most_recent_first() {
     );
     let removals = history::entries(&clusters, &[]);
     assert_eq!(
-        history::lines(&removals, clock()),
+        history::lines(&removals, &format()),
         [
             "NAMESPACE   CLUSTER   MACHINE   OUTCOME     TOOK    AGE    USER        TYPE      DETAILS",
             "default     demo      cp-2      TakenBack   3m12s   60s    <unknown>   Removal   <none>",
             "default     edge      w-1       NotWiped    3m12s   120m   bob         Removal   <none>",
             "default     demo      cp-1      Wiped       3m12s   25h    alice       Removal   <none>",
+        ]
+    );
+    let narrow = Format {
+        width: Some(80),
+        ..format()
+    };
+    assert_eq!(
+        history::lines(&removals[..1], &narrow),
+        [
+            "MACHINE   OUTCOME     TOOK    AGE   USER        TYPE      DETAILS",
+            "cp-2      TakenBack   3m12s   60s   <unknown>   Removal   <none>",
         ]
     );
     let document = serde_json::to_value(&removals).unwrap();

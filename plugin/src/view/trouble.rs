@@ -10,7 +10,7 @@ use ichor_api::conditions::{
 use ichor_api::machine::DrainStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
-use ichor_api::{Condition, ConditionStatus, TalosMachine, TalosOperation};
+use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
@@ -228,6 +228,19 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     message: format!("the agent has not started the removal of {name}"),
                 },
             }
+        } else if group.is_orphaned() && !machine.spec.approved && !machine.spec.rejected {
+            // The agent reports this only after the approval.
+            Activity {
+                kind: "TalosMachine",
+                name: name.to_owned(),
+                reason: MachineReadyReason::ClusterMissing.as_str().to_owned(),
+                moving: false,
+                since: None,
+                message: format!(
+                    "TalosCluster {} does not exist in namespace {}",
+                    group.name, group.namespace
+                ),
+            }
         } else if let Some(matter) =
             of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
         {
@@ -392,6 +405,26 @@ fn missing(group: &Group<'_>) -> Option<Activity> {
     })
 }
 
+/// Warnings for a prompt, about the state of a cluster that can block the work to be confirmed.
+pub fn obstacles(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
+    use ClusterReason::{AbandonedRemoval, NoMachines, NotWipedSeenAgain};
+    let blocks = |matter: &Trouble<'_>| match ClusterReason::parse(&matter.on.reason) {
+        Some(reason) => !matches!(reason, AbandonedRemoval | NoMachines | NotWipedSeenAgain),
+        None => matches!(
+            Reason::parse(&matter.on.reason),
+            Some(Reason::Restored | Reason::ObserveMode)
+        ),
+    };
+    let groups = super::status::group([cluster], [], None);
+    let found = groups.iter().flat_map(|group| {
+        let own = clusters_own(group).into_iter().filter(blocks);
+        agent(group, clock).into_iter().chain(own)
+    });
+    found
+        .map(|matter| format!("Warning: this may be blocked: {}", matter.cause()))
+        .collect()
+}
+
 fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let Some(status) = group.cluster.and_then(|cluster| cluster.status.as_ref()) else {
         return Vec::new();
@@ -416,6 +449,7 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     {
         found.push(from_condition("TalosCluster", group.name, between, true));
     }
+    found.extend(super::mode::activity(group));
     let backup = group.cluster.and_then(super::backup::problem);
     found.extend(backup.map(|problem| from_condition("TalosCluster", group.name, problem, false)));
     if let Some(teardown) = &status.teardown {

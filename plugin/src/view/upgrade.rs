@@ -30,7 +30,7 @@ pub struct Preview {
     /// Holds and safety rules that stop the upgrade until somebody acts.
     holds: Vec<String>,
     /// What the upgrade may wait for.
-    notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl Preview {
@@ -217,6 +217,10 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         abridged(&ignoring, SHOWN)
     );
     let notes = [
+        (
+            cluster.is_observed(),
+            "Nothing starts while spec.mode is Observe.",
+        ),
         (!ignoring.is_empty() && plan.reboots() > 0, ignores.as_str()),
         (!unready.is_empty(), waits.as_str()),
         (

@@ -41,8 +41,10 @@ pub struct Call<'a> {
     pub content: Option<&'a Content>,
     /// For [`Action::Approve`]: the user-confirmed fingerprint of a machine in maintenance mode.
     pub fingerprint: Option<&'a str>,
-    /// For [`Action::Upgrade`]: the new target versions.
+    /// For [`Action::Upgrade`] and [`Action::Extensions`]: the new versions or installers.
     pub versions: &'a [Change],
+    /// The value from which the new one was computed. The object must still have it.
+    pub base: Option<&'a Change>,
     /// `--override`.
     pub override_asked: bool,
     /// Whether the API server validates the write without persisting it. Nothing is proposed.
@@ -205,6 +207,19 @@ impl<'a> Run<'a> {
             &flags,
         )
         .map_err(boxed)?;
+        if let Some(base) = call.base
+            && !wanted.is_live
+            && !base.is_made(&gathered.object)
+        {
+            return Err(boxed(Error::Failed {
+                what: format!(
+                    "{} {} was not updated, because {base} changed while the command ran",
+                    call.action.kind(),
+                    call.name
+                ),
+                next: "Run the command again.".to_owned(),
+            }));
+        }
         let wanted = match call.fingerprint {
             Some(fingerprint) => wanted.joining(fingerprint, &gathered.object),
             None => wanted,

@@ -32,11 +32,13 @@ pub enum Action {
     Pause,
     /// `spec.rollout.paused` of a TalosCluster becomes false.
     Resume,
+    /// `spec.upgrades.installers` of a TalosCluster is set to change system extensions.
+    Extensions,
 }
 
 impl Action {
     /// Every action.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Approve,
         Self::Reject,
         Self::UpdatePatch,
@@ -45,6 +47,7 @@ impl Action {
         Self::Upgrade,
         Self::Pause,
         Self::Resume,
+        Self::Extensions,
     ];
 
     /// The verb in Events, records and branch names.
@@ -52,7 +55,9 @@ impl Action {
         match self {
             Self::Approve => "approve",
             Self::Reject => "reject",
-            Self::UpdatePatch | Self::Upgrade | Self::Pause | Self::Resume => "update",
+            Self::UpdatePatch | Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => {
+                "update"
+            }
             Self::DeletePatch | Self::DeleteMachine => "delete",
         }
     }
@@ -62,7 +67,7 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "talosmachines",
             Self::UpdatePatch | Self::DeletePatch => "talosconfigpatches",
-            Self::Upgrade | Self::Pause | Self::Resume => "talosclusters",
+            Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => "talosclusters",
         }
     }
 
@@ -71,7 +76,7 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "TalosMachine",
             Self::UpdatePatch | Self::DeletePatch => "TalosConfigPatch",
-            Self::Upgrade | Self::Pause | Self::Resume => "TalosCluster",
+            Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => "TalosCluster",
         }
     }
 
@@ -427,7 +432,8 @@ fn edit(snapshot: &Snapshot<'_>) -> Edit {
         | Action::UpdatePatch
         | Action::Upgrade
         | Action::Pause
-        | Action::Resume => Edit::SetFields,
+        | Action::Resume
+        | Action::Extensions => Edit::SetFields,
         Action::DeletePatch => Edit::RemoveDocument,
         Action::DeleteMachine => match snapshot.allow_delete {
             AllowDelete {

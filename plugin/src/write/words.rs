@@ -26,6 +26,7 @@ pub fn words(action: Action) -> Words {
         Action::Reject => ("reject", "rejected", "is already rejected"),
         Action::UpdatePatch => ("update-patch", "updated", "unchanged"),
         Action::Upgrade => ("upgrade", "updated", "unchanged"),
+        Action::Extensions => ("extensions", "updated", "unchanged"),
         Action::Pause => ("pause", "paused", "is already paused"),
         Action::Resume => ("resume", "resumed", "is not paused"),
         Action::DeletePatch => ("delete-patch", "deleted", "is already being deleted"),

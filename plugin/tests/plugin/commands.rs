@@ -264,7 +264,7 @@ fn blocked_removal_writes_nothing_without_wait() {
     assert_eq!(ran.code, 4, "{ran:?}");
     assert!(server.writes().is_empty());
     assert!(ran.out.starts_with("Not yet: "), "{}", ran.out);
-    let next = "\n  kubectl ichor init --apply";
+    let next = "\n  kubectl ichor add NAME --address ADDRESS --role controlplane --of demo";
     assert!(ran.err.contains(next), "{}", ran.err);
     let ran = ichor(&server, "remove cp-1 --yes --wait");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -597,7 +597,9 @@ fn completion_offers_live_names_and_no_files() {
         .collect();
     assert_eq!(
         words,
-        ["remove", "replace", "reboot", "resume", "reject", ":4"]
+        [
+            "remove", "replace", "reset", "reboot", "resume", "reject", "report", ":4"
+        ]
     );
     // Names complete in any position, and also after `override`.
     for line in [

@@ -105,6 +105,61 @@ fn the_plan_classifies_each_path_and_writes_nothing() {
 }
 
 #[test]
+fn the_plan_shows_a_deletion_once_and_as_a_deletion() {
+    let cluster = Cluster::start();
+    for (text, path) in [
+        (
+            "machine: {sysctls: {a: {$patch: delete}}}",
+            "machine.sysctls[a]",
+        ),
+        (
+            "machine: {time: {servers: {$patch: delete}}}",
+            "machine.time",
+        ),
+        (
+            "{apiVersion: v1alpha1, kind: KubeletConfig, $patch: delete}",
+            "KubeletConfig",
+        ),
+    ] {
+        let patch = manifest("a", json!({"target": {"role": "worker"}, "patch": text}));
+        assert_eq!(planned(&cluster, &patch, "path")[1], json!([path]));
+        assert_eq!(planned(&cluster, &patch, "action")[1], json!(["Delete"]));
+    }
+}
+
+#[test]
+fn the_plan_predicts_that_a_running_worker_gets_no_no_execute_taint() {
+    let cluster = Cluster::start();
+    for (role, effect, action) in [
+        ("worker", "NoExecute", "Held"),
+        ("worker", "NoSchedule", "Set"),
+        ("controlplane", "NoExecute", "Set"),
+    ] {
+        let text = format!("machine: {{nodeTaints: {{a: 'b:{effect}'}}}}");
+        let patch = manifest("a", json!({"target": {"role": role}, "patch": text}));
+        assert_eq!(planned(&cluster, &patch, "action")[1], json!([action]));
+        let out = plan(&cluster, 0, patch, "").out;
+        assert_eq!(out.contains("NoSchedule"), action == "Held", "{out}");
+    }
+}
+
+#[test]
+fn the_plan_repeats_a_reported_hold_until_the_patch_is_edited() {
+    let cluster = Cluster::start();
+    let held = json!({"map": "machine.sysctls", "key": "vm.swappiness", "value": "10",
+        "patch": "p1", "reason": "Unsupported", "message": "too large"});
+    let status = json!({"status": {"heldChanges": [held]}});
+    cluster.patch("talosmachines/w-1", status);
+    let mut patch = cluster.get(P1);
+    assert_eq!(
+        planned(&cluster, &patch, "action"),
+        json!([["w-1"], ["Held"]])
+    );
+    patch["spec"]["priority"] = json!(7);
+    assert_eq!(planned(&cluster, &patch, "action")[1], json!(["Set"]));
+}
+
+#[test]
 fn the_plan_names_the_invalid_field_of_a_manifest() {
     let cluster = Cluster::start();
     let valid = json!({"target": {"role": "worker"}, "patch": "machine: {sysctls: {a: b}}"});

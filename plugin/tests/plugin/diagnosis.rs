@@ -11,6 +11,7 @@ use crate::support::{Ran, Server, State, ichor, refusal, status};
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/ichor-system/deployments/ichor-agent";
 const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor";
 const PODS: &str = "/api/v1/namespaces/ichor-system/pods";
+const POOLS: &str = "/apis/example.com/v1/namespaces/a/pools";
 const HOUR: i64 = 3600;
 
 pub fn ago(seconds: i64) -> String {
@@ -528,6 +529,7 @@ fn doctor_prints_the_role_that_a_health_check_needs() {
                 "/apis/example.com/v1",
                 json!({"resources": resources}),
             );
+            put(state, POOLS, list(&[json!({})]));
             state.fault = Some(Box::new(move |asked| {
                 let expected = json!({"verb": "list", "group": "example.com", "resource": "pools", "namespace": "a"});
                 (asked.body["spec"]["resourceAttributes"] == expected)
@@ -549,4 +551,48 @@ fn doctor_prints_the_role_that_a_health_check_needs() {
             !allowed
         );
     }
+}
+
+#[test]
+fn doctor_reports_a_health_check_that_matches_nothing() {
+    let more = json!({"metadata": {"continue": "next"}, "items": []});
+    let forbidden = status(403, "Forbidden", "no");
+    for (allow_empty, has_namespace, first_page, expected, text) in [
+        (false, true, (200, list(&[])), "Wrong", "set allowEmpty"),
+        (true, true, (200, list(&[])), "Ok", "no object matches"),
+        (false, false, (200, list(&[])), "Wrong", "does not exist"),
+        (true, false, (200, list(&[])), "Warning", "always passes"),
+        (false, true, (200, more), "Ok", "can list"),
+        (false, true, (403, forbidden), "Warning", "is unknown"),
+    ] {
+        let server = installed(|state| {
+            let check = json!({"apiVersion": "example.com/v1", "kind": "Pool", "namespace": "a",
+                "name": "main", "selector": "tier=1", "expression": "true", "allowEmpty": allow_empty});
+            state.cluster.as_mut().unwrap()["spec"]["rollout"] = json!({"healthChecks": [check]});
+            let pools = json!({"name": "pools", "kind": "Pool", "namespaced": true});
+            put(state, "/apis/example.com/v1", json!({"resources": [pools]}));
+            put(state, POOLS, list(&[json!({})]));
+            if has_namespace {
+                put(state, "/api/v1/namespaces/a", json!({}));
+            }
+            at_first(state, vec![(POOLS, first_page.0, first_page.1)]);
+        });
+        let checks = document(&server, "doctor", if expected == "Wrong" { 4 } else { 0 });
+        let check = item(
+            &checks,
+            "check",
+            "health check Pool a/main with labels tier=1",
+        );
+        assert_eq!(check["state"], expected, "{check}");
+        assert!(check["message"].as_str().unwrap().contains(text), "{check}");
+        let selectors = "labelSelector=tier%3D1&fieldSelector=metadata.name%3Dmain";
+        assert!(server.asked().iter().any(|a| a.uri.contains(selectors)));
+    }
+}
+
+#[test]
+fn doctor_warns_about_a_cluster_without_backups_and_succeeds() {
+    let checks = document(&installed(|_| {}), "doctor", 0);
+    let check = item(&checks, "check", "backups of demo in default");
+    assert_eq!(check["state"], "Warning");
 }

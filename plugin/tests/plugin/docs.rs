@@ -18,6 +18,10 @@ const TYPING: [&str; 3] = [
     "tests/tests/e2e/bed_playground.rs",
 ];
 
+/// The sections that `make cluster-test` runs. An empty heading stands for the whole page.
+const ON_REAL_TALOS: [(&str, &str); 2] =
+    [("docs/install.md", "Install"), ("docs/rotate-ca.md", "")];
+
 /// Documented commands that no test runs verbatim, each with the reason.
 const NOT_TYPED: [(&str, &str); 9] = [
     (
@@ -58,14 +62,20 @@ fn every_documented_command_is_tested_or_exempt() {
     let mut named: BTreeSet<&str> = BTreeSet::new();
     for page in pages::pages() {
         let name = page.strip_prefix(pages::root()).unwrap().display();
-        for (heading, command) in pages::commands(&read(&page)) {
+        let text = read(&page);
+        for (heading, command) in pages::commands(&text) {
             let not_typed = NOT_TYPED
                 .iter()
                 .find(|(begin, _)| command.starts_with(begin));
             named.extend(not_typed.map(|(begin, _)| *begin));
             let arguments = command.strip_prefix("make ");
             let target = arguments.and_then(|words| words.split_whitespace().next());
+            // tests/tests/e2e/manual.rs runs the commands that are shown with their output.
             let known = not_typed.is_some()
+                || text.contains(&format!("$ {command}\n"))
+                || ON_REAL_TALOS
+                    .iter()
+                    .any(|(path, under)| page.ends_with(path) && heading.starts_with(under))
                 || command.starts_with("kubectl ichor")
                 || target.is_some_and(|target| makefile.contains(&format!("\n{target}:")))
                 || tests.contains(&format!(r#""{name}", "{heading}""#));

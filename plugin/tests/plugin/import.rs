@@ -505,6 +505,17 @@ fn malformed_talconfigs_are_refused() {
 }
 
 #[test]
+fn an_import_without_patches_gives_no_advice_about_them() {
+    let files = Files::new(&[("all/w-1.yaml", "machine: {type: worker}")]);
+    let ran = files.import("--rendered DIR/all --of demo --base-dir DIR/bases");
+    assert!(
+        ran.err
+            .ends_with("Generated 0 TalosConfigPatches for TalosCluster demo.\n"),
+        "{ran:?}"
+    );
+}
+
+#[test]
 fn rendered_configurations_print_no_credentials() {
     let files = Files::new(&[(
         "all/w-1.yaml",

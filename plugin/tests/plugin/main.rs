@@ -5,6 +5,7 @@
 mod support;
 
 mod backup;
+mod command_line;
 mod commands;
 mod config;
 mod connection;
@@ -12,12 +13,15 @@ mod diagnosis;
 mod docs;
 mod gated;
 mod import;
+mod lifecycle;
 mod operations;
 mod output_formats;
 mod reference;
 mod released;
 mod replacing;
+mod report;
 mod rollouts;
+mod terminal;
 mod untrusted_text;
 mod upgrade;
 mod write_plan;

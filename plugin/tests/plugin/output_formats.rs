@@ -18,7 +18,15 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("doctor", &["--timeout=0"], false),
     (
         "status",
-        &["", "demo", "w-1", "gone", "tcp/p1", "cp-new -w"],
+        &[
+            "",
+            "demo",
+            "w-1",
+            "gone",
+            "tcp/p1",
+            "top/paused",
+            "cp-new -w",
+        ],
         false,
     ),
     ("why", &["", "tcp/p1", "w-1"], false),
@@ -65,6 +73,34 @@ const CASES: &[(&str, &[&str], bool)] = &[
         ],
         true,
     ),
+    (
+        "add",
+        &[
+            "w-3 --address 192.0.2.30 --role worker -y",
+            "w-3 --address 192.0.2.30 --role worker --dry-run=server",
+        ],
+        true,
+    ),
+    ("reset", &["w-1 -y", "w-1 -y -w", "w-1 --dry-run"], true),
+    (
+        "rollback",
+        &["w-1 -y", "--all -w -y", "w-1 --dry-run=server"],
+        true,
+    ),
+    ("report", &["--file FILE.report"], false),
+    ("config update-patch", &["p1 -f FILE"], true),
+    ("config delete-patch", &["p1"], true),
+    ("extensions list", &["", "--available --factory URL"], false),
+    (
+        "extensions add",
+        &["zfs --machine w-1 --queue --factory URL"],
+        true,
+    ),
+    (
+        "extensions remove",
+        &["zfs --machine w-1 --factory URL"],
+        true,
+    ),
     ("shutdown", &["w-1", "w-1 --dry-run"], true),
     ("pause", &["rolling", "tcl/demo"], true),
     ("resume", &["w-2", "tcl/demo --yes", "--skip w-1"], true),
@@ -105,6 +141,10 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
     std::fs::write(&file, "machine: {sysctls: {vm.swappiness: \"20\"}}\n").unwrap();
     let at = "2026-01-02T00:00:00Z";
     let mut failures = Vec::new();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let factory = runtime
+        .block_on(ichor_image_factory::Factory::default().serve())
+        .unwrap();
     for (command, variants, changes) in CASES {
         for arguments in *variants {
             let cluster = Cluster::start();
@@ -112,6 +152,16 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
             crate::backup::configure(&cluster);
             if matches!(*command, "pause" | "resume" | "status" | "why") {
                 cluster.roll(json!({}));
+            }
+            if command.starts_with("extensions") {
+                let repository =
+                    format!("factory.test/installer/{}", ichor_upgrade::EMPTY_SCHEMATIC);
+                let installers = ["controlplane", "worker"]
+                    .map(|role| json!({"target": {"role": role}, "repository": repository}));
+                cluster.patch("talosclusters/demo", json!({"spec": {"talos": {"version": "v1.14.1"}, "upgrades": {"installers": installers}}}));
+            }
+            if *command == "rollback" {
+                crate::lifecycle::upgraded(&cluster, "w-1", "v1.14.1");
             }
             cluster.patch(
                 "talosmachines/cp-new",
@@ -123,7 +173,9 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
                 "talosclusters/demo",
                 json!({"status": {"removals": [removal], "restoreDetection": hold}}),
             );
-            let arguments = arguments.replace("FILE", file.to_str().unwrap());
+            let arguments = arguments
+                .replace("URL", &factory.url)
+                .replace("FILE", file.to_str().unwrap());
             let words = format!("{command} {arguments} -o {format}");
             let ran = ichor(&cluster.server, &words);
             if !is_right(&ran, *changes, &cluster) {

@@ -75,7 +75,8 @@ fn page() -> String {
     let mut blocks = vec![
         "# CLI reference".to_owned(),
         format!("<!-- Generated from the plugin's help. To update: {UPDATE} -->"),
-        "See [Use the CLI](../cli.md) for exit codes, output formats and permissions.".to_owned(),
+        "See [Plugin behavior](plugin.md) for exit codes, output formats and permissions."
+            .to_owned(),
         format!(
             "Commands: {}. All accept the [global flags](#global-flags).",
             links.join(", ")
@@ -86,10 +87,10 @@ fn page() -> String {
             "{} {path}",
             if path.contains(' ') { "###" } else { "##" }
         ));
-        blocks.push(format!(
-            "{}.",
-            command.get_about().expect("every command has help")
-        ));
+        let about = command.get_long_about().or(command.get_about());
+        let about = about.expect("every command has help").to_string();
+        let paragraphs = about.split("\n\n").map(|text| text.trim_end_matches('.'));
+        blocks.extend(paragraphs.map(|text| format!("{}.", text.replace("***", "`***`"))));
         blocks.push(format!("```text\n{}\n```", command.render_usage()));
         blocks.extend(table(&command, false));
         if let Some(examples) = command.get_after_help() {

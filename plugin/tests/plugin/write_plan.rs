@@ -302,7 +302,11 @@ fn words(row: Row) -> ([&'static str; 5], [&'static str; 4]) {
     let action = match row.action {
         Action::Approve => "approve",
         Action::Reject => "reject",
-        Action::UpdatePatch | Action::Upgrade | Action::Pause | Action::Resume => "update",
+        Action::UpdatePatch
+        | Action::Upgrade
+        | Action::Pause
+        | Action::Resume
+        | Action::Extensions => "update",
         Action::DeletePatch => "patch",
         Action::DeleteMachine => "machine",
     };
@@ -376,7 +380,7 @@ fn look_up<'t>(
 #[test]
 fn every_combination_matches_one_line_of_the_table() {
     let rows = every_row();
-    assert_eq!(rows.len(), 8 * 4 * 4 * 5 * 4 * 6 * 2);
+    assert_eq!(rows.len(), 9 * 4 * 4 * 5 * 4 * 6 * 2);
     let (mut lines, mut edits) = (BTreeSet::new(), BTreeSet::new());
     for row in rows {
         let (of_table, of_edits) = words(row);
@@ -502,7 +506,9 @@ fn override_reviews_the_exact_object_and_deletions_set_allow_delete() {
         let resource = match row.action {
             Action::Approve | Action::Reject | Action::DeleteMachine => "talosmachines",
             Action::UpdatePatch | Action::DeletePatch => "talosconfigpatches",
-            Action::Upgrade | Action::Pause | Action::Resume => "talosclusters",
+            Action::Upgrade | Action::Pause | Action::Resume | Action::Extensions => {
+                "talosclusters"
+            }
         };
         let expected = AccessReview {
             verb: "override",
@@ -644,7 +650,7 @@ fn audit_action_names_match_the_specification() {
         .map(|action| (action.audit(false), action.audit(true)))
         .collect();
     let expected = [
-        "approve", "reject", "update", "delete", "delete", "update", "pause", "resume",
+        "approve", "reject", "update", "delete", "delete", "update", "pause", "resume", "update",
     ]
     .map(|verb| (verb.to_owned(), format!("{verb}-override")));
     assert_eq!(names, expected);

@@ -9,7 +9,7 @@ use ichor_api::operation::OperationAdmission;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::resources::{BUDGET, OPERATION, POD, Resource};
+use super::resources::{BUDGET, MACHINE, OPERATION, POD, Resource};
 use super::select::{Selector, items, merge, selects, text};
 use crate::clock;
 
@@ -192,7 +192,14 @@ impl Store {
         let is_from_agent = metadata["annotations"].get(names::AUTOMATIC).is_some()
             || metadata["generateName"] == "revert-";
         if resource == OPERATION && !is_from_agent && !self.has_old_webhook {
-            object["status"] = json!({"admission": OperationAdmission::by("admin")});
+            let node = &object["spec"]["node"];
+            let machine = self.get(MACHINE, namespace, text(&node["machineRef"]["name"]));
+            let machine = machine.ok().filter(|_| node["action"] == "Reset");
+            let admission = OperationAdmission {
+                machine_uid: machine.map(|m| m.uid().to_owned()).unwrap_or_default(),
+                ..OperationAdmission::by("admin")
+            };
+            object["status"] = json!({"admission": admission});
         }
         Ok(self.commit(resource, None, Some(object)))
     }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::procedures::{self, Request};
 use crate::api::resources::{MACHINE, OPERATION, POD};
-use crate::api::text;
+use crate::api::{items, text};
 use crate::clock;
 use crate::world::{Topology, World};
 
@@ -41,6 +41,8 @@ pub enum Disturbance {
     PeerDeath,
     InstallerFailsLate,
     FallbackBoot,
+    /// Switches to `Observe` mode for ten minutes, which is longer than a trial.
+    Observe,
 }
 
 impl Disturbance {
@@ -65,6 +67,7 @@ impl Disturbance {
             Self::PeerDeath,
             Self::InstallerFailsLate,
             Self::FallbackBoot,
+            Self::Observe,
         ];
         let requests = Request::ALL
             .into_iter()
@@ -99,7 +102,8 @@ impl Disturbance {
             | Self::LeaderEviction
             | Self::ApiOutage
             | Self::LostResponse
-            | Self::PowerCut => true,
+            | Self::PowerCut
+            | Self::Observe => true,
             Self::Death => {
                 has_peers && !matches!(procedure, ReplaceControlPlane | Request::ReplaceWorker)
             }
@@ -111,7 +115,7 @@ impl Disturbance {
         }
     }
 
-    /// A call takes milliseconds, so only an interruption of the agent can tell its three moments
+    /// A call takes milliseconds, so only an interruption of the agent or a new mode can tell its three moments
     /// apart: after the intent is stored, after the call has arrived, and after the result is stored.
     pub fn fits_phase(self, phase: &str) -> bool {
         let is_within_call = phase.starts_with("intent-") || phase.starts_with("call-");
@@ -120,6 +124,7 @@ impl Disturbance {
                 is_within_call || phase == "cordon"
             }
             Self::LostResponse => phase.starts_with("intent-"),
+            Self::Observe => true,
             Self::Pause | Self::Cancel | Self::CancelAndBootPatch if phase == super::START => false,
             _ => !is_within_call,
         }
@@ -207,6 +212,7 @@ impl Disturbance {
                     world.machine(subject).fault(method, Fault::AnswerLate);
                 }
             }
+            Self::Observe => observe(world).await,
             Self::PowerCut => power_cut(world, subject).await,
             Self::PeerPowerCut => power_cut(world, peer).await,
             Self::PeerApiServersDown => {
@@ -277,6 +283,38 @@ impl Disturbance {
                 clock::seconds(10).await;
                 world.sim.registry().set_fault("v1.14.2", None);
             }
+        }
+    }
+}
+
+/// The monitor checks what happens once the condition `Observing` is True.
+async fn observe(world: &World) {
+    world.edit_cluster(json!({"mode": "Observe"}));
+    // A step that was decided before the switch may still begin.
+    clock::seconds(15).await;
+    let mut phases = world.phases.subscribe();
+    if !world.within(20, || world.is_observing()).await {
+        world.violate("Observing never becomes True");
+    }
+    while let Ok(phase) = phases.try_recv() {
+        if ["cordon", "call-Trial"].contains(&phase.name.as_str()) {
+            world.violate("new work begins in Observe mode");
+        }
+    }
+    clock::minutes(10).await;
+    let is_request = |o: &crate::api::Stored| {
+        o["metadata"]["annotations"][ichor_api::names::AUTOMATIC].is_null()
+    };
+    if world.unfinished_operations().iter().any(is_request)
+        || world.api.list(MACHINE).iter().any(|m| m.is_deleted())
+    {
+        world.violate("a request stays queued in Observe mode");
+    }
+    world.edit_cluster(json!({"mode": "Manage"}));
+    // The user repeats the removals that the mode has canceled.
+    for removal in items(&world.cluster()["status"]["removals"]) {
+        if removal["outcome"] == "TakenBack" {
+            procedures::remove(world, text(&removal["machine"]));
         }
     }
 }

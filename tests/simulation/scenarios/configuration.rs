@@ -5,6 +5,7 @@ mod dropping;
 pub(super) mod fixture;
 mod forms;
 mod ownership;
+mod reverts;
 mod risks;
 
 use base64::Engine as _;

@@ -3,11 +3,13 @@
 
 mod admission;
 mod agreement;
+mod commands;
 mod configuration;
 mod identity;
 mod joining;
 mod leadership;
 mod locks;
+mod observe;
 mod patches;
 mod reboots;
 mod removal;

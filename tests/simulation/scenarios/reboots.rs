@@ -1,10 +1,12 @@
 //! Reboots and rollouts.
 
+use std::time::Duration;
+
 use ichor_api::names;
 use serde_json::{Value, json};
 
 use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
-use crate::api::{items, text};
+use crate::api::{RequestFault, items, text};
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
 use crate::scenarios::steps::{
@@ -49,7 +51,22 @@ fn rolling_reboot_is_sequential_and_skips_missing_machines() {
             .run_command("kubectl ichor reboot --role controlplane -w")
             .await;
         assert_eq!(output.code, 0);
-        assert!(output.stdout.lines().last().unwrap().contains("3/3"));
+        let log: Vec<_> = output.stdout.lines().collect();
+        let (last, steps) = log.split_last().unwrap();
+        assert!(last.contains("done (3/3)"), "{log:#?}");
+        // Each line is a step of one machine, or a wait, and is printed once.
+        let is_news = |line: &&str| line.contains("] cp-") || !line.contains("in progress");
+        assert!(steps.iter().all(is_news), "{log:#?}");
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            let own = steps
+                .iter()
+                .filter(|line| line.contains(&format!("] {name}: ")));
+            let own: Vec<_> = own.collect();
+            assert!(
+                own.len() > 2 && own.windows(2).all(|two| two[0] != two[1]),
+                "{log:#?}"
+            );
+        }
         let mut rebooted = world.calls("Reboot");
         rebooted.sort();
         assert_eq!(rebooted, ["cp-1", "cp-2", "cp-3"]);
@@ -62,6 +79,27 @@ fn rolling_reboot_is_sequential_and_skips_missing_machines() {
         reaches(world, "partial", "Failed", ": nobody").await;
         assert_eq!(world.calls("Reboot")[3..], ["worker-2"]);
         unlocked(world).await;
+    });
+}
+
+#[test]
+fn a_rollout_that_a_slow_api_paused_is_retried_without_skipping_its_machine() {
+    with_workers(async |world| {
+        world.api.intercept(|request| {
+            let lists = request.method() == http::Method::GET
+                && request.uri().path().ends_with("/talosmachines");
+            lists.then_some(RequestFault::Delay(Duration::from_secs(6)))
+        });
+        roll(world, "slow", json!({"role": "controlplane"}));
+        let message = reaches(world, "slow", "Paused", "ReadsTooSlow").await;
+        assert!(!message.contains("--skip"), "{message}");
+        world.api.intercept(|_| None);
+        let (_, found) = world.why().await;
+        let advice = &found[0]["advice"];
+        assert!(advice["steps"].is_null(), "{advice}");
+        assert!(text(&advice["text"]).contains("slowly"), "{advice}");
+        world.types(text(&advice["command"])).await;
+        completes(world, "slow").await;
     });
 }
 

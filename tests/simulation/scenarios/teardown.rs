@@ -113,6 +113,57 @@ fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
     });
 }
 
+/// Runs the first command in the output of `line`, which must exit with `code`.
+async fn follow_advice(world: &World, line: &str, code: u8) {
+    let output = world.run_command(line).await;
+    assert_eq!(output.code, code, "{output:?}");
+    let text = output.text();
+    let advice = text.lines().find(|line| line.starts_with("  kubectl "));
+    for command in advice.unwrap().split(" && ") {
+        world.types(command).await;
+    }
+}
+
+#[test]
+fn the_advice_for_a_machine_without_a_cluster_deletes_only_its_object() {
+    with_workers(async |world| {
+        for (line, code) in [
+            ("why", 4),
+            ("why stray", 4),
+            ("status stray", 0),
+            ("remove stray --cancel", 1),
+        ] {
+            let spec =
+                json!({"clusterRef": {"name": "other"}, "role": "worker", "address": "192.0.2.99"});
+            create(world, MACHINE, "stray", Value::Null, spec);
+            ready(world, "stray", "False", "NotApproved").await;
+            let status = world.types("kubectl ichor status").await;
+            assert!(!status.contains("ichor approve stray"), "{status}");
+            follow_advice(world, &format!("kubectl ichor {line}"), code).await;
+            world.gone(MACHINE, "stray").await;
+        }
+
+        // These machines were adopted before their TalosCluster was force-deleted.
+        world.api.intercept(|request| {
+            let is_machine = request.uri().path().contains("/talosmachines/");
+            (request.method() == Method::DELETE && is_machine).then_some(RequestFault::Status(500))
+        });
+        delete_cluster(world, "demo");
+        world.edit(CLUSTER, "demo", json!({"metadata": {"finalizers": null}}));
+        world.gone(CLUSTER, "demo").await;
+        for (name, command, code) in [
+            ("worker-1", "remove", 4),
+            ("worker-2", "status", 0),
+            ("cp-3", "remove --cancel", 1),
+        ] {
+            ready(world, name, "False", "ClusterMissing").await;
+            follow_advice(world, &format!("kubectl ichor {command} {name}"), code).await;
+            world.gone(MACHINE, name).await;
+        }
+        assert_unchanged(world);
+    });
+}
+
 #[test]
 fn duplicate_cluster_runs_no_disruptive_operation() {
     with_workers(async |world| {

@@ -1,5 +1,6 @@
 //! Talos and Kubernetes upgrades that fail or are interrupted.
 
+mod extensions;
 mod holds;
 mod kubernetes;
 mod talos;

@@ -51,19 +51,13 @@ impl World {
     }
 
     pub async fn run_quietly(&self, line: &str) -> Output {
-        let words = shlex::split(line).unwrap();
+        let words = shlex::split(&self.with_spare(line)).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let result = match words.as_slice() {
             ["kubectl", "ichor", arguments @ ..] => {
                 return Box::pin(self.plugin(arguments, &["--yes"])).await;
             }
             ["kubectl", arguments @ ..] => self.kubectl(arguments),
-            ["echo", object, "|", "kubectl", "create", ..] => {
-                let object: Value = serde_json::from_str(object).unwrap();
-                let resource = Resource::named(object["kind"].as_str().unwrap()).unwrap();
-                self.api.create(resource, "default", object);
-                Some(())
-            }
             ["talosctl", "-n", address, arguments @ ..] => self.talosctl(address, arguments).await,
             _ => None,
         };
@@ -73,6 +67,21 @@ impl World {
             stdout: String::new(),
             stderr: stderr.to_owned(),
         }
+    }
+
+    /// Fills in the placeholders of `add` with the spare machine of the role.
+    fn with_spare(&self, line: &str) -> String {
+        const PLACEHOLDERS: &str = "NAME --address ADDRESS";
+        if !line.contains(PLACEHOLDERS) {
+            return line.to_owned();
+        }
+        let name = if line.contains("--role worker") {
+            "worker-4"
+        } else {
+            "cp-4"
+        };
+        let address = self.machine(name).address();
+        line.replace(PLACEHOLDERS, &format!("{name} --address {address}"))
     }
 
     /// Runs the plugin as a script would: without a terminal, and without adding `--yes`.
@@ -111,7 +120,11 @@ impl World {
         );
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         let mut io = Io::new(&mut stdout, &mut stderr, std::io::empty());
-        let ended = kubectl_ichor::dispatch(&cli, session, &Env::default(), &mut io).await;
+        // No scenario may reach an Image Factory.
+        let env = Env {
+            vars: [("ICHOR_FACTORY".to_owned(), "none".to_owned())].into(),
+        };
+        let ended = kubectl_ichor::dispatch(&cli, session, &env, &mut io).await;
         let code = ended.unwrap_or_else(|error| {
             io.note(&error.render());
             error.exit_code()

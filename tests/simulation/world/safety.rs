@@ -8,7 +8,7 @@ use ichor_tests::sim::{Call, Node, Role};
 use serde_json::Value;
 
 use super::{Phase, World};
-use crate::api::resources::{MACHINE, NODE, OPERATION};
+use crate::api::resources::{CLUSTER, MACHINE, NODE, OPERATION};
 use crate::api::{Change, Stored, items, text};
 use crate::clock;
 
@@ -170,6 +170,10 @@ impl World {
         let is_once = matches!(method, "Reboot" | "Shutdown" | "Reset" | "Upgrade");
         let leaves = matches!(method, "EtcdLeaveCluster" | "EtcdRemoveMemberByID");
         let applies = method == "ApplyConfiguration" && call.request["dry_run"] != true;
+        let prepares = matches!(method, "Pull" | "EtcdForfeitLeadership");
+        if (is_once || leaves || applies || prepares) && self.is_observing() {
+            self.violate(format!("{method} was sent while Observing is True"));
+        }
         if !(is_once || leaves || applies) {
             return;
         }
@@ -361,8 +365,52 @@ impl World {
         }
     }
 
+    /// Whether the cluster promises that Ichor changes nothing.
+    pub fn is_observing(&self) -> bool {
+        let cluster = self.object(CLUSTER, "demo");
+        cluster.is_some_and(|cluster| cluster.condition("Observing")["status"] == "True")
+    }
+
+    /// Kubelets only register Nodes and update their status, so any other write is the agent's.
+    fn check_observing(&self, change: &Change) {
+        let Some(old) = &change.old else { return };
+        let settings = |node: &Stored| {
+            let metadata = &node["metadata"];
+            [&node["spec"], &metadata["labels"], &metadata["annotations"]].map(Value::clone)
+        };
+        if change.resource == NODE
+            && change.new.as_ref().map(settings) != Some(settings(old))
+            && self.is_observing()
+        {
+            self.violate("a Node was changed while Observing is True");
+        }
+        if change.resource == CLUSTER
+            && old.condition("Observing")["status"] != "True"
+            && self.is_observing()
+        {
+            let nodes = self.api.list(NODE);
+            if nodes
+                .iter()
+                .any(|node| node["spec"]["unschedulable"] == true)
+            {
+                self.violate("Observing became True while a Node is cordoned");
+            }
+            let is_between_images =
+                |m: &Node| m.now().configured && m.boot_slots()[0] != m.system();
+            if self
+                .sim
+                .nodes()
+                .iter()
+                .any(|m| m.is_on_trial() || is_between_images(m))
+            {
+                self.violate("Observing became True during a trial or an installation");
+            }
+        }
+    }
+
     /// Derives the phases from the agent's writes, and checks each success that it reports.
     pub(super) fn on_write(&self, change: &Change) {
+        self.check_observing(change);
         let Some(new) = &change.new else { return };
         let old: &Value = change.old.as_ref().map_or(&Value::Null, |old| old);
         let (name, before, after) = (new.name(), &old["status"], &new["status"]);

@@ -60,6 +60,7 @@ pub struct Bed {
     egress: Egress,
     plane: ControlPlane,
     sim: SimCluster,
+    factory: ichor_image_factory::Server,
     nodes: Vec<NodeInfo>,
     spare: Option<NodeInfo>,
     pending: Option<NodeInfo>,
@@ -238,6 +239,8 @@ impl Bed {
                 }
             }
         }
+        let factory = sim.registry().factory.serve().await;
+        let factory = factory.map_err(|e| BedError::io("failed to start the Image Factory", e))?;
         let mut bed = Self {
             agents: None,
             publisher: None,
@@ -248,6 +251,7 @@ impl Bed {
             egress,
             plane,
             sim,
+            factory,
             nodes,
             spare: spare.into_iter().next(),
             pending: pending.into_iter().next(),
@@ -568,10 +572,16 @@ impl Bed {
         .await
     }
 
-    /// A kubectl command with this test bed's kubeconfig and Git token, and no arguments yet.
+    /// The URL of the mock Image Factory, from whose schematics the simulated machines install.
+    pub fn factory_url(&self) -> &str {
+        &self.factory.url
+    }
+
+    /// A kubectl command with this test bed's kubeconfig, Git token and Image Factory, and no arguments yet.
     pub fn kubectl(&self) -> std::process::Command {
         let mut command = std::process::Command::new(self.plane.kubectl());
         command.env("KUBECONFIG", &self.kubeconfig);
+        command.env("ICHOR_FACTORY", self.factory_url());
         let stand_in = self.gitops.as_ref();
         let stand_in = stand_in.map(|git| (git.token(), git.host_url(), git.host().git_config()));
         let real = self.real_gitops.as_ref().map(RealGitOps::gitea);

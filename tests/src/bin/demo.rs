@@ -1,4 +1,5 @@
-//! `make demo`: replaces a control plane in a local test cluster, then upgrades the cluster.
+//! `make demo`: replaces a control plane in a local test cluster, overrides Git, and upgrades the
+//! cluster.
 //!
 //! The API server uses the etcd of the simulated control planes. If a removal broke quorum, the API
 //! would become unavailable and the demo would fail.
@@ -13,11 +14,14 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::REMOVAL;
 use ichor_tests::backups::Backups;
 use ichor_tests::bed::{Bed, BedOptions, EtcdMode};
+use ichor_tests::gitops::Manager;
 use ichor_tests::playground::Playground;
 use ichor_tests::playground::command::NodeAction;
 use ichor_tests::wait;
 use ichor_tests::writes::Writes;
+use k8s_openapi::api::core::v1::Event;
 use kube::Api;
+use kube::api::ListParams;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -27,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 fn main() -> ExitCode {
     if std::env::args().len() > 1 {
         println!(
-            "demo takes no arguments. It replaces a control plane in a local test cluster and upgrades the cluster, in about four minutes"
+            "demo takes no arguments. It replaces a control plane in a local test cluster, overrides Git and upgrades the cluster, in about four minutes"
         );
         return ExitCode::SUCCESS;
     }
@@ -176,19 +180,55 @@ spec:
   selector: { matchLabels: { app: shop } }
 ";
 
-fn upgrade(shell: &Shell) -> Result<(), Error> {
+async fn emergency(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     say(
-        "Finally, we upgrade. A new Kubernetes alone is refused, because the running Talos does not support it.",
+        "We need another worker now. m2 is ready, but Flux manages it from Git, so an ordinary user cannot approve it in the cluster.",
     );
-    shell.succeeds("kubectl ichor plan upgrade --kubernetes v1.37.0; test $? -eq 4")?;
+    shell.is_refused(
+        r#"kubectl --context editor patch tm m2 --type merge -p '{"spec":{"approved":true}}'"#,
+        "tracked",
+    )?;
     say(
-        "With both versions, Ichor upgrades Talos and then Kubernetes. It backs up etcd to a local bucket first.",
+        "An administrator with the RBAC verb override makes the change at once. Ichor opens the pull request, and records who did it.",
     );
-    let line = "timeout --foreground 600 kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 --yes -w";
+    shell.succeeds("kubectl ichor approve m2 --override --yes")?;
+    let events: Api<Event> = Api::namespaced(bed.client("admin").await?, "default");
+    let overrides = ListParams::default().fields("reason=Override,involvedObject.name=m2");
+    wait::until(LIMIT, "the Event of the override", || async {
+        let found = events.list(&overrides).await.map_err(|e| e.to_string())?;
+        if found.items.is_empty() {
+            Err("there is none".to_owned())
+        } else {
+            Ok(())
+        }
+    })
+    .await?;
+    shell.succeeds(
+        "kubectl get events --field-selector reason=Override -o custom-columns=OBJECT:.involvedObject.name,MESSAGE:.message",
+    )?;
+    let pull = bed.gitops()?.pulls().pop();
+    let pull = pull.ok_or("the override opened no pull request")?;
+    println!(
+        "\nPull request {}: {}\n{}",
+        pull.number, pull.title, pull.diff
+    );
+    say("After the merge, Git and the cluster agree again.");
+    bed.gitops()?.merge(pull.number).await?;
+    shell.succeeds("kubectl ichor override list")?;
+    Ok(())
+}
+
+async fn upgrade(bed: &Bed, shell: &Shell) -> Result<(), Error> {
+    say("Finally, we upgrade Talos and Kubernetes. The plugin opens a pull request.");
+    shell.succeeds("kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 --yes")?;
+    say("We merge it. Ichor backs up etcd to a local bucket, and upgrades one machine at a time.");
+    let pull = bed.gitops()?.pulls().pop();
+    let pull = pull.ok_or("the upgrade opened no pull request")?;
+    bed.gitops()?.merge(pull.number).await?;
+    let line = "timeout --foreground 600 kubectl ichor upgrade -w";
     if !shell.command(line).status()?.success() {
         return Err("the upgrade did not finish".into());
     }
-    shell.succeeds("kubectl ichor backup list")?;
     shell.succeeds("kubectl get tcl")?;
     Ok(())
 }
@@ -196,11 +236,12 @@ fn upgrade(shell: &Shell) -> Result<(), Error> {
 async fn tour() -> Result<(), Error> {
     let began = Instant::now();
     say(
-        "Starting three control planes, three workers and the agent. The API server uses the control planes' etcd, so a loss of quorum would end this demo.",
+        "Starting three control planes, two workers and the agent. The API server uses the control planes' etcd, so a loss of quorum would end this demo.",
     );
     let options = BedOptions {
         etcd: EtcdMode::Shared,
-        workers: 3,
+        workers: 1,
+        gitops: Manager::Flux,
         talos: "1.13".to_owned(),
         agent_args: ["--divide-durations=30", "--return-wait=3m"]
             .map(str::to_owned)
@@ -293,8 +334,9 @@ async fn tour() -> Result<(), Error> {
             resets += usize::from(call.method == "Reset");
         }
     }
+    emergency(bed, &shell).await?;
     let _backups = Backups::enable(bed).await?;
-    upgrade(&shell)?;
+    upgrade(bed, &shell).await?;
     let tally = writes.finish().await?;
     let failed = tally.failed.len();
     println!(

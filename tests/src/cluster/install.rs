@@ -1,4 +1,4 @@
-//! Installs Ichor with the commands in the README.
+//! Installs Ichor with the commands in the manual.
 
 use super::{Cluster, MINUTE};
 use crate::docs;
@@ -8,28 +8,31 @@ const PUBLISHED: &str = "https://github.com/maesh-dev/ichor/releases/latest/down
 const LOCAL: &str = "http://10.77.0.1:5000/release/";
 
 impl Cluster {
-    /// Runs the README's install commands, and those that `init` prints, without pausing between
-    /// them. Only the release URL differs. Returns the output of `doctor`.
+    /// Installs Ichor in `Manage` mode. Returns the output of `doctor`.
     pub async fn install(&self) -> Result<String> {
+        self.install_from("docs/install.md").await
+    }
+
+    /// Runs a page's install commands, and those that `init` prints, without pausing between them.
+    /// Only the release URL differs, and the cluster keeps the default name `main`.
+    pub async fn install_from(&self, page: &str) -> Result<String> {
         // krew clones its index even to install from a URL.
         self.terminal
             .run("git init -q krew-index; mkdir krew-index/plugins; cd krew-index; touch plugins/.keep; git add .; \
                   git -c user.name=lab -c user.email=lab@localhost commit -qm 'Create the index'")
             .await?;
-        let commands = docs::section("README.md", "Install");
+        let commands = docs::section(page, "Install");
         let mut doctor = None;
-        for command in commands.map_err(|e| BedError::file("README.md", e))? {
-            let output = self
-                .terminal
-                .run(&command.replace(PUBLISHED, LOCAL))
-                .await?;
+        for command in commands.map_err(|e| BedError::file(page, e))? {
+            let local = command.replace(PUBLISHED, LOCAL).replace(" demo", "");
+            let output = self.terminal.run(&local).await?;
             if command.starts_with("kubectl ichor init") {
                 self.terminal.run(&credential_commands(&output)).await?;
             } else if command.starts_with("kubectl ichor doctor") {
                 doctor = Some(output);
             }
         }
-        doctor.ok_or_else(|| BedError::Refused("the README does not run doctor".to_owned()))
+        doctor.ok_or_else(|| BedError::Refused(format!("{page} does not run doctor")))
     }
 
     /// Enables Talos API access for another namespace, so that `init` uses a Talos ServiceAccount.

@@ -13,13 +13,14 @@ mod sync;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ichor_api::TalosCluster;
 use ichor_git_hosts::{Kind, NAME as REPOSITORY, Repository, Server};
-use kube::Client;
+use kube::{Api, Client};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::bed::NodeInfo;
-use crate::bed::objects::{self, NAMESPACE};
+use crate::bed::objects::{self, CLUSTER, NAMESPACE};
 use crate::controlplane::{ControlPlane, client_of_token};
 use crate::error::{BedError, Result};
 
@@ -252,6 +253,22 @@ impl GitOps {
             .repository(|repository| repository.merge(number))
             .map_err(BedError::Refused)?;
         self.sync().await
+    }
+
+    /// Commits the TalosCluster as it was created, so that the next sync takes it over.
+    pub async fn commit_cluster(&self, client: &Client) -> Result<()> {
+        let api: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
+        let live = api.get(CLUSTER).await;
+        let live = live.map_err(|e| BedError::api("failed to read the TalosCluster", e))?;
+        let spec = json!({"controlPlane": {"count": live.spec.control_plane.count}, "talos": live.spec.talos, "gitops": self.spec()});
+        let text = ichor_yaml_edit::manifest(&json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
+            "metadata": {"name": CLUSTER, "namespace": NAMESPACE}, "spec": spec,
+        }));
+        let path = format!("{FOLDER}/cluster.yaml");
+        self.host
+            .repository(|repository| repository.write(BRANCH, &path, Some(text.as_bytes())));
+        Ok(())
     }
 
     /// Commits a TalosConfigPatch for the workers, and deploys it.

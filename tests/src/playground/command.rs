@@ -64,7 +64,7 @@ pub enum Command {
         #[command(subcommand)]
         workload: Workload,
     },
-    /// List or merge pull requests, or sync the cluster from Git.
+    /// List or merge pull requests, commit a file, or sync the cluster from Git.
     Git {
         /// The action to perform.
         #[command(subcommand)]
@@ -317,6 +317,12 @@ pub enum GitAction {
     Merge {
         /// The pull request's number.
         number: u64,
+    },
+    /// Commit a file of Ichor manifests to the deployed directory, and sync the cluster.
+    Commit {
+        /// The file. Each manifest must name its namespace.
+        #[arg(value_parser = absolute)]
+        file: PathBuf,
     },
     /// Sync the cluster from Git. The playground never syncs automatically.
     Sync,

@@ -32,6 +32,8 @@ pub struct Ready {
     pub kubectl: PathBuf,
     /// A folder for `PATH`, with kubectl and the plugin.
     pub path: PathBuf,
+    /// The URL of the mock Image Factory, which the playground's plugin uses automatically.
+    pub factory: String,
     /// The nodes of the cluster.
     pub nodes: Vec<NodeInfo>,
     /// The spare control plane, in maintenance mode.
@@ -83,6 +85,7 @@ impl Playground {
         let git = match bed.gitops() {
             Err(_) => None,
             Ok(gitops) => {
+                gitops.commit_cluster(&bed.client("admin").await?).await?;
                 gitops.add_patch().await?;
                 let git_token_file = bed.state().join("git-token");
                 crate::agents::write_private(&git_token_file, gitops.token())?;
@@ -100,6 +103,7 @@ impl Playground {
             kubeconfig: bed.kubeconfig().to_owned(),
             kubectl: path.join("kubectl"),
             path,
+            factory: bed.factory_url().to_owned(),
             nodes: bed.nodes().to_vec(),
             spare: bed.spare().cloned(),
             pending: bed.pending().cloned(),
@@ -154,7 +158,15 @@ async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf
         bed.control_plane().kubectl().display()
     );
     crate::bed::write_program(&bin.join("kubectl"), &kubectl)?;
-    crate::bed::copy_program(plugin, &bin.join("kubectl-ichor"))?;
+    // The plugin has its own wrapper, so that it never asks the public Image Factory.
+    let program = bed.state().join("kubectl-ichor");
+    crate::bed::copy_program(plugin, &program)?;
+    let wrapper = format!(
+        "#!/bin/sh\nICHOR_FACTORY={} exec \"{}\" \"$@\"\n",
+        bed.factory_url(),
+        program.display()
+    );
+    crate::bed::write_program(&bin.join("kubectl-ichor"), &wrapper)?;
     // For `ichor-agent restore`.
     let (agent, link) = (
         bed.state().join("agents/ichor-agent"),

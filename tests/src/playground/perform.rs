@@ -1,6 +1,7 @@
 //! Executes `playground ctl` commands.
 
 use std::fmt::Write as _;
+use std::path::Path;
 use std::time::Duration;
 
 use ichor_talos::ApplyMode;
@@ -8,6 +9,7 @@ use serde::Serialize;
 
 use crate::bed::Bed;
 use crate::error::{BedError, Result};
+use crate::gitops::{BRANCH, FILE};
 use crate::proxy::faults::{Fault, Matcher};
 
 use super::command::{AgentAction, ApiAction, Command, EtcdAction, GitAction, OutputFormat, Which};
@@ -173,6 +175,14 @@ async fn git(bed: &Bed, action: GitAction) -> Result<String> {
     let gitops = bed.gitops()?;
     match action {
         GitAction::Merge { number } => Ok(lines(gitops.merge(number).await?)),
+        GitAction::Commit { file } => {
+            let text = std::fs::read(&file).map_err(|e| BedError::file(&file, e))?;
+            let path = Path::new(FILE).with_file_name(file.file_name().unwrap_or_default());
+            gitops.host().repository(|repository| {
+                repository.write(BRANCH, &path.to_string_lossy(), Some(&text));
+            });
+            Ok(lines(gitops.sync().await?))
+        }
         GitAction::Sync => Ok(lines(gitops.sync().await?)),
         GitAction::Pulls { output } => {
             let pulls = gitops.pulls();

@@ -132,10 +132,21 @@ impl RealTalos {
             programs = programs.display(),
         ))
         .await?;
+        self.restart_proxy(node).await?;
+        let factory = workspace_root().join("tests/go/talos/factory");
+        Ok([tools.join("root"), dir.join("lab"), factory])
+    }
+
+    /// Starts a node's proxy with the Talos CA that the lab's `controlplane.yaml` has now.
+    pub async fn restart_proxy(&self, node: usize) -> Result<()> {
+        if let Some(running) = self.supply(node, |supply| supply.proxy.take()) {
+            running.kill().await?;
+        }
+        let (name, ip, dir) = (name(node), address(node), self.dir.join(name(node)));
         let mut proxy = Command::new("ip");
         proxy
             .args(["netns", "exec", &name])
-            .arg(programs.join("lab"));
+            .arg(self.programs.join("lab"));
         proxy.arg("proxy").arg(&self.dir).arg("-machine").arg(&dir);
         proxy.args(["-registry", REGISTRY]);
         proxy.args([
@@ -145,8 +156,7 @@ impl RealTalos {
         ]);
         let proxy = self.supervisor.spawn(&format!("proxy-{name}"), proxy)?;
         self.supply(node, |supply| supply.proxy = Some(proxy));
-        let factory = workspace_root().join("tests/go/talos/factory");
-        Ok([tools.join("root"), dir.join("lab"), factory])
+        Ok(())
     }
 
     async fn cut_power(&self, node: usize) -> Result<()> {

@@ -111,7 +111,13 @@ impl TalosCa {
     ) -> Result<String> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = name(&[(DnType::OrganizationName, role)]);
+        // rcgen keeps one value for each type, so a second role needs the same OID by another name.
+        let types = [
+            DnType::OrganizationName,
+            DnType::CustomDnType(vec![2, 5, 4, 10]),
+        ];
+        let roles: Vec<_> = types.into_iter().zip(role.split(',')).collect();
+        params.distinguished_name = name(&roles);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // apid requires exactly this usage.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

@@ -8,6 +8,9 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use ichor_image_factory::{Factory, Schematic};
+use ichor_upgrade::Installer;
+use ichor_upgrade::extensions::short;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tonic::Status;
@@ -41,14 +44,18 @@ pub enum ImageFault {
 
 /// Serves every image that is published and has no fault.
 #[derive(Debug, Default)]
-pub struct Registry(Mutex<BTreeMap<String, ImageFault>>);
+pub struct Registry {
+    faults: Mutex<BTreeMap<String, ImageFault>>,
+    /// Decides the extensions and kernel arguments of the schematics that it has, whatever the image's host.
+    pub factory: Factory,
+}
 
 impl Registry {
     /// Sets or clears the fault of all images whose name contains `part`.
     pub fn set_fault(&self, part: &str, fault: Option<ImageFault>) {
         match fault {
-            Some(fault) => lock(&self.0).insert(part.to_owned(), fault),
-            None => lock(&self.0).remove(part),
+            Some(fault) => lock(&self.faults).insert(part.to_owned(), fault),
+            None => lock(&self.faults).remove(part),
         };
     }
 }
@@ -85,7 +92,7 @@ pub struct System {
 
 impl System {
     /// The result of installing `image` over this system. The installer preserves only the boot loader.
-    fn replaced_by(&self, image: &str) -> Self {
+    fn replaced_by(&self, image: &str, built: Option<&Schematic>) -> Self {
         let name = image.split('@').next().unwrap_or(image);
         let (repository, version) = name.rsplit_once(':').unwrap_or((name, &self.version));
         let parts: Vec<&str> = repository.split('/').collect();
@@ -94,21 +101,25 @@ impl System {
             .filter(|id| id.len() == 64)
             .map(ToString::to_string);
         let platform = parts.iter().find_map(|part| part.split_once("-installer"));
+        let (extensions, kernel_args) = match built {
+            _ if schematic == self.schematic => (self.extensions.clone(), self.kernel_args.clone()),
+            Some(built) => {
+                let names = built.extensions().iter().map(|name| short(name).to_owned());
+                (names.collect(), built.kernel_args().to_vec())
+            }
+            None => (Vec::new(), self.kernel_args.clone()),
+        };
         Self {
             version: version.to_owned(),
             factory: parts[0].to_owned(),
-            extensions: if schematic == self.schematic {
-                self.extensions.clone()
-            } else {
-                Vec::new()
-            },
+            extensions,
             schematic,
             platform: platform
                 .map_or("metal", |(platform, _)| platform)
                 .to_owned(),
             secure_boot: self.secure_boot,
             signed: repository.contains("-secureboot"),
-            kernel_args: self.kernel_args.clone(),
+            kernel_args,
             uki: self.uki,
         }
     }
@@ -229,10 +240,25 @@ impl Node {
 
     fn image_fault(&self, image: &str) -> Option<ImageFault> {
         let cluster = self.cluster()?;
-        let faults = lock(&cluster.registry.0);
+        let faults = lock(&cluster.registry.faults);
         faults
             .iter()
             .find_map(|(part, fault)| image.contains(part.as_str()).then_some(*fault))
+    }
+
+    fn schematic_of(&self, image: &str) -> Option<Schematic> {
+        let id = Installer::parse(image).schematic?;
+        self.cluster()?.registry.factory.schematic(&id)
+    }
+
+    /// An extension of the image's schematic that its Talos version does not have.
+    fn unavailable_extension(&self, image: &str) -> Option<String> {
+        let (cluster, schematic) = (self.cluster()?, self.schematic_of(image)?);
+        let version = Installer::parse(image).version?.to_string();
+        let mut names = schematic.extensions().iter();
+        names
+            .find(|name| !cluster.registry.factory.offers(name, &version))
+            .cloned()
     }
 
     /// Pulls `image`, and returns its name with a digest.
@@ -242,6 +268,11 @@ impl Node {
             if is_unpublished || self.image_fault(image) == Some(ImageFault::Missing) {
                 return Err(Status::not_found(format!(
                     "error pulling image: {image}: not found"
+                )));
+            }
+            if let Some(name) = self.unavailable_extension(image) {
+                return Err(Status::unknown(format!(
+                    "error pulling image: {image}: 400 Bad Request: the extension {name} is not available"
                 )));
             }
             lock(&self.boot).pulled.push(image.to_owned());
@@ -300,7 +331,9 @@ impl Node {
                 fault => break fault,
             }
         };
-        let system = self.system().replaced_by(image);
+        let system = self
+            .system()
+            .replaced_by(image, self.schematic_of(image).as_ref());
         if let Err(error) =
             ichor_machine_config::validate(&self.active_config(), system.release().tag())
         {

@@ -17,15 +17,20 @@ const UP: Duration = Duration::from_mins(30);
 const SOON: Duration = Duration::from_mins(1);
 
 /// A playground in its own process, which is stopped when the test ends.
-struct Playground {
+pub struct Playground {
     process: Child,
-    state: tempfile::TempDir,
-    ready: Value,
+    pub state: tempfile::TempDir,
+    pub ready: Value,
 }
 
 impl Playground {
     fn up(args: &[&str]) -> Self {
         ichor_tests::shared::reserve_slot();
+        Self::start(args)
+    }
+
+    /// For a test that has already reserved its slot.
+    pub fn start(args: &[&str]) -> Self {
         let state = tempfile::tempdir().unwrap();
         let mut process = Command::new(env!("CARGO_BIN_EXE_playground"))
             .args(["up", "--state"])

@@ -114,12 +114,16 @@ fn act_of(why: Why) -> Option<Act> {
             | C::TearingDown
             | C::NoMachines,
         ) => Act::Cluster,
-        // Covered by reboot.rs, restore.rs, recovery/old_members.rs and joining.rs.
+        // Covered by reboot.rs, restore.rs, recovery/old_members.rs, joining.rs and the simulation.
         Why::Removal(
-            R::OtherMayLeave | R::Restored | R::CannotRejoin | R::MultipleEtcdClusters,
+            R::OtherMayLeave
+            | R::Restored
+            | R::CannotRejoin
+            | R::MultipleEtcdClusters
+            | R::ObserveMode,
         )
         | Why::Machine(M::Healthy | M::StaleEtcdData)
-        | Why::Cluster(C::AllHealthy | C::MultipleEtcdClusters) => {
+        | Why::Cluster(C::AllHealthy | C::MultipleEtcdClusters | C::ObserveMode) => {
             return None;
         }
     };

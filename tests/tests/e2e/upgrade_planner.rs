@@ -1,5 +1,6 @@
 //! Tests the upgrades that the agent starts from a TalosCluster's spec.
 
+mod extensions;
 mod from_git;
 mod holds;
 

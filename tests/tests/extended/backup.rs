@@ -221,7 +221,9 @@ async fn rehearse(stage: &Stage, directory: &Path, config: &Config, from: &str) 
 async fn back_up_and_restore(stage: &Stage, directory: &Path, config: &Config) {
     let (id, secret) = (&config.access_key_id, &config.secret_access_key);
     // The commands of the guide.
-    let page = fs::read_to_string(workspace_root().join("docs/backups.md")).unwrap();
+    let page = ["docs/backups.md", "docs/reference/backups.md"]
+        .map(|name| fs::read_to_string(workspace_root().join(name)).unwrap())
+        .concat();
     let documented = |start: &str| {
         let line = page.lines().find(|line| line.starts_with(start)).unwrap();
         run(Command::new("bash")

@@ -33,7 +33,9 @@ async fn judge_settings(judge: &Judge, request: &Request) -> Result<Admitted, Re
     match request.operation {
         Operation::Create => rollout::judge(judge, request, None).await,
         Operation::Update => {
-            let admitted = rollout::judge(judge, request, Some(&request.stored()?)).await?;
+            let old: TalosCluster = request.stored()?;
+            let admitted = rollout::judge(judge, request, Some(&old)).await?;
+            let admitted = admitted.and(super::mode::cluster(judge, request, &old).await?);
             Ok(admitted.and(update(judge, request).await?))
         }
         Operation::Delete => delete(judge, request).await,
@@ -48,6 +50,10 @@ async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     }
     let mut admitted = tracked_machines(judge, request).await?;
     if cluster.spec.deletion_policy == DeletionPolicy::Reset {
+        if cluster.is_observed() {
+            let action = "delete a TalosCluster with deletionPolicy Reset";
+            return Err(super::mode::refusal(request, &cluster, action));
+        }
         admitted.warnings.push(format!(
             "TalosCluster {} has deletionPolicy Reset, so its machines will be wiped",
             request.name()

@@ -9,7 +9,7 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::{unique, workers};
+use ichor_rules::{mode, unique, workers};
 use ichor_text::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Namespace;
@@ -75,6 +75,10 @@ async fn deletion(
             return Ok(Admitted::default());
         }
     };
+    if mode::refuses_removal(&cluster, machine) {
+        let action = format!("remove {name}");
+        return Err(super::mode::refusal(request, &cluster, &action));
+    }
     if machine.is_control_plane() {
         require(&deletion::adopted(
             name,
@@ -110,6 +114,7 @@ async fn deletion(
             .and_then(|s| s.removal.as_ref())
             .is_some_and(|r| r.last_worker_waived_by.is_some());
     let last = workers::last_worker(&machines, machine, cluster.spec.schedulable, waived);
+    let last = workers::with_waiver(last, machine, workers::Request::Removal);
     if let Some(crossing) = judge.require_or_override(request, &last).await? {
         admitted.crossing = Some(OverrideUse {
             waives_last_worker: request.operation == Operation::Delete,
@@ -213,7 +218,7 @@ async fn lock_warning(
         .unwrap_or_default();
     Some(will_wait(
         name,
-        &format!("the lock of TalosCluster {cluster} has been held{since} by {holder}"),
+        &format!("the lock of TalosCluster {cluster} has been held{since} {holder}"),
     ))
 }
 
@@ -224,8 +229,11 @@ fn operation_of(holder: &str) -> (String, Option<&str>) {
         .rsplit_once('@')
         .map_or(holder, |(operation, _)| operation);
     match operation.split('/').collect::<Vec<_>>()[..] {
-        [purpose, kind, name, uid] => (format!("the {purpose} of {kind} {name}"), Some(uid)),
-        _ => (holder.to_owned(), None),
+        [purpose, kind, name, uid] => (
+            format!("while {}", ichor_text::lock_holder(purpose, kind, name)),
+            Some(uid),
+        ),
+        _ => (format!("by {holder}"), None),
     }
 }
 
@@ -247,6 +255,7 @@ async fn write(
         admitted.crossing = asked.map_err(Refusal::of_an_owner)?.crossing;
     }
     super::upgrade::labels(judge, request, old, new).await?;
+    super::mode::join(judge, request, old, new).await?;
     let relabelled = old.filter(|old| old.metadata.labels != new.metadata.labels);
     if let Some(old) = relabelled
         && !request.exempt
@@ -307,6 +316,7 @@ async fn write(
     {
         // Ignore the waiver annotation and any recorded waiver: they apply only to a removal.
         let last = workers::last_worker(&machines, old, cluster.spec.schedulable, false);
+        let last = workers::with_waiver(last, old, workers::Request::Withdrawal);
         let crossing = judge.require_or_override(request, &last).await?;
         admitted.crossing = crossing.or(admitted.crossing);
     }

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub mod cluster;
 pub mod config_patch;
 pub mod machine;
+mod mode;
 pub mod namespace;
 pub mod operation;
 pub mod override_gate;

@@ -48,6 +48,7 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
             ),
         ));
     }
+    super::mode::operation(judge, request, &wanted).await?;
     let cluster = &spec.cluster_ref.name;
     let named = [
         spec.node.as_ref().map(|node| &node.machine_ref),

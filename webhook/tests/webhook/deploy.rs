@@ -27,8 +27,8 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("entry").path();
         if path.is_dir() {
-            // The chart directory contains no Kubernetes manifests.
-            if !path.ends_with("chart") {
+            // These directories are not part of the installation manifests.
+            if !path.ends_with("chart") && !path.ends_with("examples") {
                 files(&path, found);
             }
         } else if path.extension().is_some_and(|e| e == "yaml") {

@@ -13,6 +13,7 @@ mod generated;
 mod machine_delete;
 mod machine_write;
 mod messages;
+mod mode;
 mod override_gate;
 mod patches_and_operations;
 mod record;

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use ichor_api::conditions::IntentStep;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::reader::ReadError;
-use ichor_talos::TalosClient;
+use ichor_talos::{CallError, TalosClient};
 use kube::ResourceExt as _;
 
 use super::decide::{Assessment, Evidence, Suspicion, compare};
@@ -115,7 +115,12 @@ async fn read(
     let history = History::of(Some(cluster));
     let mut leaders = BTreeMap::new();
     while let Some((machine, boot_id, leader)) = responses.next().await {
-        evidence.boots.insert(machine, boot_id);
+        if boot_id == Ok(None) {
+            // The machine responds, but the talosconfig's roles cannot read its boot ID.
+            evidence.boots.remove(&machine);
+        } else {
+            evidence.boots.insert(machine, boot_id.ok().flatten());
+        }
         leaders.extend(leader);
         evidence.raft_index = leaders
             .first_key_value()
@@ -143,7 +148,11 @@ async fn read(
 async fn read_one(
     machine: String,
     client: TalosClient,
-) -> (String, Option<String>, Option<(u64, i64)>) {
+) -> (
+    String,
+    Result<Option<String>, CallError>,
+    Option<(u64, i64)>,
+) {
     let raft_index = async {
         // Talos does not respond to a status request while etcd is down.
         let service = client.service("etcd").await.ok()??;
@@ -154,8 +163,8 @@ async fn read_one(
         let index = i64::try_from(status.raft_index).ok()?;
         (status.leader == Some(status.member_id)).then_some((status.member_id.0, index))
     };
-    let (boot_id, raft_index) = tokio::join!(client.boot_id(), raft_index);
-    (machine, boot_id.ok(), raft_index)
+    let (boot_id, raft_index) = tokio::join!(client.readable_boot_id(), raft_index);
+    (machine, boot_id, raft_index)
 }
 
 /// The boot IDs to which Ichor has sent a reboot or shutdown.

@@ -8,6 +8,7 @@ use ichor_backup::layers::RecipientError;
 use ichor_backup::{pipeline, snapshot, store};
 use ichor_gates::window::WindowError;
 use ichor_k8s::reader::ReadError;
+use ichor_talos::CallError;
 use ichor_text::printable;
 
 use crate::cluster::error::PassError;
@@ -34,6 +35,8 @@ pub(super) enum Failure {
     /// Each control plane, with the reason why it was rejected.
     #[error("no etcd member can supply a snapshot ({})", .0.join("; "))]
     NoSource(Vec<String>),
+    #[error("{0} did not send its snapshot: {cause}", cause = transfer_cause(.1))]
+    Transfer(String, io::Error),
     #[error("the snapshot from {0} is unusable: {1}")]
     Snapshot(String, pipeline::Error),
     #[error(
@@ -52,6 +55,17 @@ pub(super) enum Failure {
     TimedOut,
 }
 
+/// Keeps only the root cause of a network failure, because the message already names the machine.
+fn transfer_cause(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(CallError::Unreachable(chain)) => {
+            let root = chain.rsplit(": ").next().unwrap_or(chain);
+            format!("its Talos API is unreachable ({root})")
+        }
+        _ => error.to_string(),
+    }
+}
+
 impl Failure {
     pub(super) fn reason(&self) -> BackupReason {
         use snapshot::Error::{Database, NoMetadata, Record};
@@ -66,7 +80,7 @@ impl Failure {
             Self::Snapshot(_, pipeline::Error::Snapshot(Database(_) | Record(_) | NoMetadata)) => {
                 BackupReason::DatabaseDamaged
             }
-            Self::Machines(_) | Self::NoSource(_) | Self::Snapshot(..) => {
+            Self::Machines(_) | Self::NoSource(_) | Self::Transfer(..) | Self::Snapshot(..) => {
                 BackupReason::SnapshotFailed
             }
             Self::Spool(_) => BackupReason::SpoolUnavailable,
@@ -81,5 +95,22 @@ impl Failure {
     /// The cause, as one printable line.
     pub(super) fn cause(&self) -> String {
         one_line(&printable(&self.to_string()), MESSAGE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_transfer_names_the_machine_and_the_root_cause() {
+        let chain = "EtcdSnapshot on 192.0.2.3:50000: transport error: timed out";
+        let error = io::Error::other(CallError::Unreachable(chain.to_owned()));
+        let failure = Failure::Transfer("cp-3".to_owned(), error);
+        assert_eq!(
+            failure.cause(),
+            "cp-3 did not send its snapshot: its Talos API is unreachable (timed out)"
+        );
+        assert_eq!(failure.reason(), BackupReason::SnapshotFailed);
     }
 }

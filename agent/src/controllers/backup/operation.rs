@@ -59,7 +59,7 @@ async fn reconcile(
             delay = retries.fail(ctx);
             let (reason, cause, count) = (failure.reason(), failure.cause(), retries.failures);
             let (phase, message) = if count >= ATTEMPTS || reason == Reason::BackupNotConfigured {
-                (Phase::Failed, format!("no backup was taken: {cause}"))
+                (Phase::Failed, cause)
             } else {
                 (
                     Phase::Pending,

@@ -198,6 +198,7 @@ impl Source {
         };
         prepared.map_err(|error| match error {
             pipeline::Error::Spool(error) => Failure::Spool(error),
+            pipeline::Error::Stream(error) => Failure::Transfer(self.machine.clone(), error),
             error => Failure::Snapshot(self.machine.clone(), error),
         })
     }

@@ -191,6 +191,13 @@ async fn must_not(
     {
         return None;
     }
+    if cluster.is_observed() && begun.is_none() {
+        let message = format!(
+            "the deletion is blocked because deletionPolicy Reset would wipe the machines, but {}. Set spec.deletionPolicy to Orphan, or spec.mode to Manage",
+            ichor_rules::mode::cause(cluster)
+        );
+        return Some((ClusterReason::ObserveMode, message));
+    }
     let own_cluster = |why: &str| {
         let message = format!(
             "the deletion is blocked because deletionPolicy Reset would wipe the cluster that the agent runs in{why}. Set spec.deletionPolicy to Orphan, or reset the machines from an agent in another cluster"

@@ -462,9 +462,7 @@ fn progress_of(
         reason: condition.map(|c| c.reason.clone()).unwrap_or_default(),
         message: match condition {
             Some(condition) => condition.message.clone(),
-            None if state == PatchState::Pending => {
-                "queued; the patch is applied unless it fails on another machine first".to_owned()
-            }
+            None if state == PatchState::Pending => "queued".to_owned(),
             None => String::new(),
         },
         removing: Vec::new(),

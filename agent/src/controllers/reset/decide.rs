@@ -16,8 +16,6 @@ use kube::ResourceExt as _;
 use crate::controllers::operation::admission::WAIT as ADMISSION_WAIT;
 use crate::runtime::time::minutes;
 
-const RETRY: &str = "Create a new operation if the reset is still needed";
-
 pub(super) struct Facts<'a> {
     pub operation: &'a TalosOperation,
     /// The name of the target TalosMachine.
@@ -104,7 +102,8 @@ fn without_admission(facts: &Facts<'_>) -> Report {
         Report::new(Pending, RemovalStep::Check.as_str(), message)
     } else {
         let message = format!(
-            "{name} was not reset, because the operation has no admission record: it is older than the TalosMachine or this release of Ichor, or the webhook was interrupted. {RETRY}"
+            "{name} was not reset, because the operation has no admission record: it is older than the TalosMachine or this release of Ichor, or the webhook was interrupted. {}",
+            retry(facts)
         );
         Report::new(Failed, NOT_ACTED_ON, message)
     }
@@ -119,10 +118,16 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
     } else if machine.is_being_deleted() {
         format!("it is already being removed. For details: {why}")
     } else if has_run_before(facts, machine) {
-        "an operation of this name has run before, and Git or a backup tool may have recreated that operation. To wipe the machine, create an operation with a new name".to_owned()
+        format!(
+            "an operation of this name has run before, and Git or a backup tool may have recreated that operation. {}",
+            retry(facts)
+        )
     } else if facts.age >= facts.expires_after {
         let limit = minutes(facts.expires_after);
-        format!("the operation did not start within {limit}. {RETRY}")
+        format!(
+            "the operation did not start within {limit}. {}",
+            retry(facts)
+        )
     } else if belonging(machine, cluster) != Belonging::Governed {
         format!("its TalosCluster was deleted or recreated. For details: {why}")
     } else if !machine.has_finalizer() || machine.identity().node_id.is_none() {
@@ -168,7 +173,8 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
     let own = &facts.operation.metadata.name;
     let Some(record) = removals.find(|r| r.uid == *uid && r.operation == *own) else {
         return Report::failed(format!(
-            "the reset did not finish, because TalosMachine {name} was deleted or replaced. {RETRY}"
+            "the reset did not finish, because TalosMachine {name} was deleted or replaced. {}",
+            retry(facts)
         ));
     };
     let is_saved = status.is_some_and(|s| s.taken_back.iter().any(|entry| entry.uid == *uid));
@@ -195,6 +201,11 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
         )),
         RemovalOutcome::TakenBack => Report::failed(format!("the reset of {name} was canceled")),
     }
+}
+
+fn retry(facts: &Facts<'_>) -> String {
+    let reset = command(facts, "kubectl ichor reset");
+    format!("If the reset is still needed: {reset}")
 }
 
 fn command(facts: &Facts<'_>, words: &'static str) -> Command {

@@ -46,6 +46,8 @@ pub(super) struct Observed {
     pub is_restored: bool,
     /// The time until the patches count as settled.
     pub settles_in: Option<Duration>,
+    /// Why no change may start, in `Observe` mode.
+    pub halt: Option<String>,
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
@@ -85,6 +87,7 @@ pub(super) struct Readings<'a> {
     pub settle: Duration,
     pub settles_in: Duration,
     pub settled: bool,
+    pub halt: Option<String>,
     pub record: Record,
     pub planned: Result<Planned, PlanError>,
     pub health: Result<(), Unhealthy>,
@@ -176,7 +179,8 @@ pub(super) fn assess(
         };
         replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
         // These plans are carried out without a health check, because they may be the repair.
-        let is_gated = health.is_ok() && begins_restart(plan, &recorded, awaits_trial);
+        let is_gated = read.halt.is_some()
+            || (health.is_ok() && begins_restart(plan, &recorded, awaits_trial));
         if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live && !is_gated) {
             plan.keep_unverified(&recorded);
         }
@@ -241,6 +245,7 @@ pub(super) fn assess(
             is_held: hold.is_some(),
             plan,
             settled,
+            settle: read.settle,
             intent: None,
             blocked,
             gate: None,
@@ -276,6 +281,7 @@ pub(super) fn assess(
         node: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
+        halt: read.halt,
     };
     (observed, is_starting)
 }

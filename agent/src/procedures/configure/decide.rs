@@ -13,8 +13,6 @@ use crate::cluster::facts::IntentFacts;
 use crate::runtime::time::minutes;
 use ichor_machine_config::disruption::is_disruptive;
 
-const SETTLING: &str = "waiting for the patches to stay unchanged for spec.configuration.settle of the TalosCluster (default: 2 minutes, or 15 after the last patch is deleted)";
-
 /// The facts for one decision.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
@@ -34,6 +32,8 @@ pub(super) struct Snapshot {
     pub plan: Result<Plan, PlanError>,
     /// Whether the patches have been unchanged for long enough.
     pub settled: bool,
+    /// How long that is.
+    pub settle: Duration,
     /// An unsettled call to the machine, and whether this operation sent it.
     pub intent: Option<(IntentFacts, bool)>,
     /// Why no configuration may be applied now.
@@ -242,7 +242,7 @@ pub(super) fn next(s: &Snapshot) -> Step {
     }
     if plan.text.is_some() {
         return if !s.settled {
-            Step::Blocked(Reason::Waiting, SETTLING.to_owned())
+            settling(s)
         } else if let Some(why) = &s.refused {
             let message = format!(
                 "{why}. The rollout is stopped, and is retried every {} or when the patch changes",
@@ -266,16 +266,26 @@ pub(super) fn next(s: &Snapshot) -> Step {
         };
     }
     if plan.node.begins && !s.settled {
-        Step::Blocked(Reason::Waiting, SETTLING.to_owned())
+        settling(s)
     } else if let Some(why) = s.blocked.as_ref().filter(|_| plan.node.begins) {
         Step::Blocked(Reason::Waiting, why.clone())
     } else if plan.entries != s.recorded {
         Step::Record(plan.entries.clone())
     } else if s.is_held && !s.settled {
-        Step::Blocked(Reason::Waiting, SETTLING.to_owned())
+        settling(s)
     } else {
         Step::Done
     }
+}
+
+/// The message has no countdown, which would rewrite the status of every machine on each pass.
+fn settling(s: &Snapshot) -> Step {
+    let delay = match s.settle.as_secs() {
+        seconds if seconds.is_multiple_of(60) => minutes(s.settle),
+        seconds => ichor_text::count(seconds, "second"),
+    };
+    let message = format!("starts {delay} after the last patch change (spec.configuration.settle)");
+    Step::Blocked(Reason::Waiting, message)
 }
 
 /// The record with the earlier changes that `plan` found in effect, and without its new ones.
@@ -322,6 +332,7 @@ mod tests {
                 node: ichor_machine_config::NodeChanges::default(),
             }),
             settled: true,
+            settle: Duration::from_mins(2),
             intent: None,
             blocked: None,
             gate: None,
@@ -392,6 +403,11 @@ mod tests {
             settled: false,
             ..lacks()
         };
+        let starts = "starts 2 minutes after the last patch change (spec.configuration.settle)";
+        assert_eq!(
+            next(&early),
+            Step::Blocked(Reason::Waiting, starts.to_owned())
+        );
         let blocked = Snapshot {
             blocked: Some("worker-1 is not well".to_owned()),
             ..lacks()

@@ -12,7 +12,7 @@ use super::decide::{Step, next};
 use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
-use super::report::{OUTDATED_CRD, report, set_applied, verdict};
+use super::report::{OUTDATED_CRD, report, reported_reason, set_applied, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
 use crate::cluster::error::PassError;
@@ -47,7 +47,23 @@ impl Procedure for Configure<'_> {
     }
 
     fn decide(observed: &Observed) -> Step {
-        next(&observed.snapshot)
+        let snapshot = &observed.snapshot;
+        match (next(snapshot), &observed.halt) {
+            (Step::Blocked(Reason::Waiting, _), Some(cause))
+                if snapshot.plan.is_ok() && snapshot.intent.is_none() =>
+            {
+                match (&snapshot.health, reported_reason(&observed.machine)) {
+                    (Err(why), Some(Reason::NotWell)) => Step::Blocked(
+                        Reason::NotWell,
+                        format!("the machine is unhealthy ({why}), and its repair waits: {cause}"),
+                    ),
+                    _ => {
+                        Step::Blocked(Reason::ObserveMode, format!("changes are pending: {cause}"))
+                    }
+                }
+            }
+            (step, _) => step,
+        }
     }
 
     fn can_reuse(step: &Step) -> bool {
@@ -66,14 +82,17 @@ impl Procedure for Configure<'_> {
         if let (Ok(plan), Some((client, name))) = (&observed.snapshot.plan, &observed.node)
             && !plan.node.is_empty()
             && observed.snapshot.health.is_ok()
-            && let Err(error) = node::update(client.clone(), name, &plan.node).await
+            && let Err(error) =
+                Box::pin(node::update(ctx, machine, client.clone(), name, &plan.node)).await
         {
-            if is_conflict(&error) {
-                return Ok(Outcome::Again.into());
-            }
+            let reason = match &error {
+                node::Error::Api(error) if is_conflict(error) => return Ok(Outcome::Again.into()),
+                node::Error::Held(hold) => waiting(hold.reason()),
+                node::Error::Api(_) => Reason::Waiting,
+            };
             let cause = chain(&error);
             let message = format!("failed to set the labels and taints of Node {name}: {cause}");
-            let status = report(ctx, machine, Reason::Waiting, &message);
+            let status = report(ctx, machine, reason, &message);
             return Ok(run.block(ctx, status).await?.into());
         }
         let outcome = match step {
@@ -157,7 +176,7 @@ impl Procedure for Configure<'_> {
                     Ok(Outcome::Again)
                 }
                 Err(refused) => {
-                    report(ctx, machine, Reason::Waiting, &refused.message).await?;
+                    report(ctx, machine, waiting(refused.reason), &refused.message).await?;
                     Ok(Outcome::After(if observed.is_in_trial() {
                         ctx.settings.wipe_poll
                     } else {
@@ -213,6 +232,15 @@ impl Procedure for Configure<'_> {
             }
         };
         outcome.map(Pass::Over)
+    }
+}
+
+/// The reason to report while `cause` keeps a change from starting.
+fn waiting(cause: BlockedReason) -> Reason {
+    if cause == BlockedReason::ObserveMode {
+        Reason::ObserveMode
+    } else {
+        Reason::Waiting
     }
 }
 

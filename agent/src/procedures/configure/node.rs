@@ -2,11 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::TalosMachine;
 use ichor_machine_config::NodeChanges;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Map, Value, json};
+
+use crate::cluster::mode::{self, Work};
+use crate::cluster::restore::Hold;
+use crate::runtime::context::Context;
 
 /// The Node annotation that lists the labels that the agent has added, separated by commas.
 const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";
@@ -14,10 +19,28 @@ const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";
 /// The Node annotation in which Talos lists its labels, as JSON.
 const TALOS_LABELS: &str = "talos.dev/owned-labels";
 
+/// Why a Node lacks its changes.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    #[error(transparent)]
+    Held(#[from] Hold),
+}
+
 /// Applies `changes`. Repeating it changes nothing, so a lost response needs no record.
-pub(super) async fn update(client: Client, name: &str, changes: &NodeChanges) -> kube::Result<()> {
+pub(super) async fn update(
+    ctx: &Context,
+    machine: &TalosMachine,
+    client: Client,
+    name: &str,
+    changes: &NodeChanges,
+) -> Result<(), Error> {
     let nodes = Api::<Node>::all(client);
     if let Some(patch) = patch(&nodes.get(name).await?, changes) {
+        let namespace = machine.namespace().unwrap_or_default();
+        let cluster = &machine.spec.cluster_ref.name;
+        let _admitted = mode::admit(ctx, &namespace, cluster, Work::on(machine)).await?;
         nodes
             .patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await?;

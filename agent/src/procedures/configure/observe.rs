@@ -23,9 +23,9 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, History};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::key::Key;
-use crate::cluster::peers;
 use crate::cluster::probe::{look, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
+use crate::cluster::{overwrite, peers};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
@@ -155,7 +155,11 @@ pub(super) async fn observe(
     let is_new_boot = trial_boot
         .zip(boot_id)
         .is_some_and(|(tried, now)| tried != now);
+    // The end of a trial needs no exception, because no gate holds it.
+    let is_halted =
+        cluster.is_observed() && !is_reverting && overwrite::overwritten(&machine).is_none();
     let readings = Readings {
+        halt: is_halted.then(|| ichor_rules::mode::cause(&cluster)),
         is_new_boot,
         order,
         machine,
@@ -179,6 +183,13 @@ pub(super) async fn observe(
     if let (Ok(client), NodeFact::Present { name, .. }) = (kubernetes, node) {
         observed.node = Some((client, name));
     }
+    if let (Some(cause), snapshot) = (&observed.halt, &mut observed.snapshot) {
+        // Unlike `blocked`, a gate first records the earlier change as applied.
+        let would_send = snapshot.plan.as_ref().is_ok_and(|plan| plan.text.is_some());
+        snapshot.gate = would_send.then(|| cause.clone());
+        snapshot.blocked = (!would_send).then(|| cause.clone());
+    }
+    let is_starting = is_starting && observed.halt.is_none();
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
     if is_starting && !are_current(ctx, machine, &patches, manages_kubernetes).await? {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());

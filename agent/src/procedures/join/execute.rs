@@ -71,6 +71,7 @@ impl Procedure for Join<'_> {
                 Err(refused) => {
                     let reason = match refused.reason {
                         BlockedReason::Restored => JoiningReason::Restored,
+                        BlockedReason::ObserveMode => JoiningReason::ObserveMode,
                         BlockedReason::MultipleEtcdClusters => JoiningReason::EtcdUnhealthy,
                         _ => JoiningReason::ClusterLockHeld,
                     };
@@ -86,6 +87,7 @@ impl Procedure for Join<'_> {
                     if let Some(machine) = machine? {
                         let (reason, why) = match reason {
                             BlockedReason::Restored => (JoiningReason::Restored, why),
+                            BlockedReason::ObserveMode => (JoiningReason::ObserveMode, why),
                             _ => (
                                 JoiningReason::Refused,
                                 format!("{why}. The agent will retry"),

@@ -47,7 +47,21 @@ impl Procedure for UpgradeComponents<'_> {
     }
 
     fn decide(observed: &Observed) -> Step {
-        next(&observed.facts)
+        let cluster = observed.subject.cluster.as_ref();
+        match (next(&observed.facts), cluster) {
+            (
+                Step::Block(_)
+                | Step::Pause(_)
+                | Step::Pull
+                | Step::AcquireLock
+                | Step::Start
+                | Step::Send,
+                Some(cluster),
+            ) if cluster.is_observed() && !observed.restores_edit => {
+                Step::Block(Blocked::observed(cluster))
+            }
+            (step, _) => step,
+        }
     }
 
     async fn execute(
@@ -97,7 +111,7 @@ impl UpgradeComponents<'_> {
                 let inspection = observed.inspection.as_ref().ok_or(PassError::Gone)?;
                 let pulled = pull(
                     ctx,
-                    &run.operation.uid,
+                    &subject.operation,
                     self.machine,
                     &inspection.talos,
                     &inspection.images,

@@ -152,7 +152,7 @@ impl Inspection {
 /// Pulls `version` of each image. Talos skips those that it already has.
 pub async fn pull(
     ctx: &Context,
-    operation_uid: &str,
+    operation: &ichor_api::TalosOperation,
     machine: &str,
     talos: &TalosClient,
     images: &Images,
@@ -166,9 +166,10 @@ pub async fn pull(
         };
         (retag(image, version), namespace)
     });
-    let polled = Pull::of(ctx, operation_uid, machine, images.collect())
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let polled = Pull::of(ctx, uid, machine, images.collect())
         .await
-        .poll(ctx, talos)
+        .poll(ctx, talos, operation)
         .await;
     polled.map_err(|why| match why {
         NotPulled::Pulling => Blocked::new(PullingImages, format!("pulling the images of Kubernetes {version}")),

@@ -8,6 +8,7 @@ use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Runn
 use super::assess::node_ready;
 use super::decide::{DaemonSetFact, Seen, Step, next};
 use super::drain::{drain, undo_cordon};
+use super::install::decide::InstallStep;
 use super::observe::{Observed, observe};
 use super::report::{record, report};
 use super::send::EndBoot;
@@ -25,6 +26,7 @@ use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use ichor_api::reason::Reason;
+use ichor_machine_config::boot::is_reverting;
 
 /// Reboots or shuts down the named machine.
 pub struct Reboot<'a>(pub &'static dyn Rollout, pub &'a str);
@@ -39,7 +41,8 @@ impl Procedure for Reboot<'_> {
     }
 
     fn decide(observed: &Observed) -> Step {
-        next(&observed.snapshot)
+        let step = next(&observed.snapshot);
+        halt(observed, &step).unwrap_or(step)
     }
 
     fn can_reuse(step: &Step) -> bool {
@@ -71,6 +74,30 @@ impl Procedure for Reboot<'_> {
         }
         Ok(outcome.into())
     }
+}
+
+/// In `Observe` mode, the step that replaces `step` on a machine that can still be left unchanged.
+fn halt(observed: &Observed, step: &Step) -> Option<Step> {
+    let cluster = observed.cluster.as_ref().filter(|c| c.is_observed())?;
+    let (machine, snapshot) = (observed.machine.as_ref()?, &observed.snapshot);
+    let has_begun = snapshot.left_boot.is_some()
+        || matches!(snapshot.intent, Some((_, true)))
+        || is_reverting(machine)
+        || (observed.orders.in_flight.is_some()
+            && machine.pending_installation().is_some()
+            && !cluster.is_at_rest());
+    let only_records = matches!(
+        step,
+        Step::End { .. }
+            | Step::Skip { .. }
+            | Step::Left { .. }
+            | Step::Paused
+            | Step::Install(InstallStep::Pause(_))
+    );
+    (!has_begun && !only_records).then(|| Step::Blocked {
+        reason: BlockedReason::ObserveMode,
+        message: ichor_rules::mode::cause(cluster),
+    })
 }
 
 async fn execute(
@@ -312,7 +339,7 @@ pub(super) async fn not_sent(
     let phase = match reason {
         // The lock could not be renewed.
         BlockedReason::ClusterLockHeld => return Ok(Outcome::After(ctx.settings.retry)),
-        BlockedReason::Restored | BlockedReason::Yielded => Pending,
+        BlockedReason::Restored | BlockedReason::Yielded | BlockedReason::ObserveMode => Pending,
         _ => Paused,
     };
     block(ctx, run, observed, phase, reason.into(), &why).await

@@ -66,7 +66,7 @@ impl Procedure for Removal<'_> {
     }
 
     fn decide(observed: &Observed) -> Step {
-        next(&observed.snapshot)
+        halt(observed).unwrap_or_else(|| next(&observed.snapshot))
     }
 
     fn can_reuse(step: &Step) -> bool {
@@ -226,6 +226,35 @@ impl Procedure for Removal<'_> {
         };
         Ok(outcome.into())
     }
+}
+
+/// In `Observe` mode, ends a removal that can still be canceled, so that no wipe stays queued.
+fn halt(observed: &Observed) -> Option<Step> {
+    let cluster = observed.cluster.as_ref().filter(|c| c.is_observed())?;
+    let snapshot = &observed.snapshot;
+    let consent = &snapshot.machine.consent;
+    let can_end = snapshot.governing == ClusterState::Cluster
+        && snapshot.intent.is_none()
+        && !observed.machine.is_past_leave();
+    (can_end && consent.allow_delete && !consent.cancel).then(|| {
+        // A deletion from before the switch asked for a removal, which the user may want to repeat.
+        let deleted = observed.machine.metadata.deletion_timestamp.as_ref();
+        let since = cluster.observing().map(|c| &c.last_transition_time);
+        let has_left = deleted
+            .zip(since)
+            .is_some_and(|(at, since)| at.0 >= since.0)
+            && ichor_rules::mode::has_left(cluster, &observed.machine);
+        Step::LetGo {
+            why: if has_left {
+                LetGo::Orphaned
+            } else {
+                LetGo::Cancelled
+            },
+            not_wiped: has_left
+                && was_managed(snapshot)
+                && !matches!(snapshot.target, TargetFact::Maintenance { .. }),
+        }
+    })
 }
 
 /// Continues with the machine whose intent was just cleared.

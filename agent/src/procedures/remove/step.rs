@@ -9,7 +9,7 @@ use super::facts::Call;
 pub enum LetGo {
     /// The removal was canceled.
     Cancelled,
-    /// The TalosCluster is being deleted and orphans its machines.
+    /// The TalosCluster is being deleted and orphans its machines, or only observes one that has left.
     Orphaned,
     /// The namespace is terminating.
     NamespaceTerminating,

@@ -36,7 +36,7 @@ enum Failure {
     Unreachable,
     #[error("it did not finish within {TIMEOUT:?}")]
     Unfinished,
-    #[error("no object matches")]
+    #[error("no object matches, and allowEmpty is not set")]
     NoMatch,
     #[error("{0:?} is false")]
     False(String),
@@ -96,7 +96,7 @@ async fn run(managed: &Client, check: &HealthCheck) -> Result<(), Failure> {
             .map(|name| format!("metadata.name={name}")),
         ..ListParams::default().limit(PAGE)
     };
-    let mut result = Err(Failure::NoMatch);
+    let mut result = check.allow_empty.then_some(()).ok_or(Failure::NoMatch);
     loop {
         let page = api.list(&params).await?;
         for mut object in page.items {

@@ -167,7 +167,7 @@ async fn request(
             Some(status) => Blocked {
                 reason: BackupUnavailable.into(),
                 message: format!(
-                    "the etcd backup before the {subject} failed and will be retried: {}",
+                    "the etcd backup before the {subject} failed (retrying): {}",
                     status.message
                 ),
             },

@@ -20,7 +20,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::cluster::error::PassError;
-use crate::cluster::restore;
+use crate::cluster::mode::{self, Admitted, Work};
 use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
@@ -268,18 +268,14 @@ impl Upgrade<'_> {
     }
 
     /// The gates of the steps that start no machine.
-    async fn pass_gates(&self) -> Result<(), Blocked> {
+    async fn pass_gates(&self) -> Result<Admitted, Blocked> {
         if requests::obeys_schedule(&self.operation) {
             gates::schedule(self.cluster, time::now())?;
         }
         let namespace = self.cluster.namespace().unwrap_or_default();
-        let restored = Box::pin(restore::check(
-            self.ctx,
-            &namespace,
-            &self.cluster.name_any(),
-        ))
-        .await;
-        restored.map_err(|hold| Blocked::new(hold.reason(), hold.to_string()))
+        let admitted =
+            mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;
+        admitted.map_err(|hold| Blocked::new(hold.reason(), hold.to_string()))
     }
 
     fn reports(&self, reason: KubernetesReason) -> bool {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::runtime::time;
-use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
+use ichor_api::cluster::{EtcdDatabase, OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
@@ -175,6 +175,33 @@ const OF_BACKUPS: [(&str, &str, OfCluster); 2] = [
     ),
 ];
 
+type OfDatabase = fn(EtcdDatabase) -> Option<i64>;
+
+const OF_DATABASES: [(&str, &str, OfDatabase); 3] = [
+    (
+        "etcd_database_size_bytes",
+        "The size of an etcd member's database, which counts towards the quota",
+        |database| Some(database.size),
+    ),
+    (
+        "etcd_database_in_use_bytes",
+        "The part of an etcd member's database that a defragmentation would keep",
+        |database| Some(database.size_in_use),
+    ),
+    (
+        "etcd_database_quota_bytes",
+        "The database size at which an etcd member raises NOSPACE",
+        |database| database.quota,
+    ),
+];
+
+fn databases(cluster: &TalosCluster, read: OfDatabase) -> Vec<Reading> {
+    let etcd = cluster.status.iter().flat_map(|status| &status.etcd);
+    etcd.flat_map(|etcd| &etcd.members)
+        .filter_map(|m| Some((read(m.database?)?, Some(("member", m.name.clone())))))
+        .collect()
+}
+
 fn count(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
@@ -197,16 +224,16 @@ fn of_cluster(cluster: &TalosCluster) -> Vec<Label> {
 }
 
 /// Encodes one gauge for all `objects` that have a value for it.
-fn encode<K>(
+fn encode<K, R: IntoIterator<Item = Reading>>(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): (&str, &str),
     objects: &[Arc<K>],
     labels: fn(&K) -> Vec<Label>,
-    read: impl Fn(&K) -> Option<Reading>,
+    read: impl Fn(&K) -> R,
 ) -> fmt::Result {
     let gauges = Family::<Vec<Label>, Gauge>::default();
     for object in objects {
-        if let Some((value, label)) = read(object) {
+        for (value, label) in read(object) {
             let mut labels = labels(object);
             labels.extend(label);
             gauges.get_or_create(&labels).set(value);
@@ -263,6 +290,10 @@ impl Collector for Objects {
             let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
         }
+        for (name, help, read) in OF_DATABASES {
+            let read = |cluster: &TalosCluster| databases(cluster, read);
+            encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
+        }
         Ok(())
     }
 }
@@ -317,7 +348,10 @@ mod tests {
                 }],
                 "upgrade": {"talosVersion": "v1.14.1", "kubernetesVersion": "v1.37.0"},
                 "backup": {"dueAt": "1970-01-01T00:01:30Z"},
-                "etcd": {"voters": 3, "healthy": 2},
+                "etcd": {"voters": 3, "healthy": 2, "members": [
+                    {"id": "1", "name": "cp-1", "database": {"size": 30, "sizeInUse": 10, "quota": 40}},
+                    {"id": "2", "name": "cp-2"},
+                ]},
                 "lock": {"operation": "removal of TalosMachine w-1", "since": "1970-01-01T00:00:50Z"},
                 "talosconfigExpiresAt": "1970-01-01T00:03:20Z",
                 "notWiped": [{"machine": "w-9", "hardwareUUID": "machine"}],
@@ -384,6 +418,9 @@ mod tests {
                 ),
                 format!(r#"ichor_talos_version_info{of},version="v1.14.1"}} 1"#),
                 format!(r#"ichor_kubernetes_version_info{of},version="v1.37.0"}} 1"#),
+                format!(r#"ichor_etcd_database_size_bytes{of},member="cp-1"}} 30"#),
+                format!(r#"ichor_etcd_database_in_use_bytes{of},member="cp-1"}} 10"#),
+                format!(r#"ichor_etcd_database_quota_bytes{of},member="cp-1"}} 40"#),
             ]
         );
 

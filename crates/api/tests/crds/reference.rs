@@ -12,8 +12,8 @@ const HEADER: &str = "\
 # API reference
 
 All resources are namespaced and belong to `ichor.maesh.dev/v1alpha1`. `kubectl explain` prints the
-same descriptions. See also [conditions](../conditions.md) and
-[labels and annotations](../resources.md). A required field is required only if its parent is set.
+same descriptions. See also [conditions](conditions.md) and
+[labels and annotations](resources.md). A required field is required only if its parent is set.
 
 ";
 
@@ -98,7 +98,7 @@ fn the_api_reference_is_current() {
 
 #[test]
 fn the_manual_lists_every_condition_and_reason() {
-    let page = fs::read_to_string(repository().join("docs/conditions.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/reference/conditions.md")).unwrap();
     let documented: Vec<_> = page.split(|c: char| !c.is_alphanumeric()).collect();
     let lines = include_str!("../../src/conditions.rs")
         .lines()
@@ -117,7 +117,7 @@ fn the_manual_lists_every_condition_and_reason() {
 
 #[test]
 fn the_manual_lists_every_label_annotation_and_finalizer() {
-    let page = fs::read_to_string(repository().join("docs/resources.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/reference/resources.md")).unwrap();
     let lines = include_str!("../../src/names.rs").lines();
     let mut names: Vec<_> = lines
         .filter_map(|line| constant(line)?.strip_prefix("ichor.maesh.dev/"))

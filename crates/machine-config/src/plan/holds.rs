@@ -58,6 +58,10 @@ pub(super) enum Held {
 }
 
 impl Held {
+    pub fn message(&self, entry: &Entry) -> String {
+        format!("{} is not changed: {self}", entry.title())
+    }
+
     pub fn reason(&self) -> HeldReason {
         match self {
             Self::Guarded(_) => HeldReason::Guarded,

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ichor_api::TalosMachine;
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::machine::EntryState::{Sending, TakenBack};
@@ -13,10 +14,11 @@ use serde_json::Value;
 use super::holds::Held;
 use super::ownership::Ownership;
 use super::step::{Batch, Planner, Step};
+use crate::merge::{self, Rules};
 use crate::record::applied;
 use crate::record::codec::{self, ABSENT};
-use crate::record::slot::{Content, Store};
-use crate::{Entry, checks};
+use crate::record::slot::Store;
+use crate::{Entry, checks, is_of, on_record};
 
 /// A taint of a Node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -148,8 +150,8 @@ pub(super) fn changes(
         changes.labels.insert(entry.key.clone(), None);
     }
     if old.is_open() && !planner.store.context.machine.is_control_plane() {
-        let now = taints(entry, &own.actual);
-        for before in own.replaced.iter().map(|had| taints(entry, had)) {
+        let now = taints(entry, own.actual.get());
+        for before in own.replaced.iter().map(|had| taints(entry, had.get())) {
             let added = now.difference(&before).filter(|taint| !taint.evicts());
             changes.added_taints.extend(added.cloned());
             changes
@@ -163,18 +165,54 @@ pub(super) fn changes(
 /// Checks a change to the taints of a running worker.
 pub(super) fn check_taints(planner: &Planner<'_>, own: &Ownership<'_>) -> Result<(), Held> {
     let entry = own.slot.entry;
-    let (now, target) = (taints(entry, &own.actual), taints(entry, &own.target));
+    let (now, target) = (
+        taints(entry, own.actual.get()),
+        taints(entry, own.target.get()),
+    );
     if now == target || planner.boot.is_none() || planner.store.context.machine.is_control_plane() {
         return Ok(());
     }
-    let original = taints(entry, &own.original);
-    if target
-        .difference(&now)
-        .any(|taint| taint.evicts() && !original.contains(taint))
-    {
+    check_new_taints(&target, &(&now | &taints(entry, own.original.get())))
+}
+
+/// `known` are the taints that the machine has, or had before any patch.
+fn check_new_taints(target: &BTreeSet<Taint>, known: &BTreeSet<Taint>) -> Result<(), Held> {
+    if target.difference(known).any(Taint::evicts) {
         return Err(Held::NoExecute);
     }
     Ok(())
+}
+
+/// Why a worker's labels or taints would be held with the wanted `value` of `entry`. Only the record
+/// is known, so the result is wrong if the machine has these values from another source.
+pub fn expected_hold(machine: &TalosMachine, entry: &Entry, value: &str) -> Option<String> {
+    let is_new = machine.status.iter().any(|s| s.maintenance.is_some());
+    if machine.is_control_plane() || is_new {
+        return None;
+    }
+    let layers = codec::layers(value, "");
+    let mut after_deletion = layers.iter().rev().take_while(|layer| layer.at.is_some());
+    let sets_label_again = after_deletion.any(|layer| {
+        let label = layer.entry(entry);
+        label.map == "machine.nodeLabels"
+            && layer.value != ABSENT
+            && !checks::kubelet_may_set(&label.key)
+    });
+    if sets_label_again {
+        return Some(Held::WorkerLabel.message(entry));
+    }
+    let taints_in = |value: &str| {
+        let merged = codec::layers(value, "").iter().fold(None, |base, layer| {
+            let patch = codec::decode(entry, &layer.value);
+            merge::apply(entry.ty(), base, &patch, Rules::Talos)
+        });
+        taints(entry, merged.as_ref())
+    };
+    let recorded = on_record(machine).iter().filter(|own| is_of(own, entry));
+    let known = recorded.flat_map(|own| own.before.iter().chain([&own.value]));
+    let known = known.flat_map(|value| taints_in(value)).collect();
+    let held = check_new_taints(&taints_in(value), &known).err()?;
+    Some(held.message(entry))
 }
 
 /// Keeps a change held that 2a6af6d held, until the spec of its patch changes.
@@ -229,10 +267,10 @@ pub(super) fn keep_earlier_holds(store: &Store<'_>, held: &mut Vec<HeldChange>) 
     }
 }
 
-fn taints(entry: &Entry, content: &Content) -> BTreeSet<Taint> {
+fn taints(entry: &Entry, value: Option<&Value>) -> BTreeSet<Taint> {
     let map = match entry.map.as_str() {
-        "machine.nodeTaints" => content.get(),
-        "KubeNodeConfig" => content.get().and_then(|document| document.get("taints")),
+        "machine.nodeTaints" => value,
+        "KubeNodeConfig" => value.and_then(|document| document.get("taints")),
         _ => None,
     };
     let all = map.and_then(Value::as_object).into_iter().flatten();

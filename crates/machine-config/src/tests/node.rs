@@ -5,7 +5,7 @@ use ichor_api::config_record::HeldReason;
 use serde_json::json;
 
 use super::examples::read;
-use super::machine::{Machine, adopting, from_secret, inline};
+use super::machine::{Machine, adopting, document, from_secret, inline};
 use crate::Effect::Live;
 
 const KEY: &str = "node-role.kubernetes.io/worker";
@@ -64,6 +64,32 @@ fn taints_go_to_talos_and_to_the_node_except_for_no_execute() {
     assert_eq!(machine.apply(&[]), [Live]);
     assert_eq!(machine.node[1].removed_taints, machine.node[0].added_taints);
     assert_eq!(machine.node.len(), 2);
+}
+
+#[test]
+fn the_expected_hold_is_the_actual_one() {
+    let taints = |map: &str| format!("machine: {{nodeTaints: {map}}}");
+    let node = |fields: &str| document("KubeNodeConfig", fields);
+    let evicts = taints("{a: 'b:NoExecute'}");
+    let no_labels = "machine: {nodeLabels: {$patch: delete}}".to_owned();
+    for (version, texts, is_held) in [
+        ("v1.13", vec![taints("{a: NoSchedule}")], false),
+        ("v1.13", vec![evicts.clone()], true),
+        ("v1.13", vec![evicts, taints("{a: NoSchedule}")], false),
+        ("v1.14", vec![node("taints: {a: NoExecute}")], true),
+        ("v1.13", vec![no_labels, LABEL.to_owned()], true),
+        ("v1.13", vec![LABEL.to_owned()], false),
+    ] {
+        let mut machine = worker(&read(&format!("src/sim/config/{version}-worker")));
+        let named = ["a", "b"].into_iter().zip(&texts);
+        let patches: Vec<_> = named.map(|(name, text)| inline(name, text)).collect();
+        let expected = crate::wanted(&patches, &machine.object)
+            .iter()
+            .find_map(|(entry, (value, _))| crate::expected_hold(&machine.object, entry, value));
+        machine.apply(&patches);
+        assert_eq!(expected.is_some(), is_held, "{texts:?}");
+        assert_eq!(expected, machine.held.pop().map(|held| held.message));
+    }
 }
 
 #[test]

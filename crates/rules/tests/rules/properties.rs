@@ -385,6 +385,7 @@ fn node_report(said: &Said) -> NodeReport {
             })
             .into_iter()
             .collect(),
+        ..NodeReport::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use ichor_api::cluster::Schedulable::{self, Auto, False};
 use ichor_api::conditions::{NODE_READY, READY, SCHEDULABLE};
 use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::workers::{last_worker, turning_unschedulable};
+use ichor_rules::workers::{Request, last_worker, turning_unschedulable, with_waiver};
 
 use crate::oracle::Worker;
 use crate::support;
@@ -96,9 +96,14 @@ fn last_worker_refusals_name_the_unavailable_machines_and_the_override() {
         machine("worker-3", None),
         machine("cp-1", TAINTED),
     ];
+    let refusal = |machines: &[TalosMachine], schedulable, request| {
+        let check = last_worker(machines, &machines[0], schedulable, false);
+        with_waiver(check, &machines[0], request)
+    };
     let refusals = [
-        last_worker(&machines, &machines[0], Auto, false),
-        last_worker(&machines[..1], &machines[0], False, false),
+        refusal(&machines, Auto, Request::Removal),
+        refusal(&machines[..1], Auto, Request::Downtime),
+        refusal(&machines[..1], False, Request::Withdrawal),
         turning_unschedulable(&machines[1..], Auto, False),
     ];
     insta::assert_snapshot!(refusals.map(|check| check.to_string()).join("\n"));

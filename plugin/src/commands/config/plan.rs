@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Context, Entry, Said, admit, forms, governing, is_of, on_record, risk_of_replacing,
-    wanted,
+    Class, Context, Edit, Entry, Preview, Said, Wanted, admit, expected_hold, forms, governing,
+    is_of, on_record, risk_of_replacing, wanted,
 };
 
 use super::proposed::Input;
@@ -72,7 +72,7 @@ pub async fn run(
     }
     match output {
         Some(form) => output::document(io, form, &report)?,
-        None => io.out_lines(report.lines()),
+        None => io.out_lines(report.lines(session.format(io).width)),
     }
     let is_refused = report
         .patches
@@ -121,109 +121,177 @@ fn check(
                 .push(format!("the cluster has no TalosMachine {name}"));
         }
     }
+    let unknown = ichor_rules::mode::unknown_effect(cluster);
+    patch.warnings.extend(unknown.map(|cause| {
+        format!("which values the machines already have is unknown, because {cause}")
+    }));
     patch
 }
 
 /// `all` starts with the proposed patches, in the order of the report.
 fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &TalosMachine) {
-    let (wanted, record) = (wanted(all, machine), on_record(machine));
-    let version = Context::new(all, machine).talos_version;
-    let is_current = |entry: &Entry, value: &str| {
-        record
-            .iter()
-            .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
+    let target = Target {
+        machine,
+        wanted: wanted(all, machine),
+        version: Context::new(all, machine).talos_version,
     };
-    let prediction = forms::predict(&wanted, version);
-    let files = Entry::new("machine.files", "");
-    let changes_files = wanted
-        .get(&files)
-        .is_some_and(|(value, _)| !is_current(&files, value));
+    let prediction = forms::predict(&target.wanted, target.version);
     for (patch, proposed) in report
         .patches
         .iter_mut()
         .zip(all)
         .filter(|(patch, _)| patch.refusals.is_empty())
     {
-        let (spec, reaches) = (&proposed.patch.spec, proposed.reaches(machine));
-        let previews = proposed
-            .entries
+        let old = replaced
             .iter()
-            .filter(|_| reaches)
-            .flat_map(|entries| entries.preview(machine.spec.role, version));
-        let (mut changes, mut named) = (Vec::new(), BTreeSet::new());
-        let mut new = Vec::new();
-        for preview in previews {
-            let decisive = governing(&wanted, &preview.entry);
-            let replacing = decisive.and_then(|(entry, (value, _))| {
-                let own = record.iter().find(|own| is_of(own, entry))?;
-                Some(risk_of_replacing(own, Some(value), version))
-            });
-            let risk = replacing
-                .filter(|risk| risk.class == Class::Reboot && preview.risk.class != Class::Reboot);
-            let mut change =
-                Change::new(&preview.entry, Action::Set, &risk.unwrap_or(preview.risk));
-            match decisive {
-                Some((entry, (value, winner))) if !proposed.contributes(entry, value) => {
-                    change.action = Action::Overridden;
-                    change.notes = vec![format!("{winner} takes precedence")];
-                }
-                Some((entry, (value, _))) if is_current(entry, value) => {
-                    change.action = Action::Unchanged;
+            .find(|old| name_of(&old.patch.metadata) == patch.name && old.reaches(machine));
+        let (mut changes, mut named, mut new) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for preview in target.previews(proposed) {
+            let mut change = target.change(proposed, &preview);
+            if matches!(change.action, Action::Set | Action::Delete) {
+                new.push(preview.entry.clone());
+                if let Some(hold) = target.hold(proposed, old, &preview.entry) {
+                    change.action = Action::Held;
                     change.notes.clear();
-                }
-                _ => {
-                    new.push(preview.entry.clone());
-                    let guards = preview
-                        .guards
-                        .iter()
-                        .filter(|guard| !spec.allow.contains(guard));
-                    change.notes.extend(
-                        guards.map(|guard| format!("a new value requires {guard} in spec.allow")),
-                    );
-                    if changes_files && preview.risk.class == Class::Service {
-                        let note = "follows the reboot if the component uses a new file";
-                        change.notes.push(note.to_owned());
-                    }
-                    change.notes.extend(
-                        preview
-                            .needs_talos
-                            .map(|minor| format!("waits for Talos {minor}")),
-                    );
+                    patch.warn(hold);
                 }
             }
-            changes.push(change);
+            if preview.edit != Edit::DeleteWithDocument {
+                changes.push(change);
+            }
+            let decisive = governing(&target.wanted, &preview.entry);
             named.extend(decisive.map(|(entry, _)| entry.clone()));
             named.insert(preview.entry);
         }
         add_conflicts(patch, &prediction, &new, machine);
-        let old = replaced
+        changes.extend(target.dropped(proposed, old, named));
+        if proposed.reaches(machine) || !changes.is_empty() {
+            patch.add(name_of(&machine.metadata), changes);
+        }
+    }
+}
+
+/// A machine, and what it would receive from the proposed and the remaining patches.
+struct Target<'a> {
+    machine: &'a TalosMachine,
+    wanted: Wanted,
+    version: Option<&'a str>,
+}
+
+impl Target<'_> {
+    fn previews(&self, patch: &Said) -> Vec<Preview> {
+        let entries = patch.entries.iter().filter(|_| patch.reaches(self.machine));
+        entries
+            .flat_map(|entries| entries.preview(self.machine.spec.role, self.version))
+            .collect()
+    }
+
+    fn is_current(&self, entry: &Entry, value: &str) -> bool {
+        on_record(self.machine)
             .iter()
-            .find(|old| name_of(&old.patch.metadata) == patch.name && old.reaches(machine));
-        for own in record {
+            .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
+    }
+
+    fn change(&self, proposed: &Said, preview: &Preview) -> Change {
+        let decisive = governing(&self.wanted, &preview.entry);
+        let replacing = decisive.and_then(|(entry, (value, _))| {
+            let own = on_record(self.machine)
+                .iter()
+                .find(|own| is_of(own, entry))?;
+            Some(risk_of_replacing(own, Some(value), self.version))
+        });
+        let risk = replacing
+            .filter(|risk| risk.class == Class::Reboot && preview.risk.class != Class::Reboot);
+        let action = match preview.edit {
+            Edit::Set => Action::Set,
+            Edit::Delete | Edit::DeleteParts | Edit::DeleteWithDocument => Action::Delete,
+        };
+        let mut change = Change::new(&preview.entry, action, &risk.unwrap_or(preview.risk));
+        match decisive {
+            Some((entry, (value, winner))) if !proposed.contributes(entry, value) => {
+                change.action = Action::Overridden;
+                change.notes = vec![format!("{winner} takes precedence")];
+            }
+            Some((entry, (value, _))) if self.is_current(entry, value) => {
+                change.action = Action::Unchanged;
+                change.notes.clear();
+            }
+            _ => change.notes.extend(self.notes(proposed, preview)),
+        }
+        change
+    }
+
+    /// The limits and preconditions of a change.
+    fn notes(&self, proposed: &Said, preview: &Preview) -> Vec<String> {
+        let mut notes = Vec::new();
+        if preview.edit == Edit::DeleteParts {
+            notes.push("only the fields or items that the patch names".to_owned());
+        }
+        let allowed = &proposed.patch.spec.allow;
+        let guards = preview.guards.iter().filter(|g| !allowed.contains(g));
+        notes.extend(guards.map(|guard| format!("to change it, add {guard} to spec.allow")));
+        let files = Entry::new("machine.files", "");
+        let changes_files = self
+            .wanted
+            .get(&files)
+            .is_some_and(|(value, _)| !self.is_current(&files, value));
+        if changes_files && preview.risk.class == Class::Service {
+            notes.push("follows the reboot if the component uses a new file".to_owned());
+        }
+        let needs = preview.needs_talos.iter();
+        notes.extend(needs.map(|minor| format!("waits for Talos {minor}")));
+        notes
+    }
+
+    /// Why the agent would not apply the new value of `entry`.
+    fn hold(&self, proposed: &Said, old: Option<&Said>, entry: &Entry) -> Option<String> {
+        let (entry, (value, _)) = governing(&self.wanted, entry)?;
+        // The agent has seen the machine's configuration, but an edit may end its hold.
+        let is_unedited = old.is_some_and(|old| old.patch.spec == proposed.patch.spec);
+        let mut reported = self.machine.status.iter().flat_map(|s| &s.held_changes);
+        let reported = reported.find(|held| {
+            (&held.map, &held.key, held.value.as_ref()) == (&entry.map, &entry.key, Some(value))
+        });
+        Some(match reported.filter(|_| is_unedited) {
+            Some(held) => held.message.clone(),
+            None => format!(
+                "{}. This does not apply to a machine that already has the value",
+                expected_hold(self.machine, entry, value)?
+            ),
+        })
+    }
+
+    /// The changes to the recorded entries that `proposed` no longer names.
+    fn dropped(
+        &self,
+        proposed: &Said,
+        old: Option<&Said>,
+        mut named: BTreeSet<Entry>,
+    ) -> Vec<Change> {
+        // These return with their document, which has a row of its own.
+        let before = old.into_iter().flat_map(|old| self.previews(old));
+        let implied = before.filter(|preview| preview.edit == Edit::DeleteWithDocument);
+        named.extend(implied.map(|preview| preview.entry));
+        let name = name_of(&proposed.patch.metadata);
+        let mut changes = Vec::new();
+        for own in on_record(self.machine) {
             let entry = Entry::of(own);
-            let was_set = own.patch == patch.name
-                || old.is_some_and(|old| old.contributes(&entry, &own.value));
-            let remaining = wanted.get(&entry);
-            if !was_set
-                || named.contains(&entry)
-                || remaining.is_some_and(|(value, _)| *value == own.value)
-            {
+            let was_set =
+                own.patch == name || old.is_some_and(|old| old.contributes(&entry, &own.value));
+            let remaining = self.wanted.get(&entry).map(|(value, _)| value.as_str());
+            if !was_set || named.contains(&entry) || remaining == Some(own.value.as_str()) {
                 continue;
             }
-            let action = match (own.adopted_by.contains(&patch.name), reaches) {
+            let is_adopted = own.adopted_by.iter().any(|adopter| adopter == name);
+            let action = match (is_adopted, proposed.reaches(self.machine)) {
                 (true, true) => Action::Remove,
                 (true, false) if remaining.is_none() => Action::Release,
                 _ => Action::Revert,
             };
-            changes.push(Change::new(
-                &entry,
-                action,
-                &risk_of_replacing(own, remaining.map(|(value, _)| value.as_str()), version),
-            ));
+            let risk = risk_of_replacing(own, remaining, self.version);
+            changes.push(Change::new(&entry, action, &risk));
         }
-        if reaches || !changes.is_empty() {
-            patch.add(name_of(&machine.metadata), changes);
-        }
+        changes
     }
 }
 
@@ -235,10 +303,12 @@ fn add_conflicts(
     machine: &TalosMachine,
 ) {
     let is_new = |part: &Entry| new.iter().any(|entry| entry.overlaps(part));
-    let add = |list: &mut Vec<String>, text| list.extend((!list.contains(&text)).then_some(text));
     for conflict in &prediction.certain {
-        if is_new(&conflict.document) || is_new(&conflict.other) {
-            add(&mut patch.refusals, conflict.to_string());
+        let text = conflict.to_string();
+        if (is_new(&conflict.document) || is_new(&conflict.other))
+            && !patch.refusals.contains(&text)
+        {
+            patch.refusals.push(text);
         }
     }
     let earlier = prediction
@@ -259,7 +329,7 @@ fn add_conflicts(
             let text = format!(
                 "Talos rejects {set} on a machine whose configuration has {generated}. For such a machine, also remove {generated} with $patch: delete"
             );
-            add(&mut patch.warnings, text);
+            patch.warn(text);
         }
     }
 }

@@ -1,15 +1,17 @@
-//! Asks whether the agent may list the objects of each rollout health check.
+//! Asks whether the agent may list the objects of each rollout health check, and whether any exist.
 
 use ichor_api::TalosCluster;
 use ichor_api::rollout::HealthCheck;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResourceList, ListMeta};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::agent_may;
 use crate::error::{Error, Request};
 use crate::percent::encode;
 use crate::session::Session;
-use crate::view::doctor::{Access, Seen};
+use crate::view::doctor::{Access, Matches, Seen};
 
 /// Remote clusters are left out, because the plugin has no credentials for them.
 pub(super) async fn gather(
@@ -30,6 +32,9 @@ pub(super) async fn gather(
 
 async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error> {
     let (group, version) = check.group_version();
+    if group.is_empty() && check.kind == "Secret" {
+        return Ok(Access::Secret);
+    }
     let path = match group {
         "" => format!("/api/{}", encode(version)),
         _ => format!("/apis/{}/{}", encode(group), encode(version)),
@@ -47,17 +52,74 @@ async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error>
     else {
         return Ok(Access::NotServed);
     };
+    let namespace = check.namespace.as_deref().filter(|_| resource.namespaced);
     let attributes = ResourceAttributes {
         verb: Some("list".to_owned()),
         group: Some(group.to_owned()),
         resource: Some(resource.name.clone()),
-        namespace: check.namespace.clone().filter(|_| resource.namespaced),
+        namespace: namespace.map(str::to_owned),
         name: check.name.clone(),
         ..ResourceAttributes::default()
     };
     Ok(match (agent_may(session, attributes).await?, group) {
-        (true, _) => Access::Allowed,
+        (true, _) => {
+            let found = matches(session, check, (&path, &resource.name), namespace).await;
+            Access::Allowed(found.unwrap_or_else(|error| Matches::Unknown(error.to_string())))
+        }
         (false, "") => Access::Denied(resource.name),
         (false, _) => Access::Denied(format!("{}.{group}", resource.name)),
+    })
+}
+
+#[derive(Deserialize)]
+struct Page {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Option<Vec<IgnoredAny>>,
+}
+
+/// Looks for one selected object, with the permissions of the user.
+async fn matches(
+    session: &Session,
+    check: &HealthCheck,
+    (api, resource): (&str, &str),
+    namespace: Option<&str>,
+) -> Result<Matches, Error> {
+    let scope = namespace.map(|name| format!("/namespaces/{}", encode(name)));
+    let path = format!(
+        "{api}{}/{}",
+        scope.as_deref().unwrap_or_default(),
+        encode(resource)
+    );
+    let labels = encode(check.selector.as_deref().unwrap_or_default());
+    let fields = check.name.as_ref().map(|n| format!("metadata.name={n}"));
+    let fields = encode(&fields.unwrap_or_default());
+    let mut token = String::new();
+    loop {
+        let url = format!(
+            "{path}?limit=1&labelSelector={labels}&fieldSelector={fields}&continue={token}"
+        );
+        let request = Request::many("list", "the objects", namespace);
+        let page: Page = session.get(request, &url).await?;
+        if page.items.is_some_and(|items| !items.is_empty()) {
+            return Ok(Matches::Found);
+        }
+        // A page can be empty although later ones are not.
+        token = encode(&page.metadata.continue_.unwrap_or_default());
+        if token.is_empty() {
+            break;
+        }
+    }
+    let Some(scope) = scope else {
+        return Ok(Matches::Empty);
+    };
+    let request = Request::many("get", "namespaces", None);
+    let found = session
+        .get::<IgnoredAny>(request, &format!("/api/v1{scope}"))
+        .await;
+    Ok(if found.is_err_and(|error| error.is_not_found()) {
+        Matches::NoNamespace
+    } else {
+        Matches::Empty
     })
 }

@@ -13,10 +13,10 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::api::{DeleteParams, Preconditions};
 
-use super::progress::{has_report, message};
+use super::progress::{get, has_report, message};
 use super::{Operate, is_power_cycle, verb};
 use crate::error::{Error, Request};
-use crate::plan::{PlanCheck, gather};
+use crate::plan::{Plan, PlanCheck, gather, render};
 use crate::resources::{self, OPERATIONS, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
@@ -64,8 +64,7 @@ impl Operate<'_> {
             Err(error) if error.is_forbidden() => return Ok(()),
             plan => plan?,
         };
-        plan.checks
-            .retain(|check| !(self.args.override_ && is_waivable(check)));
+        self.waive(&mut plan);
         let blocking = plan.blocking();
         let refused = blocking
             .iter()
@@ -77,11 +76,7 @@ impl Operate<'_> {
         let mut lines = vec![format!(
             "the {verb} of {name} is blocked and was not queued:"
         )];
-        lines.extend(
-            blocking
-                .iter()
-                .map(|check| format!("  {}", printable(&check.message))),
-        );
+        lines.extend(render::causes(&plan));
         if blocking
             .iter()
             .any(|check| check.reason == Some(BlockedReason::EtcdUnhealthy))
@@ -89,13 +84,8 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         let here = self.session.given.at(&self.session.namespace);
-        if blocking.iter().any(|check| is_waivable(check)) {
-            let command = Command::new("kubectl ichor")
-                .arg(&verb)
-                .arg(name)
-                .words(self.mode_flag())
-                .words("--override");
-            lines.push(format!("To accept the downtime:\n  {command}{here}"));
+        if let Some(advice) = self.override_advice(&plan) {
+            lines.push(advice);
         } else {
             let command = Command::new("kubectl ichor plan").arg(&verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
@@ -111,12 +101,61 @@ impl Operate<'_> {
                 lines.push(format!("Then, to continue without {name}:\n  {skip}"));
             }
         }
-        let text = lines.join("\n");
-        Err(if refused {
-            Error::Refused(text)
-        } else {
-            Error::WouldWait(text)
+        Err(Error::Blocked {
+            is_refused: refused,
+            reasons: blocking.iter().filter_map(|check| check.reason).collect(),
+            message: lines.join("\n"),
         })
+    }
+
+    /// How to accept the downtime, if that is what blocks `plan`.
+    fn override_advice(&self, plan: &Plan) -> Option<String> {
+        let blocking = plan.blocking();
+        let is_observed = |check: &&PlanCheck| check.reason == Some(BlockedReason::ObserveMode);
+        if !blocking.iter().any(|check| is_waivable(check)) || blocking.iter().any(is_observed) {
+            return None;
+        }
+        let command = Command::new("kubectl ichor")
+            .arg(verb(self.action))
+            .arg(&plan.machine)
+            .words(self.mode_flag())
+            .words("--override");
+        let here = self.session.given.at(&self.session.namespace);
+        Some(format!("To accept the downtime:\n  {command}{here}"))
+    }
+
+    /// Drops the checks that `--override` waives.
+    fn waive(&self, plan: &mut Plan) {
+        plan.checks
+            .retain(|check| !(self.args.override_ && is_waivable(check)));
+    }
+
+    /// Warns about what blocks any of the machines now.
+    pub(super) async fn warnings(&self) -> Vec<String> {
+        let plans = async {
+            let snapshot =
+                gather::Snapshot::read(self.session, &self.spec.cluster_ref.name).await?;
+            gather::plans_in(self.session, &snapshot, &self.machines, self.action).await
+        };
+        let mut plans = Box::pin(plans).await;
+        for plan in plans.iter_mut().flatten() {
+            self.waive(plan);
+        }
+        let mut lines = render::warnings(&verb(self.action), plans.as_deref());
+        lines.extend(
+            plans
+                .iter()
+                .flatten()
+                .find_map(|plan| self.override_advice(plan)),
+        );
+        let mut pods = plans.iter().flatten().flat_map(|plan| &plan.pods);
+        if pods.any(|pod| pod.blocked_by.is_some()) {
+            lines.push(
+                "While a drain is blocked, its Node stays cordoned and other work on the cluster is delayed."
+                    .to_owned(),
+            );
+        }
+        lines
     }
 
     /// Deletes the operation and fails if the agent reports that it cannot start.
@@ -134,7 +173,7 @@ impl Operate<'_> {
                 break;
             };
             let retry = attempt < ATTEMPTS && (error.is_conflict() || error.is_unknown_outcome());
-            match self.get(&name).await {
+            match get(self.session, &name).await {
                 Err(missing) if missing.is_not_found() => break,
                 Ok(current) if current.is_being_deleted() => break,
                 Ok(current) if retry => operation = current,
@@ -157,7 +196,11 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());
-        Err(Error::WouldWait(lines.join("\n")))
+        Err(Error::Blocked {
+            is_refused: false,
+            reasons: Vec::from_iter(reason(&operation)),
+            message: lines.join("\n"),
+        })
     }
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.

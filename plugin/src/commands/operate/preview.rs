@@ -23,7 +23,11 @@ impl Operate<'_> {
             }
             return Ok(());
         }
-        io.note(&self.preview().await.join("\n"));
+        io.note(
+            &[self.preview().await, self.warnings().await]
+                .concat()
+                .join("\n"),
+        );
         let action = match self.action {
             NodeAction::Shutdown => "Shut down",
             _ if is_power_cycle(&self.spec) => "Power-cycle",
@@ -51,6 +55,9 @@ impl Operate<'_> {
         }
         if !self.args.watch {
             Box::pin(self.check_plan()).await?;
+        }
+        if self.args.watch || self.args.queue {
+            io.out_lines(self.warnings().await);
         }
         let kind = if self.args.dry_run == DryRun::Server {
             self.create().await?;

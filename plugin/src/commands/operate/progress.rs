@@ -1,20 +1,22 @@
-//! Waits for, describes and watches the status of a reboot or shutdown.
+//! Reports and watches the progress of a TalosOperation.
 
 use std::time::Duration;
 
-use ichor_api::TalosOperation;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosMachine, TalosOperation};
 use ichor_text::printable;
+use kube::api::Api;
 use kube::runtime::watcher;
 
-use super::{Operate, blocked, verb};
-use crate::error::{Error, exit};
+use super::blocked;
+use crate::error::{Error, Request, exit};
 use crate::follow::{self, Change, Frame};
 use crate::format::Format;
 use crate::io::Io;
 use crate::resources::{OPERATIONS, name_of};
-use crate::view::operation::is_starting;
+use crate::session::Session;
+use crate::view::operation::{action, is_starting, single_machine};
 use crate::view::rollout;
 
 /// How long a command without `--watch` waits for the agent's first report. The agent needs
@@ -34,116 +36,124 @@ pub(super) fn has_report(operation: &TalosOperation) -> bool {
     !message(operation).is_empty() && !is_starting(operation)
 }
 
-impl Operate<'_> {
-    /// Waits briefly for the agent to report whether the operation starts.
-    pub(super) async fn first_report(&self, mut operation: TalosOperation) -> TalosOperation {
-        let poll = async {
-            while !has_report(&operation) {
-                tokio::time::sleep(Duration::from_millis(250)).await;
-                match self.get(name_of(&operation.metadata)).await {
-                    Ok(current) => operation = current,
-                    // Rebooting a control plane can take the API server down.
-                    Err(_) => break,
-                }
-            }
-        };
-        let _ = tokio::time::timeout(FIRST_REPORT, poll).await;
-        operation
-    }
+/// The operation's machine, or its cluster.
+fn subject(operation: &TalosOperation) -> &str {
+    single_machine(operation).unwrap_or(&operation.spec.cluster_ref.name)
+}
 
-    /// Describes the state of the operation.
-    pub(super) fn lines(
-        &self,
-        operation: &TalosOperation,
-        quorum_advice: Option<&str>,
-        format: &Format,
-    ) -> Vec<String> {
-        let message = printable(message(operation));
-        let state = match operation.phase() {
-            OperationPhase::Pending if !has_report(operation) => "queued, waiting for the agent",
-            OperationPhase::Pending if rollout::finished(operation) > 0 => "waiting",
-            OperationPhase::Pending => "queued, but blocked",
-            OperationPhase::Running => "in progress",
-            OperationPhase::Paused => "PAUSED",
-            OperationPhase::Complete => "done",
-            OperationPhase::Failed => "FAILED",
-        };
-        let progress = match operation.status.as_ref().and_then(|s| s.progress.as_ref()) {
-            Some(progress) if operation.spec.reboot.is_some() => {
-                format!(" ({})", printable(progress))
-            }
-            _ => String::new(),
-        };
-        let (subject, verb) = (self.subject().1, verb(self.action));
-        let separator = if message.is_empty() { "" } else { ": " };
-        // No final period: the message can end with a command.
-        let mut lines = vec![format!(
-            "{subject}: {verb} {state}{progress}{separator}{message}"
-        )];
-        if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy) {
-            lines.extend(quorum_advice.map(str::to_owned));
-        }
-        let notice = operation
-            .status
-            .iter()
-            .filter(|status| !status.notice.is_empty());
-        lines.extend(notice.map(|status| format!("Note: {}", printable(&status.notice))));
-        lines.extend(rollout::progress(operation, &self.machines, format.clock));
-        lines.extend(rollout::in_flight(operation, format));
-        lines
-    }
+fn api(session: &Session) -> Api<TalosOperation> {
+    Api::namespaced(session.client(), &session.namespace)
+}
 
-    /// Watches the operation until it ends, pauses or is deleted.
-    pub(super) async fn follow(
-        &self,
-        mut latest: TalosOperation,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        let name = name_of(&latest.metadata).to_owned();
-        let uid = latest.metadata.uid.clone();
-        let advice = self.quorum_advice().await;
-        let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-        let changes = follow::changes(
-            self.api(),
-            config,
-            OPERATIONS,
-            Some(&self.session.namespace),
-        );
-        let mut gone = false;
-        let followed = follow::run(self.session, io, changes, |change, format| {
-            let is_same = |o: &TalosOperation| o.metadata.uid == uid;
-            match change {
-                Some(Change::All(all)) => match all.into_iter().find(is_same) {
-                    Some(found) => latest = found,
-                    None => gone = true,
-                },
-                Some(Change::Applied(found)) if is_same(&found) => latest = found,
-                Some(Change::Gone(found)) if is_same(&found) => gone = true,
-                _ => {}
+pub(super) async fn get(session: &Session, name: &str) -> Result<TalosOperation, Error> {
+    let request = Request::one("get", OPERATIONS, &session.namespace, name);
+    session.bounded(request, api(session).get(name)).await
+}
+
+/// Waits briefly for the agent to report whether the operation starts.
+pub(crate) async fn first_report(
+    session: &Session,
+    mut operation: TalosOperation,
+) -> TalosOperation {
+    let poll = async {
+        while !has_report(&operation) {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            match get(session, name_of(&operation.metadata)).await {
+                Ok(current) => operation = current,
+                // Rebooting a control plane can take the API server down.
+                Err(_) => break,
             }
-            let phase = latest.phase();
-            if gone {
-                Frame::End(vec![format!("TalosOperation {name} was deleted.")])
-            } else if phase.is_over() || phase == OperationPhase::Paused {
-                Frame::End(self.lines(&latest, advice, format))
-            } else {
-                Frame::Show(self.lines(&latest, advice, format))
-            }
-        })
-        .await;
-        if followed.is_err() {
-            io.note(&format!(
-                "\nStopped watching. The {} was not canceled. To cancel:\n  {}",
-                verb(self.action),
-                self.cancel_command(&name)
-            ));
         }
-        followed?;
-        Ok(match latest.phase() {
-            _ if gone => exit::ERROR,
-            OperationPhase::Failed => exit::ERROR,
-            OperationPhase::Paused => exit::WAIT,
-            _ => exit::DONE,
-        })
+    };
+    let _ = tokio::time::timeout(FIRST_REPORT, poll).await;
+    operation
+}
+
+/// Describes the state of the operation.
+pub(crate) fn lines(
+    operation: &TalosOperation,
+    machines: &[TalosMachine],
+    quorum_advice: Option<&str>,
+    format: &Format,
+) -> Vec<String> {
+    let state = match operation.phase() {
+        OperationPhase::Pending if !has_report(operation) => "queued, waiting for the agent",
+        OperationPhase::Pending if rollout::finished(operation) > 0 => "waiting",
+        OperationPhase::Pending => "queued, but blocked",
+        OperationPhase::Running => "in progress",
+        OperationPhase::Paused => "PAUSED",
+        OperationPhase::Complete => "done",
+        OperationPhase::Failed => "FAILED",
+    };
+    let progress = match operation.status.as_ref().and_then(|s| s.progress.as_ref()) {
+        Some(progress) if operation.spec.node.is_none() && has_report(operation) => {
+            format!(" ({progress})")
+        }
+        _ => String::new(),
+    };
+    let message = rollout::own_message(operation).filter(|_| has_report(operation));
+    let message = message.map_or_else(String::new, |message| format!(": {message}"));
+    let (subject, verb) = (subject(operation), action(operation));
+    // No final period: the message can end with a command.
+    let headline = format!("{subject}: {verb} {state}{progress}{message}");
+    let mut lines = rollout::lines(operation, headline, machines, format);
+    if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy) {
+        lines.extend(quorum_advice.map(str::to_owned));
     }
+    let notice = operation
+        .status
+        .iter()
+        .filter(|status| !status.notice.is_empty());
+    lines.extend(notice.map(|status| format!("Note: {}", printable(&status.notice))));
+    lines
+}
+
+/// Watches the operation until it ends, pauses or is deleted.
+pub(crate) async fn follow(
+    session: &Session,
+    mut latest: TalosOperation,
+    machines: &[TalosMachine],
+    quorum_advice: Option<&str>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let name = name_of(&latest.metadata).to_owned();
+    let uid = latest.metadata.uid.clone();
+    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let changes = follow::changes(api(session), config, OPERATIONS, Some(&session.namespace));
+    let mut gone = false;
+    let followed = follow::run(session, io, changes, |change, format| {
+        let is_same = |o: &TalosOperation| o.metadata.uid == uid;
+        match change {
+            Some(Change::All(all)) => match all.into_iter().find(is_same) {
+                Some(found) => latest = found,
+                None => gone = true,
+            },
+            Some(Change::Applied(found)) if is_same(&found) => latest = found,
+            Some(Change::Gone(found)) if is_same(&found) => gone = true,
+            _ => {}
+        }
+        let phase = latest.phase();
+        if gone {
+            Frame::End(vec![format!("TalosOperation {name} was deleted.")])
+        } else if phase.is_over() || phase == OperationPhase::Paused {
+            Frame::End(lines(&latest, machines, quorum_advice, format))
+        } else {
+            Frame::Show(lines(&latest, machines, quorum_advice, format))
+        }
+    })
+    .await;
+    if followed.is_err() {
+        io.note(&format!(
+            "\nStopped watching. The {} was not canceled. To cancel:\n  {}",
+            action(&latest),
+            session.suggest("kubectl delete talosoperation", &name, "")
+        ));
+    }
+    followed?;
+    Ok(match latest.phase() {
+        _ if gone => exit::ERROR,
+        OperationPhase::Failed => exit::ERROR,
+        OperationPhase::Paused => exit::WAIT,
+        _ => exit::DONE,
+    })
 }

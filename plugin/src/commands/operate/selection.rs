@@ -138,29 +138,35 @@ impl<'a> Selection<'a> {
                 machines.len()
             )));
         } else {
-            let mut target = MachineTarget::default();
-            if let Self::Matching {
-                role,
-                labels: None,
-                pending: false,
-            } = self
-            {
-                target.role = role;
-                target.selector = role.is_none().then(|| MachineSelector {
-                    match_expressions: vec![SelectorRequirement {
-                        key: UNUSED_LABEL.to_owned(),
-                        operator: SelectorOperator::DoesNotExist,
-                        values: Vec::new(),
-                    }],
-                    ..MachineSelector::default()
-                });
-            } else {
-                let names = machines.iter().map(|m| name_of(&m.metadata).to_owned());
-                target.machines = Some(names.collect());
-            }
+            let target = self.target(machines);
             spec.reboot = Some(RebootOperation { target, mode });
         }
         Ok(spec)
+    }
+
+    /// The target of a rollout over `machines`, which this selection has found.
+    pub(crate) fn target(self, machines: &[TalosMachine]) -> MachineTarget {
+        let mut target = MachineTarget::default();
+        if let Self::Matching {
+            role,
+            labels: None,
+            pending: false,
+        } = self
+        {
+            target.role = role;
+            target.selector = role.is_none().then(|| MachineSelector {
+                match_expressions: vec![SelectorRequirement {
+                    key: UNUSED_LABEL.to_owned(),
+                    operator: SelectorOperator::DoesNotExist,
+                    values: Vec::new(),
+                }],
+                ..MachineSelector::default()
+            });
+        } else {
+            let names = machines.iter().map(|m| name_of(&m.metadata).to_owned());
+            target.machines = Some(names.collect());
+        }
+        target
     }
 
     /// Appends the arguments that repeat this selection.

@@ -97,7 +97,7 @@ pub(super) async fn run(
             one.pull_request.unwrap_or_default(),
         ]);
     }
-    io.out_lines(table.lines());
+    io.out_lines(table.folded(session.format(io).width));
     Ok(exit::DONE)
 }
 

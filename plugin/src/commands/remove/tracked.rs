@@ -10,6 +10,7 @@ use crate::commands::outcome::{Shown, offer_of};
 use crate::error::{Error, exit};
 use crate::interrupt;
 use crate::io::Io;
+use crate::plan::judge::is_unadopted;
 use crate::write::failure;
 use crate::write::flow::{Call, Failed, Finished, Run, Written};
 use crate::write::plan::{Action, Edit, WritePlan};
@@ -26,6 +27,7 @@ impl Remove<'_> {
             content: None,
             fingerprint: None,
             versions: &[],
+            base: None,
             override_asked: overridden,
             dry_run: self.dry(),
             interactive: io.in_is_terminal && io.err_is_terminal,
@@ -71,6 +73,11 @@ impl Remove<'_> {
             "The {} {} in cluster {} ({})",
             role, self.name, machine.spec.cluster_ref.name, self.session.place
         );
+        let fate = if is_unadopted(&machine) {
+            "was never approved, so only its TalosMachine will be deleted"
+        } else {
+            "will be drained, removed from the cluster and WIPED"
+        };
         match plan {
             WritePlan::Direct => {
                 let then = if self.args.again {
@@ -78,8 +85,7 @@ impl Remove<'_> {
                 } else {
                     ""
                 };
-                let question =
-                    format!("{what} will be drained, removed from the cluster and WIPED.{then}");
+                let question = format!("{what} {fate}.{then}");
                 self.confirm(io, &question, &self.name)?;
                 self.direct(machine, &run, io).await
             }
@@ -94,7 +100,7 @@ impl Remove<'_> {
                         request.why
                     ),
                     _ => format!(
-                        "This command opens pull request 2 of 2, which deletes the manifest. {what} will be drained, removed from the cluster and WIPED once that is merged and synced."
+                        "This command opens pull request 2 of 2, which deletes the manifest. {what} {fate} once that is merged and synced."
                     ),
                 };
                 self.confirm(io, &what, &self.name)?;
@@ -105,9 +111,7 @@ impl Remove<'_> {
                 if !confirmed {
                     self.confirm(
                         io,
-                        &format!(
-                            "{what} will be drained, removed from the cluster and WIPED immediately, without waiting for a review in Git."
-                        ),
+                        &format!("{what} {fate} immediately, without waiting for a review in Git."),
                         &self.name,
                     )?;
                 }

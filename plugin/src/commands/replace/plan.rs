@@ -15,7 +15,7 @@ use crate::format::Format;
 use crate::io::Env;
 use crate::plan::gather::{Snapshot, plan_in};
 use crate::plan::{Plan, PlanCheck, render};
-use crate::resources::{self, name_of};
+use crate::resources::name_of;
 use crate::session::Session;
 use crate::view::advice::Advice;
 
@@ -51,7 +51,7 @@ pub(crate) async fn gather(
     let (steps, obstacle) = match with {
         Some(with) => {
             start = start.flag("--with", with);
-            let new = resources::machine(session, with).await?;
+            let new = crate::commands::add::replacement(session, with, &old).await?;
             Box::pin(exchange(session, &snapshot, &old, &new, &mut plan, env)).await?
         }
         None => Box::pin(reinstall(session, &old, env)).await?,

@@ -140,24 +140,9 @@ fn describe(
     if let Some(operation) = operation
         && let Some(status) = &operation.status
     {
-        // A machine in flight has its own line.
-        let in_flight = rollout::Machines::of(operation).in_flight;
-        let is_repeated = status
-            .message
-            .split_once(": ")
-            .is_some_and(|(machine, _)| in_flight.contains(&machine));
-        let message = if is_repeated || status.message.is_empty() {
-            operation.phase().as_str()
-        } else {
-            &status.message
-        };
-        let mut lines = vec![format!(
-            "{}: {}",
-            name_of(&operation.metadata),
-            printable(message)
-        )];
-        lines.extend(rollout::progress(operation, machines, format.clock));
-        lines.extend(rollout::in_flight(operation, format));
+        let message = rollout::own_message(operation).unwrap_or(operation.phase().as_str());
+        let headline = format!("{}: {message}", name_of(&operation.metadata));
+        let lines = rollout::lines(operation, headline, machines, format);
         let code = match operation.phase() {
             _ if operation.is_superseded(cluster) && status.hold.is_none() => None,
             OperationPhase::Failed => Some(exit::ERROR),

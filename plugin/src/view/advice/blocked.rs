@@ -51,6 +51,7 @@ impl Advisor<'_> {
         }
         match reason {
             Reason::Restored => self.restored(),
+            Reason::ObserveMode => self.manage(),
             Reason::MultipleEtcdClusters => self.multiple_clusters(),
             Reason::ClusterLockHeld => {
                 Advice::note("The agent continues when the other operation releases the cluster lock.")
@@ -158,10 +159,7 @@ impl Advisor<'_> {
             Reason::Held => {
                 self.doctor("If the agent does not adopt the machine within a minute, check the agent:")
             }
-            Reason::ClusterMissing => self.run(
-                "Recreate the TalosCluster. Or cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged:",
-                cancel,
-            ),
+            Reason::ClusterMissing => self.orphan(machine),
             Reason::ClusterReplaced => self.adopt(machine),
         }
     }

@@ -1,11 +1,12 @@
 //! Advice for a TalosCluster's conditions, its credentials and the machines that it left unwiped.
 
-use ichor_api::cluster::{AbandonedRemoval, DeletionPolicy, NotWiped};
+use ichor_api::cluster::{AbandonedRemoval, DeletionPolicy, Mode, NotWiped};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, READY, TransitioningReason, UpgradeReason,
 };
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, names};
+use ichor_rules::{mode, roles};
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -19,8 +20,9 @@ pub fn is_ready(cluster: &TalosCluster) -> bool {
     ready.is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 
-/// The shell lines that create a talosconfig and store it in the Secret that the agent reads.
+/// The shell lines that create a talosconfig for `mode` and store it in the Secret that the agent reads.
 pub fn new_talosconfig(
+    mode: Mode,
     namespace: &str,
     secret: &str,
     control_planes: &[&str],
@@ -28,7 +30,9 @@ pub fn new_talosconfig(
 ) -> Vec<String> {
     let address = control_planes.first().unwrap_or(&"CONTROL-PLANE");
     // The default file name would overwrite the administrator's own talosconfig.
-    let issue = talosctl(address, "config new --roles os:admin ichor.talosconfig");
+    let issue = talosctl(address, "config new")
+        .flag("--roles", roles::needed_for(mode).join(","))
+        .words("ichor.talosconfig");
     let create = Command::new("kubectl create secret generic")
         .arg(secret)
         .namespace(namespace)
@@ -95,7 +99,7 @@ impl Advisor<'_> {
                     allow,
                 )
                 .and(Command::new("kubectl delete tcl").arg(name), &self.here),
-            ClusterReason::OwnCluster => self.run(
+            ClusterReason::OwnCluster | ClusterReason::ObserveMode => self.run(
                 "To finish the deletion without wiping the machines:",
                 orphan,
             ),
@@ -116,6 +120,35 @@ impl Advisor<'_> {
             | ClusterReason::AbandonedRemoval
             | ClusterReason::NotWipedSeenAgain => Advice::note(AUTOMATIC),
         }
+    }
+
+    /// How to leave `Observe` mode.
+    pub(super) fn manage(&self) -> Advice {
+        if self.group.cluster.and_then(mode::unknown_effect).is_some() {
+            return self.doctor(
+                "Previews and Manage mode need a talosconfig with the role os:admin. To see what the agent has:",
+            );
+        }
+        self.run(
+            "To let Ichor change machines, set spec.mode to Manage in Git or, without Git, run:",
+            mode::manage_command(self.group.name),
+        )
+    }
+
+    /// Warns that `Observe` mode refuses the command of `advice`, if it does.
+    pub(super) fn in_mode(&self, mut advice: Advice) -> Advice {
+        const DISRUPTIVE: [&str; 5] = ["reboot", "remove", "replace", "reset", "rollback"];
+        let command = advice.command.as_deref().unwrap_or_default();
+        let verb = command
+            .strip_prefix("kubectl ichor ")
+            .and_then(|rest| rest.split(' ').next());
+        if self.group.cluster.is_some_and(TalosCluster::is_observed)
+            && verb.is_some_and(|verb| DISRUPTIVE.contains(&verb))
+        {
+            let note = "In Observe mode, Ichor refuses to change a machine. Use talosctl, or set spec.mode to Manage first.";
+            advice.steps.insert(0, Advice::note(note));
+        }
+        advice
     }
 
     pub(super) fn credentials(&self) -> Advice {

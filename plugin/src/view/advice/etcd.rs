@@ -1,7 +1,7 @@
 //! Advice for unhealthy, unreachable and unknown etcd members.
 
 use ichor_api::backup::S3Bucket;
-use ichor_api::cluster::EtcdStatus;
+use ichor_api::cluster::{AlarmKind, EtcdStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, MachineReadyReason as Ready,
@@ -146,7 +146,11 @@ impl Advisor<'_> {
         if self.has_multiple_clusters() {
             return self.multiple_clusters();
         }
-        if status.is_some_and(|etcd| !etcd.alarms.is_empty()) {
+        let alarms = status.map_or(&[][..], |etcd| &etcd.alarms);
+        if !alarms.is_empty() {
+            if alarms.iter().all(|a| a.alarm == AlarmKind::NoSpace) {
+                return self.doctor("etcd is full. To see the commands that make room:");
+            }
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");
         }
         if let Some(running) = cut_off_control_plane(group) {

@@ -28,19 +28,13 @@ impl Advisor<'_> {
     pub(super) fn unready(&self, machine: &TalosMachine) -> Advice {
         let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
         let edit = Command::new("kubectl edit tm").arg(name);
-        // The removal is canceled before the deletion, so the machine is never touched.
-        let delete_object = |text: &str| {
-            let consent = annotate(machine, names::CANCEL_REMOVAL)
-                .arg(format_args!("{}=true", names::ALLOW_DELETE));
-            self.run(text, consent)
-                .and(Command::new("kubectl delete tm").arg(name), &self.here)
-        };
         let is_patched = machine
             .status
             .as_ref()
             .is_some_and(|s| !s.configuration.is_empty());
         let kubelet_log = talosctl(address, "logs kubelet");
         match ready_reason(machine) {
+            _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),
             _ if is_cut_off(machine) => reachability::advice(machine, &self.here),
             Some(Ready::NodeNotReady) if is_patched => Advice::run(
                 format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
@@ -77,7 +71,7 @@ impl Advisor<'_> {
                 self.run(format!("If the mainboard or firmware of {name} has changed, set the annotation {} to the new UUID. Otherwise, correct spec.address or spec.nodeName:", names::ACCEPT_HARDWARE), edit)
             }
             Some(Ready::DuplicateMachine | Ready::RoleMismatch) => {
-                delete_object("Delete this TalosMachine and leave the machine unchanged:")
+                self.delete_object("Delete this TalosMachine and leave the machine unchanged:", machine)
             }
             Some(Ready::CredentialsInvalid) if self.group.cluster.is_some_and(is_ready) => self
                 .run(
@@ -86,9 +80,7 @@ impl Advisor<'_> {
                 ),
             Some(Ready::CredentialsInvalid) => self.credentials(),
             Some(Ready::ClusterReplaced) => self.adopt(machine),
-            Some(Ready::ClusterMissing) => {
-                delete_object("Create the TalosCluster. Or delete this TalosMachine and leave the machine unchanged:")
-            }
+            Some(Ready::ClusterMissing) => self.orphan(machine),
             Some(Ready::NotApproved) => self.approve(machine),
             Some(Ready::Rejected) => self.run(
                 format!("The agent ignores rejected machines. To approve {name} instead:"),
@@ -98,6 +90,30 @@ impl Advisor<'_> {
             Some(Ready::Healthy) | None => {
                 Advice::note("The agent checks the machine again automatically.")
             }
+        }
+    }
+
+    /// The removal is canceled before the deletion, so the machine is never touched.
+    fn delete_object(&self, text: &str, machine: &TalosMachine) -> Advice {
+        let consent = annotate(machine, names::CANCEL_REMOVAL)
+            .arg(format_args!("{}=true", names::ALLOW_DELETE));
+        let delete = Command::new("kubectl delete tm").arg(name_of(&machine.metadata));
+        self.run(text, consent).and(delete, &self.here)
+    }
+
+    /// Advice for a machine whose TalosCluster does not exist.
+    pub(super) fn orphan(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        let text = format!(
+            "Create TalosCluster {} in namespace {}. Or delete this TalosMachine and leave the machine unchanged:",
+            self.group.name, self.group.namespace
+        );
+        if machine.is_being_deleted() {
+            self.run(text, ichor("remove", name).words("--cancel"))
+        } else if machine.spec.approved || machine.has_finalizer() {
+            self.delete_object(&text, machine)
+        } else {
+            self.run(text, ichor("remove", name))
         }
     }
 
@@ -158,7 +174,8 @@ impl Advisor<'_> {
             "If the new TalosCluster describes the same cluster, assign the machine to it. This requires the RBAC verb override:",
             Command::new("kubectl annotate tm")
                 .arg(name_of(&machine.metadata))
-                .arg(annotation),
+                .arg(annotation)
+                .words("--overwrite"),
         )
     }
 

@@ -123,16 +123,22 @@ impl Advisor<'_> {
                 &entry.address,
             );
         }
-        self.declare(&format!(
-            "Join another {role} to the cluster, then create its TalosMachine"
-        ))
+        let text = format!("Boot another {role} into maintenance mode, then add it:");
+        // `NAME` and `ADDRESS` are placeholders, because Ichor does not discover machines.
+        let command = Command::new("kubectl ichor add NAME --address ADDRESS")
+            .flag("--role", role.as_str())
+            .flag("--of", self.group.name);
+        self.run(text, command)
     }
 
     /// Suggests `init` only for the local cluster, because `init` cannot list remote Nodes.
     pub(super) fn declare(&self, text: &str) -> Advice {
         let remote = self.group.cluster.and_then(|c| c.spec.kubernetes.as_ref());
         if remote.is_some_and(|remote| remote.credentials_secret_ref.is_some()) {
-            return Advice::note(format!("{text}."));
+            let add = Command::new(
+                "kubectl ichor add NAME --address ADDRESS --role ROLE --node-name NODE",
+            );
+            return self.run(format!("{text}:"), add.flag("--of", self.group.name));
         }
         self.run(
             format!("{text}:"),

@@ -11,9 +11,9 @@ use crate::resources::name_of;
 use crate::view::operation::{action, reset_machine};
 use crate::view::rollout;
 use crate::view::trouble::Trouble;
-use ichor_api::TalosMachine;
 use ichor_api::conditions::MachineReadyReason;
 use ichor_api::reason::{Reason as Cause, Remedy};
+use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_rules::membership::is_member;
 use serde_json::json;
 use std::time::Duration;
@@ -40,6 +40,12 @@ impl Advisor<'_> {
             return self.gate(gate, operation);
         }
         let reason = Reason::parse(&matter.on.reason);
+        if reason == Some(Reason::ReadsTooSlow) && operation.phase() == OperationPhase::Paused {
+            return self.run(
+                "An API responded slowly, so the request was not sent. To retry:",
+                ichor("resume", name),
+            );
+        }
         let control_planes = self
             .group
             .machines
@@ -115,7 +121,12 @@ impl Advisor<'_> {
         let skip = || can_skip.then(|| self.skip(operation, name));
         match remedy {
             Remedy::RepairMachine => {
-                match machine.filter(|m| is_broken(m) || m.unready_control_plane().is_some()) {
+                // Pods whose state could not be read are no reason to skip their machine.
+                let has_failed_pods = |m: &TalosMachine| {
+                    let pods = m.unready_control_plane();
+                    pods.is_some_and(|pods| pods.status == ConditionStatus::False)
+                };
+                match machine.filter(|m| is_broken(m) || has_failed_pods(m)) {
                     Some(_)
                         if can_skip
                             && Cause::parse(&matter.on.reason) != Some(Cause::IdentityMismatch) =>

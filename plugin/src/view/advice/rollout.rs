@@ -4,7 +4,6 @@ use ichor_api::conditions::RolloutReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_text::shell::Command;
-use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
 use crate::resources::name_of;
@@ -88,19 +87,11 @@ impl Advisor<'_> {
             let steps = vec![self.skip(operation, machine)];
             return Advice { steps, ..resume };
         }
-        let rollback = json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation",
-            "metadata": {"generateName": "rollback-"},
-            "spec": {"clusterRef": operation.spec.cluster_ref, "rollback": {"target": {"machines": [machine]}}},
-        });
-        let create = Command::new("echo")
-            .arg(rollback)
-            .words("| kubectl create -f -");
         let text = format!(
             "If the new Talos image broke the pod, roll {machine} back, which requires the RBAC verb override:"
         );
         Advice {
-            steps: vec![self.run(text, create)],
+            steps: vec![self.run(text, ichor("rollback", machine))],
             ..resume
         }
     }

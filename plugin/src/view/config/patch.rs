@@ -123,7 +123,7 @@ impl<'a> Report<'a> {
         }
         if !table.is_empty() {
             lines.push(String::new());
-            lines.extend(table.lines());
+            lines.extend(table.folded(format.width));
         }
         if let Some(advice) = self.advice.clone() {
             lines.push(String::new());

@@ -38,6 +38,9 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub enum Action {
     Set,
+    Delete,
+    /// The agent does not apply the change, and reports the patch as `Refused`.
+    Held,
     Unchanged,
     Overridden,
     /// The previous value is restored.
@@ -78,6 +81,13 @@ impl Change {
 }
 
 impl Patch {
+    /// Adds a warning, unless another machine already caused it.
+    pub fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
     pub fn add(&mut self, machine: &str, changes: Vec<Change>) {
         match self
             .groups
@@ -92,7 +102,7 @@ impl Patch {
         }
     }
 
-    fn lines(&self) -> Vec<String> {
+    fn lines(&self, width: Option<usize>) -> Vec<String> {
         let name = &self.name;
         let mut lines: Vec<_> = self
             .refusals
@@ -112,7 +122,9 @@ impl Patch {
             let mut table = Table::new(["PATH", "ACTION", "EFFECT", "NOTE"]);
             for change in &group.changes {
                 let effect = match change.action {
-                    Action::Unchanged | Action::Overridden | Action::Release => "-".to_owned(),
+                    Action::Unchanged | Action::Held | Action::Overridden | Action::Release => {
+                        "-".to_owned()
+                    }
                     _ => format!("{:?}", change.effect),
                 };
                 table.row([
@@ -123,7 +135,8 @@ impl Patch {
                 ]);
             }
             if !table.is_empty() {
-                lines.extend(table.lines().iter().map(|line| format!("  {line}")));
+                let rows = table.folded(width.map(|width| width.saturating_sub(2)));
+                lines.extend(rows.iter().map(|line| format!("  {line}")));
             } else if self.warnings.is_empty() {
                 lines.push("  No setting applies to these machines.".to_owned());
             }
@@ -138,8 +151,12 @@ impl Patch {
 }
 
 impl Report {
-    pub fn lines(&self) -> Vec<String> {
-        let mut paragraphs: Vec<_> = self.patches.iter().map(Patch::lines).collect();
+    pub fn lines(&self, width: Option<usize>) -> Vec<String> {
+        let mut paragraphs: Vec<_> = self
+            .patches
+            .iter()
+            .map(|patch| patch.lines(width))
+            .collect();
         let mut changes = self
             .patches
             .iter()

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use ichor_api::TalosCluster;
+use ichor_api::cluster::Mode;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY};
+use ichor_rules::roles::{Ability, needed_for};
 use ichor_text::shell::Command;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     Check, Found, RELOAD, RESTART, Seen, State, check, election, is_recent, lasts, starting, wrong,
@@ -59,6 +61,42 @@ pub fn needs_credentials(cluster: &TalosCluster, clock: Clock) -> bool {
     })
 }
 
+/// Why the roles of the talosconfig are not enough for the cluster's spec, if they are not.
+fn missing_role(cluster: &TalosCluster) -> Option<&'static str> {
+    let needs = [
+        (
+            !cluster.is_observed(),
+            Ability::Manage,
+            "Manage mode needs the role os:admin",
+        ),
+        (
+            true,
+            Ability::Read,
+            "health reports need the role os:reader",
+        ),
+        (
+            cluster.spec.backup.is_some(),
+            Ability::BackUp,
+            "backups need the role os:etcd:backup",
+        ),
+    ];
+    let mut needs = needs.into_iter();
+    let missing = needs.find(|(applies, ability, _)| *applies && ability.is_denied_in(cluster));
+    missing.map(|(.., message)| message)
+}
+
+/// What `roles` allow, and what `Manage` mode would need in addition.
+fn abilities(roles: &[String]) -> String {
+    let allows = |ability: Ability| ability.is_granted_by(roles);
+    let manage = "Previews and Manage mode need os:admin. To grant it, when you are ready:";
+    let allowed = match (allows(Ability::Manage), allows(Ability::BackUp)) {
+        (true, _) => "everything, including changes to machines.".to_owned(),
+        (false, true) => format!("health reports and backups. {manage}"),
+        (false, false) => format!("health reports. Backups need os:etcd:backup. {manage}"),
+    };
+    format!("Its roles ({}) allow {allowed}", roles.join(", "))
+}
+
 fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
     let (namespace, name) = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
     let title = format!("talosconfig of {name} in {namespace}");
@@ -91,14 +129,30 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
             ..check(title, State::Wrong, "")
         };
     }
+    let (roles, missing) = (&status.talosconfig_roles, missing_role(cluster));
     let (state, message) = match (refused, &status.talosconfig_expires_at) {
         (Some(refused), _) => (State::Wrong, refused.message.clone()),
+        _ if let Some(missing) = missing => (
+            State::Wrong,
+            format!("{missing}, but it has only {}", roles.join(", ")),
+        ),
         (None, None) => return check(title, State::Unknown, "not yet read by the agent"),
         (None, Some(at)) => match lasts(at.0.as_second(), clock) {
             // Talos renews the talosconfigs that it generates, which are valid for only hours.
             (_, message) if account.is_some() && at.0 > clock.now => (State::Ok, message),
             other => other,
         },
+    };
+    let on_account = |verb| {
+        let command = Command::new(verb).object("serviceaccounts.talos.dev", secret);
+        command.namespace(namespace)
+    };
+    let request_roles = |mode| match account {
+        None => advice::new_talosconfig(mode, namespace, secret, &control_planes, &flags),
+        Some(_) => {
+            let patch = json!({"spec": {"roles": needed_for(mode)}});
+            vec![found.command(on_account("kubectl patch").merge_patch(&patch))]
+        }
     };
     if state == State::Wrong {
         let written = found
@@ -111,18 +165,15 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
                 format!("Secret {secret} was just written, and the agent has not accepted it yet"),
             );
         }
-        if account.is_none() {
-            return Check {
-                commands: advice::new_talosconfig(namespace, secret, &control_planes, &flags),
-                ..check(title, state, message)
-            };
-        }
-        let describe = Command::new("kubectl describe")
-            .object("serviceaccounts.talos.dev", secret)
-            .namespace(namespace);
+        let commands = if account.is_none() || missing.is_some() {
+            request_roles(cluster.spec.mode.unwrap_or_default())
+        } else {
+            vec![found.command(on_account("kubectl describe"))]
+        };
         return Check {
-            recheck: TALOS_RESYNC,
-            ..wrong(title, message, found.command(describe))
+            commands,
+            recheck: account.map_or(Duration::ZERO, |_| TALOS_RESYNC),
+            ..check(title, state, message)
         };
     }
     match status.etcd.and_then(|etcd| etcd.observed_at) {
@@ -137,6 +188,14 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
                 None => wrong(title, told, found.kubectl(RESTART)),
             }
         }
-        _ => check(title, state, message),
+        _ if roles.is_empty() => check(title, state, message),
+        _ => Check {
+            commands: if Ability::Manage.is_granted_by(roles) {
+                Vec::new()
+            } else {
+                request_roles(Mode::Manage)
+            },
+            ..check(title, state, message).with_hint(&abilities(roles))
+        },
     }
 }

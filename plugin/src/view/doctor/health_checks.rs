@@ -1,4 +1,4 @@
-//! Reports rollout health checks whose objects the agent cannot list.
+//! Reports rollout health checks whose objects the agent cannot list, or that match no object.
 
 use ichor_api::names;
 use ichor_api::rollout::HealthCheck;
@@ -10,7 +10,9 @@ use super::{Check, Found, State, check, wrong};
 #[derive(Debug)]
 pub enum Access {
     /// It may.
-    Allowed,
+    Allowed(Matches),
+    /// The check selects Secrets, which admission refuses.
+    Secret,
     /// It lacks permission for this resource, written as `plural.group`.
     Denied(String),
     /// The API server does not serve the kind.
@@ -19,16 +21,62 @@ pub enum Access {
     Unknown(String),
 }
 
+/// Whether a health check selects any object.
+#[derive(Debug)]
+pub enum Matches {
+    /// It selects at least one.
+    Found,
+    /// It selects none.
+    Empty,
+    /// It selects none, because its namespace does not exist.
+    NoNamespace,
+    /// The user's request for the objects failed with this message.
+    Unknown(String),
+}
+
+impl Matches {
+    fn result(&self, allow_empty: bool) -> (State, String) {
+        let (state, message) = match (self, allow_empty) {
+            (Self::Found, _) | (Self::Unknown(_), true) => {
+                (State::Ok, "the agent can list the objects")
+            }
+            (Self::Empty, true) => (State::Ok, "no object matches, which allowEmpty permits"),
+            (Self::NoNamespace, true) => (
+                State::Warning,
+                "the check always passes, because its namespace does not exist",
+            ),
+            (Self::Empty, false) => (
+                State::Wrong,
+                "rollouts are blocked, because no object matches. Correct the check, or set allowEmpty: true if it should pass without objects",
+            ),
+            (Self::NoNamespace, false) => (
+                State::Wrong,
+                "rollouts are blocked, because its namespace does not exist. Correct or remove the check",
+            ),
+            (Self::Unknown(cause), false) => {
+                let message = format!(
+                    "the agent can list the objects, but whether any match is unknown: {cause}"
+                );
+                return (State::Warning, message);
+            }
+        };
+        (state, message.to_owned())
+    }
+}
+
 pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Check {
     let name = format!("health check {health}");
     match access {
         // Never suggest a role that reads every Secret, even if admission was bypassed.
-        _ if health.kind == "Secret" && health.group_version().0.is_empty() => check(
+        Access::Secret => check(
             name,
             State::Wrong,
             "a health check cannot read Secrets. Remove it from spec.rollout.healthChecks",
         ),
-        Access::Allowed => check(name, State::Ok, "the agent can list the objects"),
+        Access::Allowed(matches) => {
+            let (state, message) = matches.result(health.allow_empty);
+            check(name, state, message)
+        }
         Access::Unknown(cause) => check(name, State::Unknown, cause),
         Access::NotServed => wrong(
             name,

@@ -1,6 +1,7 @@
 //! Tests the checks against a healthy installation and single faults.
 
 use ichor_api::ConditionStatus;
+use ichor_api::cluster::Mode;
 use serde_json::json;
 
 use super::installation::covers;
@@ -25,8 +26,8 @@ fn certificate_authority() -> k8s_openapi::ByteString {
     k8s_openapi::ByteString(certificate.unwrap().pem().into_bytes())
 }
 
-/// A healthy installation.
-fn well() -> Found {
+/// A healthy installation without backups.
+pub(super) fn well() -> Found {
     let container = json!({"name": "agent", "image": format!("ghcr.io/maesh-dev/ichor-agent:{OWN}"),
         "env": [{"name": EXEMPT, "value": ARGO}]});
     let agent = json!({
@@ -62,7 +63,8 @@ fn well() -> Found {
 #[test]
 fn healthy_installation_passes_every_check() {
     let checks = checks(&well(), clock());
-    assert!(checks.iter().all(|check| check.state == State::Ok));
+    assert_eq!(checks[0].state, State::Warning);
+    assert!(checks[1..].iter().all(|check| check.state == State::Ok));
     insta::assert_snapshot!(lines(&checks).join("\n").replace(OWN, "VERSION"));
 }
 
@@ -178,7 +180,7 @@ fn forbidden_reads_are_reported_as_unknown() {
     let checks = checks(&found, clock());
     assert_eq!(
         (checks[0].state, checks[1].state),
-        (State::Unknown, State::Ok)
+        (State::Unknown, State::Warning)
     );
     assert!(checks[0].message.contains("eve"));
 }
@@ -206,6 +208,60 @@ fn expiring_talosconfig_fails_unless_talos_renews_it() {
         check.commands[0].contains("kubernetesTalosAPIAccess"),
         "{check:?}"
     );
+}
+
+#[test]
+fn roles_are_described_and_fail_only_if_the_spec_needs_more() {
+    use Mode::{Manage, Observe};
+    use State::{Ok as Passes, Wrong};
+
+    let both = "os:reader os:etcd:backup";
+    for (mode, roles, has_backup, state, text) in [
+        (Manage, "os:admin", true, Passes, "allow everything"),
+        (Observe, both, true, Passes, "Manage mode need os:admin"),
+        (Observe, "os:reader", false, Passes, "need os:etcd:backup"),
+        (Observe, "os:reader", true, Wrong, "role os:etcd:backup"),
+        (Observe, "os:etcd:backup", true, Wrong, "role os:reader"),
+        (Manage, both, false, Wrong, "role os:admin"),
+    ] {
+        let mut found = well();
+        let cluster = &mut found.clusters.as_mut().unwrap().as_mut().unwrap()[0];
+        let s3 = json!({"bucket": "b", "credentialsSecretRef": {"name": "s"}});
+        cluster.spec.mode = Some(mode);
+        cluster.spec.backup = has_backup.then(|| from(json!({"s3": s3, "recipients": ["a"]})));
+        cluster.status.as_mut().unwrap().talosconfig_roles =
+            roles.split(' ').map(str::to_owned).collect();
+        let check = clusters(&found, clock()).remove(0);
+        assert!(
+            check.state == state && check.message.contains(text),
+            "{check:?}"
+        );
+
+        let account = json!({"metadata": {"namespace": "default", "name": "talos"}});
+        found.talos_accounts = Ok(Some(vec![account]));
+        for check in [check, clusters(&found, clock()).remove(0)] {
+            let commands = check.commands.concat();
+            let asks_for = ["os:admin", "os:etcd:backup"].map(|role| commands.contains(role));
+            let repairs_observe = state == Wrong && mode == Observe;
+            let expected = [!repairs_observe && roles != "os:admin", repairs_observe];
+            assert_eq!(asks_for, expected, "{check:?}");
+        }
+    }
+}
+
+#[test]
+fn tuppr_is_only_a_warning_beside_an_observed_cluster() {
+    for (mode, state) in [
+        (Mode::Manage, State::Wrong),
+        (Mode::Observe, State::Warning),
+    ] {
+        let mut found = well();
+        found.evidence.tuppr = vec!["TalosUpgrade talos".to_owned()];
+        found.clusters.as_mut().unwrap().as_mut().unwrap()[0]
+            .spec
+            .mode = Some(mode);
+        assert_eq!(tuppr::conflict(&found).unwrap().state, state);
+    }
 }
 
 #[test]

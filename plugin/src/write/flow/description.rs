@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use ichor_api::TalosCluster;
+use ichor_api::upgrade::Component;
 use ichor_gitops::forecast::{Forecast, Outcome};
 use ichor_text::count;
 use ichor_text::shell::Command;
@@ -74,7 +75,7 @@ impl Run<'_> {
         };
         let notes: Vec<String> = notes.iter().map(|note| escape(note)).collect();
         let steps = match self.call.action {
-            Action::Upgrade => self.upgrade_steps().await,
+            Action::Upgrade | Action::Extensions => self.upgrade_steps(in_git).await,
             _ => String::new(),
         };
         let warning = forecast.filter(|_| overridden).map(revert_warning);
@@ -92,6 +93,7 @@ impl Run<'_> {
         let step = match (self.call.action, edit) {
             (Action::Pause, _) => " (pause automatic rollouts)",
             (Action::Resume, _) => " (resume automatic rollouts)",
+            (Action::Extensions, _) => " (system extensions)",
             _ if overridden => "",
             (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
             (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
@@ -106,8 +108,8 @@ impl Run<'_> {
         }
     }
 
-    /// The plan for the cluster as it is with the new versions.
-    async fn upgrade_steps(&self) -> String {
+    /// The plan for the cluster as it is with the new versions. `in_git` is its manifest before the change.
+    async fn upgrade_steps(&self, in_git: Option<&Value>) -> String {
         let (
             session,
             Gathered {
@@ -121,9 +123,19 @@ impl Run<'_> {
         for change in self.call.versions {
             change.make(&mut cluster);
         }
+        let pending = self.call.versions.iter();
+        let changed: Vec<_> = pending
+            .filter(|change| !in_git.is_some_and(|git| change.is_made(git)))
+            .map(|change| match change.path {
+                ["spec", "kubernetes", ..] => Component::Kubernetes,
+                _ => Component::Talos,
+            })
+            .collect();
         let machines = resources::machines(session, Some(namespace), Some(name)).await;
         match (serde_json::from_value::<TalosCluster>(cluster), machines) {
-            (Ok(cluster), Ok(machines)) => steps(&ichor_upgrade::plan(&cluster, &machines)),
+            (Ok(cluster), Ok(machines)) => {
+                steps(&ichor_upgrade::plan(&cluster, &machines), &changed)
+            }
             _ => {
                 format!("The cluster could not be read, so the steps are unknown. {UNKNOWN_STEPS}")
             }
@@ -160,6 +172,9 @@ impl Run<'_> {
             Action::Upgrade => format!(
                 "Ichor upgrades cluster {cluster}. A new Talos version drains and **reboots** every machine. Reverting this change does not downgrade anything."
             ),
+            Action::Extensions => format!(
+                "Ichor drains and **reboots** each machine of cluster {cluster} whose schematic changes. Deleting an entry afterwards does not restore the previous schematic."
+            ),
             Action::Pause => format!(
                 "Automatic upgrades and reboots of cluster {cluster} start no further machine."
             ),
@@ -187,12 +202,15 @@ impl Run<'_> {
 
 const UNKNOWN_STEPS: &str = "The upgrade may have a **point of no return** that is not listed here. Before you merge, run `kubectl ichor plan upgrade` with the new versions.";
 
-fn steps(plan: &Plan) -> String {
-    if plan.is_up_to_date() {
+/// Lists the hops of the `changed` components. Others come from another change, such as an override.
+fn steps(plan: &Plan, changed: &[Component]) -> String {
+    let hops = plan.hops.iter();
+    let (own, others): (Vec<_>, Vec<_>) = hops.partition(|hop| changed.contains(&hop.component));
+    if own.is_empty() && plan.blockers.is_empty() {
         return "Every machine already runs these versions.".to_owned();
     }
     let mut paragraphs = Vec::new();
-    for (index, hop) in plan.hops.iter().enumerate() {
+    for (index, hop) in own.iter().enumerate() {
         let point = match &hop.point_of_no_return {
             Some(point) => format!(" **Point of no return:** {}.", escape(point)),
             None => String::new(),
@@ -204,6 +222,13 @@ fn steps(plan: &Plan) -> String {
             escape(&hop.from.to_string()),
             escape(&hop.to.to_string()),
             count(hop.machines.len(), "machine"),
+        ));
+    }
+    if let Some(other) = others.last() {
+        paragraphs.push(format!(
+            "The cluster is also being upgraded to {} {}, which is not part of this pull request.",
+            other.component,
+            escape(&other.to.to_string()),
         ));
     }
     // A blocker's message can quote a machine, so only its reason is published.

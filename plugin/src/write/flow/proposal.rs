@@ -87,6 +87,8 @@ impl Run<'_> {
         let prepared = prepared.map_err(|error| (error, None))?;
         git::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
             .map_err(|error| (error, None))?;
+        self.check_synced(&prepared, overridden)
+            .map_err(|error| (error, None))?;
         let forecast =
             (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
         let mut notes = prepared.notes.clone();
@@ -119,6 +121,45 @@ impl Run<'_> {
             patch: prepared.patch,
             notes,
             forecast,
+        })
+    }
+
+    /// A value that was computed from the cluster's would undo a change that only Git has.
+    fn check_synced(&self, prepared: &Prepared, overridden: bool) -> Result<(), Error> {
+        let (Some(base), Some(git)) = (self.call.base, &prepared.before) else {
+            return Ok(());
+        };
+        if prepared.patch.is_empty() || base.is_made(git) {
+            return Ok(());
+        }
+        // Git lags behind an earlier override, so only an entry that the cluster lacks is conclusive.
+        let targets = |list: &Value| -> Vec<Value> {
+            list.as_array()
+                .into_iter()
+                .flatten()
+                .map(|entry| entry["target"].clone())
+                .collect()
+        };
+        let live = targets(base.read(&self.gathered.object));
+        let (what, next) = if !overridden {
+            (
+                "Git and the cluster have different values for",
+                "Wait for the sync, or merge the pull request of an override. Then run the command again.",
+            )
+        } else if targets(base.read(git))
+            .iter()
+            .any(|target| !live.contains(target))
+        {
+            (
+                "it would delete entries that only Git has from",
+                "Add the new entries to those in Git manually.",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::Failed {
+            what: format!("{what} {base}"),
+            next: next.to_owned(),
         })
     }
 

@@ -369,6 +369,7 @@ impl Bed {
             ),
             ("GITEA_TOKEN", TOKEN.to_owned()),
             ("GITEA_HOST", self.git.url()),
+            ("ICHOR_FACTORY", "none".to_owned()),
             ("PWD", folder.clone()),
             ("TMPDIR", folder),
         ];

@@ -1,10 +1,12 @@
 //! Tests changes to GitOps-managed objects, against a mock API server and a Git host on loopback.
 
+mod adding;
 mod asking;
 mod bed;
 mod breaking;
 mod deleting;
 mod editing;
+mod extensions;
 mod knowing;
 mod publishing;
 mod removing;

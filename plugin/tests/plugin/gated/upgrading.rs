@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::bed::{Bed, json_of};
 use crate::support::Ran;
 
-const FILE: &str = "clusters/demo/cluster.yaml";
+pub(super) const FILE: &str = "clusters/demo/cluster.yaml";
 
 const CLUSTER: &str = "\
 apiVersion: ichor.maesh.dev/v1alpha1
@@ -20,7 +20,7 @@ spec:
 ";
 
 /// A cluster on Talos v1.13.9 and Kubernetes v1.36.3 that Argo CD manages.
-fn managed() -> Bed {
+pub(super) fn managed() -> Bed {
     let bed = Bed::new().declares().argocd();
     bed.commit(FILE, CLUSTER);
     bed.cluster(|cluster| {
@@ -339,4 +339,20 @@ fn each_override_is_listed_with_its_own_pull_request() {
         [0, 1, 2].map(|at| list[at]["pullRequest"].clone()),
         [url(1), url(2), Value::Null]
     );
+}
+
+#[test]
+fn the_description_leaves_out_the_steps_of_an_override_in_progress() {
+    let bed = managed();
+    upgrade(&bed, "--talos v1.14.1 --override");
+    bed.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
+    upgrade(&bed, "--kubernetes v1.36.4");
+    let [first, second] = open(&bed);
+    assert!(first.body.contains("1. Talos"), "{first:?}");
+    let body = second.body;
+    assert!(
+        body.contains("1. Kubernetes") && !body.contains(". Talos") && !body.contains("no return"),
+        "{body}"
+    );
+    assert!(body.contains("not part of this pull request"), "{body}");
 }

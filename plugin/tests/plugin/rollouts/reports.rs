@@ -138,12 +138,9 @@ fn an_unreachable_machine_can_be_skipped_as_advised() {
         assert!(cluster.exits(4, "why w-10").out.contains(skip));
         cluster.exits(0, skip);
     }
-    assert!(
-        cluster
-            .exits(4, "reboot --role worker -w")
-            .out
-            .contains("] 1/3")
-    );
+    let log = cluster.exits(4, "reboot --role worker -w").out;
+    let log: Vec<_> = log.lines().collect();
+    assert_eq!(log, ["[1/3] w-1:", "demo: reboot PAUSED: the cause"]);
 }
 
 #[test]

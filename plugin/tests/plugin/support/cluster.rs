@@ -260,6 +260,14 @@ impl World {
     }
 
     fn create(&mut self, asked: &Asked) -> (u16, Value) {
+        if asked.body["kind"] == "TalosMachine" && !asked.uri.contains("dryRun=All") {
+            let name = asked.body["metadata"]["name"].as_str().unwrap();
+            let mut machine = in_maintenance(name, "worker");
+            merge(&mut machine, &asked.body);
+            self.objects
+                .entry(format!("talosmachines/{name}"))
+                .or_insert(machine);
+        }
         if asked.body["kind"] != "TalosOperation" || asked.uri.contains("dryRun=All") {
             return (201, asked.body.clone());
         }

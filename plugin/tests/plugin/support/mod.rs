@@ -166,7 +166,11 @@ async fn serve(
     if let Some(warning) = &state.warning {
         response = response.header("warning", format!("299 - \"{warning}\""));
     }
-    Ok(response.body(Full::new(value.to_string().into())).unwrap())
+    // A pod's log is plain text.
+    let text = value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned);
+    Ok(response.body(Full::new(text.into())).unwrap())
 }
 
 impl State {
@@ -339,8 +343,9 @@ pub fn ichor(server: &Server, words: &str) -> Ran {
 pub fn ichor_env(vars: &[(&str, &str)], words: &str, answer: Option<&str>) -> Ran {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let env = Env {
-        vars: vars
+        vars: [("ICHOR_FACTORY", "none")]
             .iter()
+            .chain(vars)
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
             .collect(),
     };

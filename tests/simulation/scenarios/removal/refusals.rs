@@ -50,7 +50,7 @@ fn healthy_control_plane_removal_waits_for_the_dead_one() {
         join_spare(world).await;
         world.machine("cp-3").etcd_stop();
         remove(world, "cp-1");
-        blocked_saying(world, "cp-1", "EtcdUnhealthy", "(cp-3 ").await;
+        blocked_saying(world, "cp-1", "EtcdUnhealthy", "member cp-3 (").await;
         nothing_is_begun(world, "cp-1").await;
         cluster_is(world, "Healthy", "False", "EtcdUnhealthy").await;
 

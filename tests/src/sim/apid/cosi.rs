@@ -93,6 +93,7 @@ impl State for Apid {
             &request,
             written,
             |caller| async move {
+                authorize(&caller, &wanted.r#type)?;
                 if (wanted.r#type.as_str(), wanted.id())
                     != ("MachineConfigs.config.talos.dev", "persistent")
                 {
@@ -129,8 +130,23 @@ impl State for Apid {
     }
 }
 
+/// The simulated resources that Talos marks as sensitive, which only `os:admin` may read.
+const SENSITIVE: [&str; 3] = [
+    "APIServerConfigs.kubernetes.talos.dev",
+    "KubeletConfigs.kubernetes.talos.dev",
+    "MachineConfigs.config.talos.dev",
+];
+
+fn authorize(caller: &Caller, kind: &str) -> Result<(), Status> {
+    if SENSITIVE.contains(&kind) && !caller.admin {
+        return Err(Status::permission_denied("not authorized"));
+    }
+    Ok(())
+}
+
 /// Lists the current resources of a type. Like Talos, rejects an unknown type.
 fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resource>, Status> {
+    authorize(caller, kind)?;
     let node = &caller.node;
     let make = |id: &str, proto: Vec<u8>, yaml: String| resource(namespace, kind, id, proto, yaml);
     let one = |id: &str, proto: Vec<u8>, yaml: String| Ok(vec![make(id, proto, yaml)]);
@@ -311,10 +327,21 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 .map(|(id, yaml)| make(&id, Vec::new(), yaml))
                 .collect())
         }
-        // The version that the simulator runs, whichever Talos version it reports.
-        ("etcd", "EtcdSpecs.etcd.talos.dev") => {
-            one("etcd", Vec::new(), "image: etcd:v3.6.16\n".to_owned())
+        // The image is the version that the simulator runs, whichever Talos version it reports.
+        ("etcd", "EtcdSpecs.etcd.talos.dev") if caller.configured && node.is_control_plane() => {
+            let mut arguments = std::collections::BTreeMap::<_, Vec<_>>::new();
+            let config = node.active_config();
+            for (name, value) in crate::sim::static_pods::extra_args(&config, "/cluster/etcd", "") {
+                arguments.entry(name).or_default().push(value);
+            }
+            let arguments: serde_json::Map<_, _> = arguments
+                .into_iter()
+                .map(|(name, values)| (name, serde_json::json!({"values": values})))
+                .collect();
+            let yaml = serde_json::json!({"image": "etcd:v3.6.16", "extraArgs": arguments});
+            one("etcd", Vec::new(), yaml.to_string())
         }
+        ("etcd", "EtcdSpecs.etcd.talos.dev") => none(),
         ("cluster", "Identities.cluster.talos.dev") => {
             let Some(node_id) = lock(&node.inner).disk.node_id.clone() else {
                 return none();
@@ -359,7 +386,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             }
             _ => none(),
         },
-        ("config", "MachineConfigs.config.talos.dev") if caller.admin && caller.configured => {
+        ("config", "MachineConfigs.config.talos.dev") if caller.configured => {
             let mut all = vec![machine_config("v1alpha1", node.active_config())];
             let inner = lock(&node.inner);
             let (is_written, active) = (inner.is_written, inner.active.clone());
@@ -374,7 +401,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             }
             Ok(all)
         }
-        ("config", "MachineConfigs.config.talos.dev") if caller.admin => none(),
+        ("config", "MachineConfigs.config.talos.dev") => none(),
         _ if let Some(found) = super::kubernetes::resources(node, namespace, kind) => Ok(found),
         _ => Err(Status::permission_denied(format!(
             "no access is permitted to resource {kind} in namespace {namespace}"

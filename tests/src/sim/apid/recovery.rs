@@ -99,7 +99,7 @@ impl Apid {
     ) -> Result<Response<EtcdAlarmDisarmResponse>, Status> {
         self.call(
             "EtcdAlarmDisarm",
-            Access::Snapshot,
+            Access::Operate,
             &request,
             json!({}),
             |caller| async move {

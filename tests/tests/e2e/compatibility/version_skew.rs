@@ -43,6 +43,7 @@ async fn run(stage: &Stage, plugin: &Path, line: &str, code: i32) -> String {
     let mut command = tokio::process::Command::new(plugin);
     command
         .args(line.split(' '))
+        .env("ICHOR_FACTORY", stage.bed.factory_url())
         .env("KUBECONFIG", stage.bed.kubeconfig());
     command
         .stdin(std::process::Stdio::null())

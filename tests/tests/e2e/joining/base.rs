@@ -29,8 +29,8 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
             assert_eq!(ran.code, 0, "{line}: {ran:?}");
         };
         run(&format!("kubectl ichor config import --rendered worker-1.yaml --of {CLUSTER} --base-dir base >patches.yaml")).await;
-        for command in docs::section("docs/migrate.md", "Create the join Secret").unwrap() {
-            run(&command.replace(" main ", &format!(" {CLUSTER} "))).await;
+        for command in docs::section("docs/add-machine.md", "Create the join Secret").unwrap() {
+            run(&command).await;
         }
 
         let joining = stage.machine_of("worker-2");

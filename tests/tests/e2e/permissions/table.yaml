@@ -37,13 +37,15 @@ TalosCluster:
     values:
       - {repository: "https://git.test/a/b", branch: main, path: a, provider: gitea, credentialsSecretRef: {name: git}}
   - {field: spec.kubernetes, values: [{version: v1.37.0}, {credentialsSecretRef: {name: other}}]}
+  # Leaving Observe needs override-or-git, which depends on the stored object.
+  - {field: spec.mode, values: [Manage, Observe]}
   - {field: spec.rollout.allowDowntime, needs: override-or-git, values: [true]}
   - {field: spec.rollout.delay, values: [1m]}
   - field: spec.rollout.healthChecks
     needs: list
     values:
       - [{apiVersion: v1, kind: Pod, namespace: default, name: a, expression: "true"}]
-      - [{apiVersion: v1, kind: Pod, namespace: default, selector: a=b, expression: "true"}]
+      - [{apiVersion: v1, kind: Pod, namespace: default, selector: a=b, allowEmpty: true, expression: "true"}]
   - {field: spec.rollout.paused, values: [true]}
   - {field: spec.rollout.windows, values: [[{schedule: "0 2 * * *", duration: 4h, timeZone: UTC}]]}
   - {field: spec.schedulable, values: ["true"]}
@@ -55,7 +57,7 @@ TalosCluster:
   - field: spec.upgrades.installers
     needs: override-or-git
     values:
-      - [{repository: registry.test/installer, target: &role {role: worker}}]
+      - [{repository: registry.test/installer, extensions: [siderolabs/zfs], target: &role {role: worker}}]
       - [{repository: registry.test/installer, target: &machines {machines: [a]}}]
       - - repository: registry.test/installer
           target: &selector

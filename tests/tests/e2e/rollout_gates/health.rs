@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{BED, apply, completes, configure, is_held, reboot_of_workers, succeeds};
+use super::{BED, apply, completes, configure, is_held, kubectl, reboot_of_workers, succeeds};
 use crate::common::{WORK, on_stage};
 
 #[test]
@@ -54,6 +54,32 @@ fn a_forbidden_unmatched_or_invalid_check_holds_the_rollout_without_quoting_obje
         );
         succeeds(stage, "delete clusterrole health-configmaps", &[]).await;
         succeeds(stage, "delete configmaps -l app=database -n", &[WORK]).await;
+    });
+}
+
+#[test]
+fn allow_empty_passes_without_objects_but_not_without_their_kind_or_permission() {
+    on_stage(&BED, async |stage| {
+        let set = async |kind: &str, allow_empty: bool| {
+            let check = json!({"apiVersion": "v1", "kind": kind, "selector": "backup=running",
+                "expression": "false", "allowEmpty": allow_empty});
+            configure(stage, json!({"healthChecks": [check]})).await;
+        };
+        set("Node", false).await;
+        apply(stage, reboot_of_workers("idle")).await;
+        is_held(stage, "idle", "HealthCheckFailed", "allowEmpty", &[]).await;
+        let doctor = kubectl(stage, "ichor doctor --timeout=0 -o json", &[]).await;
+        assert!(doctor.stdout.contains("set allowEmpty"), "{doctor:?}");
+        set("Typo", true).await;
+        is_held(stage, "idle", "HealthCheckFailed", "not serve", &[]).await;
+        set("Service", true).await;
+        is_held(stage, "idle", "HealthCheckForbidden", "Service", &[]).await;
+
+        succeeds(stage, "label node worker-2 backup=running", &[]).await;
+        set("Node", true).await;
+        is_held(stage, "idle", "HealthCheckFailed", "is false", &[]).await;
+        succeeds(stage, "label node worker-2 backup-", &[]).await;
+        completes(stage, "idle").await;
     });
 }
 

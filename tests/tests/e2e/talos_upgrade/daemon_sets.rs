@@ -59,10 +59,14 @@ fn a_broken_network_pod_stops_the_upgrade_and_the_advised_rollback_repairs_it() 
 
         let why = stage.kubectl(&["ichor", "why", &first]).await;
         assert_eq!(why.code, 4, "{why:?}");
-        let advice = why.stdout.lines().find(|line| line.contains("rollback-"));
-        let created = stage.types(advice.unwrap(), "", "").await;
+        let advice = why
+            .stdout
+            .lines()
+            .find(|line| line.contains("ichor rollback"));
+        let created = stage.types(advice.unwrap(), "y\n", "").await;
         assert_eq!(created.code, 0, "{created:?}");
-        let rollback = created.stdout.split(['/', ' ']).nth(1).unwrap();
+        let mut words = created.stdout.split_whitespace();
+        let rollback = words.find(|word| word.starts_with("rollback-")).unwrap();
         until_complete(stage, rollback).await;
         until_daemon_set_is_ready(stage).await;
         assert_eq!(stage.machine_of(&first).system().version, before);

@@ -8,6 +8,7 @@ mod configuration;
 mod forms;
 mod membership;
 mod migration;
+mod observe;
 mod reboot;
 mod recovery;
 mod talos_upgrade;
@@ -61,6 +62,10 @@ fn report(what: &str, since: Instant) {
 async fn install(cluster: &Cluster) {
     let started = Instant::now();
     let doctor = cluster.install().await.unwrap();
+    // The only expected advice, because the README's commands configure no backups.
+    let backups = "kubectl explain taloscluster.spec.backup";
+    assert!(doctor.contains(backups), "{doctor}");
+    let doctor = doctor.replace(backups, "");
     for advice in ["WRONG", "kubectl ", "talosctl "] {
         assert!(!doctor.contains(advice), "{doctor}");
     }

@@ -179,6 +179,11 @@ async fn hold_them() {
     let healthy = "healthy";
     tally.reads(healthy, &sides, 3).await;
     tally
+        .once(healthy, "etcd_argument", &sides, async |side| {
+            side.client(1).etcd_argument("quota-backend-bytes").await
+        })
+        .await;
+    tally
         .once(healthy, "remove_member of nobody", &sides, async |side| {
             let mut gate = Gate::open().await;
             let nobody = "feedbeefcafe".parse().unwrap();

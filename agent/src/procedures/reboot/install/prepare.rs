@@ -2,9 +2,11 @@
 
 use futures::future::join_all;
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::membership::may_be_member;
 use ichor_talos::TalosClient;
-use ichor_upgrade::{Blocker, Installer, Version, check_install, running};
+use ichor_upgrade::{Blocker, Installer, Version, check_install, extensions, running};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
@@ -81,6 +83,13 @@ impl Live {
                 .store(self.machine.status.get_or_insert_default());
         }
         check_install(&self.machine, &target)?;
+        // A rollback or an explicit image may be the repair.
+        let request = subject.operation.upgrade_request();
+        if matches!(request, Some(UpgradeRequest::Talos(_)))
+            && self.machine.pending_installation().is_none()
+        {
+            check_extensions(ctx, cluster, &target)?;
+        }
         if self
             .machine
             .status
@@ -92,6 +101,26 @@ impl Live {
         }
         Ok(Some(target))
     }
+}
+
+/// An installer is not installed on further machines once one has booted it without a listed extension.
+fn check_extensions(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    target: &Installer,
+) -> Result<(), Blocker> {
+    let watched = ctx.watched_of(
+        &cluster.namespace().unwrap_or_default(),
+        &cluster.name_any(),
+    );
+    let mut members: Vec<&TalosMachine> = watched.iter().map(|m| &**m).collect();
+    // The cache has no order, and the message must not change between passes.
+    members.sort_by_key(|m| m.name_any());
+    members.retain(|m| may_be_member(m));
+    members
+        .iter()
+        .filter(|m| cluster.installer_for(m) == Some(target.repository.as_str()))
+        .try_for_each(|m| extensions::check(cluster, m, &members))
 }
 
 /// Asks every member, because the one that needs the rollback may be down.
@@ -155,7 +184,7 @@ pub async fn pull_installer(
 ) -> Result<(), Blocked> {
     let polled = installer_pull(ctx, subject, image)
         .await
-        .poll(ctx, talos)
+        .poll(ctx, talos, subject.operation)
         .await;
     polled.map_err(|why| match why {
         NotPulled::Pulling => refusal(InstallReason::PullingInstaller, format!("pulling {image}")),

@@ -2,9 +2,11 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{InstallReason, Installation};
-use ichor_api::upgrade::{Component, UpgradeRequest};
+use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, running};
+use ichor_upgrade::{
+    Blocker, Installer, Version, installer, needs_install, predates_last_upgrade, running,
+};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
@@ -62,22 +64,6 @@ pub fn has_work(
         Ok(target) => target.is_some(),
         Err(refusal) => refusal.reason != Reason::NoPreviousImage,
     }
-}
-
-/// Whether a rollback of the machine would undo an earlier upgrade than the cluster's last one.
-fn predates_last_upgrade(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
-    let history = cluster.upgrade_status().map_or(&[][..], |s| &s.history);
-    let last = history
-        .iter()
-        .rev()
-        .filter(|record| record.component == Component::Talos)
-        .find_map(|record| record.to.as_deref());
-    let installed = machine.installation().filter(|record| !record.rollback);
-    last.zip(installed)
-        .is_some_and(|(to, record)| match to.parse::<Version>() {
-            Ok(version) => !Installer::parse(&record.image).installs(&version),
-            Err(_) => record.image != to,
-        })
 }
 
 /// The image that would install the running system again.

@@ -439,6 +439,7 @@ fn samples_cover_every_step_and_blocked_reason() {
         R::ResetFailed,
         R::ReadsTooSlow,
         R::Restored,
+        R::ObserveMode,
         R::MultipleEtcdClusters,
         // Used only by operations.
         R::OtherMayLeave,

@@ -81,7 +81,7 @@ impl Upgrade<'_> {
     }
 
     async fn apply(&self) -> Result<Applied, Blocked> {
-        self.pass_gates().await?;
+        let _admitted = self.pass_gates().await?;
         let managed = self
             .ctx
             .credentials

@@ -31,7 +31,8 @@ const CONCURRENCY: usize = 8;
 impl Upgrade<'_> {
     /// Returns the lowest version of any API server.
     pub(super) async fn preflight(&mut self) -> Result<Version, Stop> {
-        self.pass_gates().await?;
+        // Each pull is admitted separately.
+        drop(self.pass_gates().await?);
         check_kubernetes(self.included(), &self.version).map_err(Blocked::check)?;
         self.check_control_planes().await?;
         let checks: Vec<_> = self
@@ -116,7 +117,7 @@ impl Upgrade<'_> {
             let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
             pull(
                 self.ctx,
-                &self.operation.uid().unwrap_or_default(),
+                &self.operation,
                 &machine.name_any(),
                 &talos,
                 images,

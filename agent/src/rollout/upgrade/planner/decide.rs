@@ -225,6 +225,13 @@ impl Facts<'_> {
         };
         check.status.due = true;
         let subject = format!("the upgrade to {} {}", hop.component, hop.to);
+        if self.cluster.is_observed() {
+            let cause = ichor_rules::mode::cause(self.cluster);
+            return (
+                Reason::ObserveMode,
+                format!("{subject} does not start: {cause}"),
+            );
+        }
         if let Some(other) = self
             .operations
             .iter()
@@ -449,6 +456,7 @@ fn progress(operation: &TalosOperation) -> (Reason, String) {
         progressing.is_some_and(|c| needs_action(&c.reason, elapsed(&c.last_transition_time)));
     let reason = match operation.phase() {
         _ if operation.is_being_deleted() => Reason::Upgrading,
+        _ if cause == Some(Reason::ObserveMode.into()) => Reason::ObserveMode,
         _ if [RolloutReason::WindowClosed, RolloutReason::RolloutPaused]
             .map(|r| Some(r.into()))
             .contains(&cause) =>

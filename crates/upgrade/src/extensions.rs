@@ -1,0 +1,122 @@
+//! Compares the system extensions that an installer entry lists with those that a machine runs.
+
+use ichor_api::conditions::UpgradeReason;
+use ichor_api::upgrade::InstallerChoice;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_text::shell::Command;
+
+use crate::Blocker;
+use crate::image::runs;
+use crate::running::{self, name};
+
+/// Talos reports these as extensions, but its image builder generates them.
+const GENERATED: [&str; 2] = ["modules.dep", "embedded-config"];
+
+/// Former names, for which the Image Factory installs the extension with the second name.
+const RENAMED: [(&str, &str); 11] = [
+    ("amdgpu-firmware", "amdgpu"),
+    ("gasket", "gasket-driver"),
+    ("i915-ucode", "i915"),
+    ("nonfree-kmod-nvidia", "nonfree-kmod-nvidia-lts"),
+    ("nvidia-container-toolkit", "nvidia-container-toolkit-lts"),
+    ("nvidia-fabricmanager", "nvidia-fabric-manager-lts"),
+    (
+        "nvidia-open-gpu-kernel-modules",
+        "nvidia-open-gpu-kernel-modules-lts",
+    ),
+    ("talos-vmtoolsd", "vmtoolsd-guest-agent"),
+    ("usb-modem", "usb-modem-drivers"),
+    ("v4l-uvc", "v4l-uvc-drivers"),
+    ("xe-guest-utilities", "xen-guest-agent"),
+];
+
+/// The name without its publisher, which is how Talos reports an extension.
+pub fn short(extension: &str) -> &str {
+    extension.rsplit('/').next().unwrap_or(extension)
+}
+
+/// The short name that the extension has today.
+pub fn current(extension: &str) -> &str {
+    let short = short(extension);
+    let renamed = RENAMED.iter().find(|(former, _)| *former == short);
+    renamed.map_or(short, |(_, current)| *current)
+}
+
+/// Whether `names` has `extension`, under any of its names. A name may omit the publisher.
+pub fn contains(names: &[impl AsRef<str>], extension: &str) -> bool {
+    let is_same = |name: &str| {
+        let publishers = name.rsplit_once('/').zip(extension.rsplit_once('/'));
+        current(name) == current(extension) && publishers.is_none_or(|(a, b)| a.0 == b.0)
+    };
+    names.iter().any(|name| is_same(name.as_ref()))
+}
+
+/// The extensions that the machine runs, if it has reported them.
+pub fn reported(machine: &TalosMachine) -> Option<Vec<&str>> {
+    let facts = machine.installer_facts().filter(|f| f.lists_extensions())?;
+    let names = facts.extensions.iter().map(String::as_str);
+    Some(names.filter(|name| !GENERATED.contains(name)).collect())
+}
+
+/// Whether the machine runs the installer of `entry`, in any version.
+pub fn has_booted(machine: &TalosMachine, entry: &InstallerChoice) -> bool {
+    running::talos(machine).is_ok_and(|version| runs(machine, &entry.repository, &version))
+}
+
+/// The listed extensions that the machine lacks although it runs its entry's installer.
+pub fn missing<'c>(cluster: &'c TalosCluster, machine: &TalosMachine) -> Vec<&'c str> {
+    let entry = cluster.installer_entry(machine);
+    let entry = entry.filter(|entry| has_booted(machine, entry));
+    let (Some(entry), Some(reported)) = (entry, reported(machine)) else {
+        return Vec::new();
+    };
+    let listed = entry.extensions.iter().map(String::as_str);
+    listed.filter(|name| !contains(&reported, name)).collect()
+}
+
+/// Whether `machine` has the extensions that its entry lists. `machines` are all of the cluster's.
+pub fn check(
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    machines: &[&TalosMachine],
+) -> Result<(), Blocker> {
+    let missing = missing(cluster, machine);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let entry = cluster.installer_entry(machine);
+    let mut peers = machines.to_vec();
+    peers.retain(|m| cluster.installer_entry(m) == entry);
+    let add = Command::new("kubectl ichor extensions add").args(&missing);
+    Err(Blocker::new(
+        UpgradeReason::ExtensionMissing,
+        format!(
+            "{} runs its installer from spec.upgrades.installers, but without the listed extensions {}. Correct the list, or add them to the schematic: {}",
+            name(machine),
+            missing.join(", "),
+            selecting(add, &peers, machines)
+                .flag("--of", cluster.metadata.name.as_deref().unwrap_or_default())
+                .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default())
+        ),
+    ))
+}
+
+/// Appends the flags of `kubectl ichor extensions` that select exactly `chosen` among `machines`.
+pub fn selecting(
+    command: Command,
+    chosen: &[&TalosMachine],
+    machines: &[&TalosMachine],
+) -> Command {
+    let role = chosen.first().map(|m| m.spec.role).filter(|role| {
+        let with_role = machines.iter().filter(|m| m.spec.role == *role);
+        chosen.iter().all(|m| m.spec.role == *role) && with_role.count() == chosen.len()
+    });
+    match role {
+        _ if chosen.len() == machines.len() => command,
+        Some(role) => command.flag("--role", role.as_str()),
+        None => {
+            let names: Vec<_> = chosen.iter().map(|m| name(m)).collect();
+            command.flag("--machine", names.join(","))
+        }
+    }
+}

@@ -1,0 +1,12 @@
+# Log collectors watch many files.
+apiVersion: ichor.maesh.dev/v1alpha1
+kind: TalosConfigPatch
+metadata:
+  name: inotify-controlplane
+spec:
+  clusterRef: {name: demo}
+  target: {role: controlplane}
+  patch: |
+    machine:
+      sysctls:
+        fs.inotify.max_user_watches: "1048576"

@@ -1,0 +1,81 @@
+//! Lays out the help: commands grouped by task, and examples before flags.
+
+use std::fmt::Write as _;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, CommandFactory as _};
+
+use super::Cli;
+
+/// The columns that help uses at most.
+const WIDTH: usize = 80;
+
+/// Every visible command, under its heading.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Get started", &["init", "doctor"]),
+    (
+        "Inspect and troubleshoot",
+        &["status", "why", "plan", "drain", "history", "report"],
+    ),
+    (
+        "Add and remove machines",
+        &["add", "approve", "reject", "replace", "remove", "reset"],
+    ),
+    (
+        "Change the software",
+        &["upgrade", "rollback", "extensions", "config"],
+    ),
+    (
+        "Maintain the cluster",
+        &["reboot", "shutdown", "pause", "resume", "backup"],
+    ),
+    ("Work with Git", &["where", "override"]),
+    ("Other commands", &["completion", "version"]),
+];
+
+const ROOT: &str =
+    "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}{after-help}";
+/// A command's `after_help` holds its examples.
+const EXAMPLES_FIRST: &str =
+    "{about-with-newline}\n{usage-heading} {usage}{after-help}\n\n{all-args}";
+
+/// The command line with its help layout.
+pub fn command() -> Command {
+    let root = Cli::command();
+    let groups = groups(&root);
+    root.max_term_width(WIDTH)
+        .help_template(ROOT)
+        .before_help(groups)
+        .mut_subcommands(examples_first)
+}
+
+fn examples_first(command: Command) -> Command {
+    command
+        .help_template(EXAMPLES_FIRST)
+        .mut_subcommands(examples_first)
+}
+
+/// clap has only one heading for all subcommands.
+fn groups(root: &Command) -> String {
+    let mut text = String::new();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "{heading}:");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string);
+            let (name, about) = (command.get_name(), about.unwrap_or_default());
+            let _ = writeln!(text, "  {name:<12}{about}");
+        }
+        text.push('\n');
+    }
+    text + "To see a command's examples and flags, add --help to it."
+}
+
+/// Replaces the error for a command that exists in another program. clap would suggest `remove`.
+pub fn elsewhere(error: &clap::Error) -> Option<&'static str> {
+    let typed = error.get(ContextKind::InvalidSubcommand);
+    let is_restore = matches!(typed, Some(ContextValue::String(name)) if name == "restore");
+    (error.kind() == ErrorKind::InvalidSubcommand && is_restore).then_some(
+        "error: the plugin cannot restore etcd, because it needs a running API server.\n\
+         Use the agent's program, which needs only the Talos API:\n  ichor-agent restore --help",
+    )
+}

@@ -1,0 +1,490 @@
+//! `kubectl ichor add`: creates a TalosMachine, directly or by pull request, and approves it.
+//! An interrupted command continues when it is repeated.
+
+use std::time::Duration;
+
+use ichor_api::conditions::READY;
+use ichor_api::machine::ClusterReference;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosMachineSpec, names};
+use ichor_gitops::tracking::TrackingDecision;
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, PostParams};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::approve;
+use crate::cli::{AddArgs, DryRun, GatedArgs, GatedWriteArgs, Output};
+use crate::error::{Error, Request, exit};
+use crate::io::{Env, Io};
+use crate::propose::{self, Outcome};
+use crate::resources::{self, MACHINES, name_of};
+use crate::session::Session;
+use crate::write::addition::Addition;
+use crate::write::audit::{AuditRecord, GitResult, PullRequestReference};
+use crate::write::gather::Gathered;
+use crate::write::plan::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
+use crate::{access, output};
+
+/// One run of the command.
+struct Add<'a> {
+    session: &'a Session,
+    args: &'a AddArgs,
+    env: &'a Env,
+    machine: TalosMachine,
+    manifest: Value,
+}
+
+/// What the command did, before the approval.
+struct Added {
+    /// Whether the TalosMachine exists.
+    is_live: bool,
+    overridden: bool,
+    result: &'static str,
+    git: Option<GitResult>,
+    outcome: Option<Outcome>,
+}
+
+impl Added {
+    fn live(result: &'static str) -> Self {
+        Self {
+            is_live: true,
+            overridden: false,
+            result,
+            git: None,
+            outcome: None,
+        }
+    }
+}
+
+/// The output of `-o json` and `-o yaml`.
+#[derive(Serialize)]
+struct Document {
+    #[serde(flatten)]
+    record: AuditRecord,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    git: Option<GitResult>,
+}
+
+/// Runs `add`.
+pub async fn run(
+    session: &Session,
+    args: &AddArgs,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "add")?;
+    io.lines_to_stderr = output.is_some();
+    let cluster = resources::named_or_only_cluster(session, args.of.as_deref(), "status").await;
+    let cluster = cluster.map_err(|error| match error {
+        Error::Usage(text) => Error::Usage(format!("{text}\nUse --of CLUSTER.")),
+        other => other,
+    })?;
+    let node_name = node_name(session, args, &cluster).await;
+    let machine = machine(args, &cluster, node_name, &session.namespace);
+    let this = Add {
+        session,
+        args,
+        env,
+        manifest: manifest(&machine),
+        machine,
+    };
+    let exists = this.exists().await?;
+    if args.dry_run == DryRun::Client {
+        match output {
+            Some(Output::Name) => output::name(io, &this.machine),
+            Some(form) => output::document(io, form, &this.manifest)?,
+            None => io.out(&ichor_yaml_edit::manifest(&this.manifest)),
+        }
+        return Ok(exit::DONE);
+    }
+    let added = Box::pin(this.write(exists, io)).await?;
+    session.tell(io);
+    let approves =
+        args.dry_run == DryRun::None && !args.no_approve && (added.is_live || args.watch);
+    // The approval prints the result. Only a change in Git has a record of its own.
+    let own_output =
+        output.filter(|form| !approves || (added.git.is_some() && *form != Output::Name));
+    this.print(&added, own_output, io).await?;
+    if args.dry_run == DryRun::Server {
+        return Ok(exit::DONE);
+    }
+    if !added.is_live && args.watch {
+        this.wait_for_sync(io).await?;
+    }
+    let approve = session.suggest("kubectl ichor approve", &args.name, "");
+    if !added.is_live && !args.watch {
+        io.note(&format!(
+            "After the change is merged and synced, approve the machine:\n  {approve}"
+        ));
+    } else if args.no_approve {
+        io.note(&format!("To approve the machine:\n  {approve}"));
+    } else {
+        io.lines_to_stderr &= output != Some(Output::Name);
+        let approval = GatedArgs {
+            write: GatedWriteArgs {
+                names: vec![args.name.clone()],
+                yes: args.yes,
+                dry_run: DryRun::None,
+            },
+            override_: args.override_,
+        };
+        return Box::pin(approve::run(
+            session,
+            Action::Approve,
+            &approval,
+            output,
+            env,
+            io,
+        ))
+        .await;
+    }
+    Ok(exit::DONE)
+}
+
+/// The TalosMachine `name` that is to replace `old`. If it is missing, the error says how to add it.
+pub(super) async fn replacement(
+    session: &Session,
+    name: &str,
+    old: &TalosMachine,
+) -> Result<TalosMachine, Error> {
+    let mut found = resources::machine(session, name).await;
+    if let Err(Error::NotFound { hint, .. }) = &mut found {
+        let add = Command::new("kubectl ichor add")
+            .arg(name)
+            .words("--address ADDRESS")
+            .flag("--role", old.spec.role.as_str())
+            .flag("--of", &old.spec.cluster_ref.name)
+            .words("--no-approve");
+        let here = session.given.at(&session.namespace);
+        *hint = Some(format!("To create it:\n  {add}{here}"));
+    }
+    found
+}
+
+/// A running Node keeps its name. Otherwise Ichor names the machine, if it sends its configuration.
+async fn node_name(session: &Session, args: &AddArgs, cluster: &TalosCluster) -> Option<String> {
+    if args.node_name.is_some() || cluster.spec.talos.config_secret_ref.is_none() {
+        return args.node_name.clone();
+    }
+    let mut nodes = Vec::new();
+    if cluster.is_local() {
+        let request = Request::many("list", "nodes", None);
+        let listed = session
+            .list::<Node, Node>(request, "/api/v1/nodes", "")
+            .await;
+        nodes = listed.unwrap_or_default();
+    }
+    let running = nodes.into_iter().find(|node| {
+        let Some(status) = &node.status else {
+            return false;
+        };
+        // A failed machine's Node can outlast its address.
+        let mut conditions = status.conditions.iter().flatten();
+        status
+            .addresses
+            .iter()
+            .flatten()
+            .any(|a| a.address == args.address)
+            && !conditions.any(|c| c.type_ == READY && c.status == "Unknown")
+    });
+    running.map_or_else(|| Some(args.name.clone()), |node| node.metadata.name)
+}
+
+fn machine(
+    args: &AddArgs,
+    cluster: &TalosCluster,
+    node_name: Option<String>,
+    namespace: &str,
+) -> TalosMachine {
+    let spec = TalosMachineSpec {
+        cluster_ref: ClusterReference {
+            name: name_of(&cluster.metadata).to_owned(),
+        },
+        role: args.role,
+        approved: false,
+        rejected: false,
+        address: args.address.clone(),
+        node_name,
+        join: None,
+        drain: None,
+    };
+    let mut machine = TalosMachine::new(&args.name, spec);
+    machine.metadata.namespace = Some(namespace.to_owned());
+    machine.metadata.labels =
+        (!args.label.is_empty()).then(|| args.label.iter().cloned().collect());
+    machine
+}
+
+/// Omits `approved` and `rejected`, so that a sync does not undo an approval made by an override.
+fn manifest(machine: &TalosMachine) -> Value {
+    let mut manifest = json!(machine);
+    if let Some(spec) = manifest["spec"].as_object_mut() {
+        spec.retain(|_, value| *value != Value::Bool(false));
+    }
+    manifest
+}
+
+impl Add<'_> {
+    /// Whether this machine has been added before. Fails if its name or address is otherwise taken.
+    async fn exists(&self) -> Result<bool, Error> {
+        let (session, name, wanted) = (self.session, &self.args.name, &self.machine.spec);
+        let all = resources::machines(session, Some(&session.namespace), None).await?;
+        let refuse = |other: &TalosMachine, cause: &str| {
+            let other = name_of(&other.metadata);
+            Err(Error::Refused(format!(
+                "cannot add {name}: TalosMachine {other} {cause}. To see it:\n  {}",
+                session.suggest("kubectl ichor status", other, "")
+            )))
+        };
+        let Some(same) = all.iter().find(|m| name_of(&m.metadata) == name) else {
+            // A replacement may take over the address of a machine that has failed or is leaving.
+            let twin = all.iter().find(|m| {
+                m.spec.address == wanted.address
+                    && !m.is_being_deleted()
+                    && m.condition(READY)
+                        .is_some_and(|ready| ready.status == ConditionStatus::True)
+            });
+            return twin.map_or(Ok(false), |twin| refuse(twin, "is running at that address"));
+        };
+        let labels = same.metadata.labels.clone().unwrap_or_default();
+        let node_name = &self.args.node_name;
+        if same.is_being_deleted() {
+            refuse(same, "is being removed")
+        } else if same.spec.rejected {
+            refuse(same, "exists and was rejected")
+        } else if (&same.spec.address, same.spec.role, &same.spec.cluster_ref)
+            != (&wanted.address, wanted.role, &wanted.cluster_ref)
+        {
+            refuse(same, "exists with another address, role or cluster")
+        } else if (node_name.is_some() && *node_name != same.spec.node_name)
+            || self
+                .args
+                .label
+                .iter()
+                .any(|(key, value)| labels.get(key) != Some(value))
+        {
+            refuse(same, "exists with another Node name or other labels")
+        } else {
+            Ok(true)
+        }
+    }
+
+    /// A new machine takes the route that a change of its TalosCluster would take.
+    async fn write(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
+        let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
+        // With --override, an earlier run may have failed to open the pull request.
+        if exists && !self.args.override_ {
+            return self.create(exists).await;
+        }
+        let read = Gathered::read(
+            session,
+            self.env,
+            Action::Upgrade,
+            name,
+            self.args.override_,
+        )
+        .await;
+        let cluster = if let Ok(cluster) = read {
+            cluster
+        } else {
+            // Asking admission who manages the cluster needs permission to change it.
+            let object = resources::object(session, "talosclusters", "TalosCluster", name).await?;
+            let cluster = Gathered::about(session, self.env, name, object).await?;
+            if matches!(cluster.tracking, TrackingDecision::CannotTell(_))
+                && cluster.gitops().is_none()
+            {
+                io.note(&format!("Warning: you lack permission to see whether Git manages TalosCluster {name}. If it does, also add the machine there. To print the manifest, add --dry-run."));
+                return self.create(exists).await;
+            }
+            cluster
+        };
+        match plan_write(&cluster.snapshot(Action::Upgrade, None, self.args.override_)) {
+            WritePlan::Direct => self.create(exists).await,
+            WritePlan::Refused { message, .. } => {
+                self.print_manifest(io);
+                Err(Error::Refused(message))
+            }
+            WritePlan::PullRequest(request) => {
+                io.note(&format!("{}.", request.why));
+                let proposed = self.propose(&cluster, &request, false, io).await;
+                let outcome = proposed.map_err(|why| self.not_proposed(&why))?;
+                Ok(Added {
+                    is_live: false,
+                    git: outcome.as_ref().map(GitResult::from),
+                    outcome,
+                    ..Added::live("not created yet: the change must be synced from Git")
+                })
+            }
+            WritePlan::Override { review, then, .. } => {
+                if !access::may(session, &review).await? {
+                    let actor = access::actor(session).await;
+                    let actor = actor.unwrap_or_else(|_| access::UNKNOWN.to_owned());
+                    return Err(Error::Refused(access::denied(
+                        &review,
+                        &actor,
+                        &session.given,
+                    )));
+                }
+                let mut added = self.create(exists).await?;
+                added.overridden = true;
+                match then {
+                    AfterWrite::LeavePatch { notice } => {
+                        self.print_manifest(io);
+                        io.note(&format!("{notice}."));
+                        added.git = Some(GitResult::Manual);
+                    }
+                    AfterWrite::Propose(request) => {
+                        match self.propose(&cluster, &request, true, io).await {
+                            Ok(outcome) => {
+                                added.git = outcome.as_ref().map(GitResult::from);
+                                added.outcome = outcome;
+                            }
+                            Err(why) => {
+                                io.note(&format!(
+                                    "No pull request was opened: {why}.\n{}",
+                                    why.next()
+                                ));
+                                added.git = Some(GitResult::from(&why));
+                            }
+                        }
+                    }
+                }
+                Ok(added)
+            }
+        }
+    }
+
+    async fn create(&self, exists: bool) -> Result<Added, Error> {
+        if exists {
+            return Ok(Added::live("already exists"));
+        }
+        let session = self.session;
+        let api: Api<TalosMachine> = Api::namespaced(session.client(), &session.namespace);
+        let params = PostParams {
+            dry_run: self.args.dry_run == DryRun::Server,
+            field_manager: Some(names::FIELD_MANAGER.to_owned()),
+        };
+        let request = Request::one("create", MACHINES, &session.namespace, &self.args.name);
+        match session
+            .bounded(request, api.create(&params, &self.machine))
+            .await
+        {
+            Err(error) if error.is_unknown_outcome() && !params.dry_run => {
+                if !matches!(self.exists().await, Ok(true)) {
+                    return Err(Error::Failed {
+                        what: error.to_string(),
+                        next: "You can safely run the command again.".to_owned(),
+                    });
+                }
+            }
+            result => drop(result?),
+        }
+        Ok(Added::live("created"))
+    }
+
+    /// Prints the Git change on a dry run, and the manifest if no pull request can be opened.
+    async fn propose(
+        &self,
+        cluster: &Gathered,
+        request: &PullRequest,
+        overridden: bool,
+        io: &mut Io<'_>,
+    ) -> Result<Option<Outcome>, propose::Error> {
+        let addition = Addition {
+            session: self.session,
+            env: self.env,
+            cluster,
+            machine: &self.machine,
+            manifest: &self.manifest,
+            overridden,
+            dry_run: self.args.dry_run == DryRun::Server,
+            interactive: io.is_interactive(),
+        };
+        let proposed = Box::pin(addition.propose(request)).await;
+        let proposed = proposed.inspect_err(|_| self.print_manifest(io))?;
+        if proposed.outcome.is_none() {
+            io.out_verbatim(&proposed.patch);
+        }
+        for note in &proposed.notes {
+            io.note(&printable(note));
+        }
+        Ok(proposed.outcome)
+    }
+
+    fn not_proposed(&self, why: &propose::Error) -> Error {
+        let name = &self.args.name;
+        let what = format!("{name} was not added, and no pull request was opened: {why}");
+        match why {
+            propose::Error::Impossible(_) => Error::Refused(format!("{what}\n{}", why.next())),
+            _ => Error::Failed {
+                what,
+                next: format!(
+                    "{}\nIn an emergency, add --override to create the TalosMachine directly.",
+                    why.next()
+                ),
+            },
+        }
+    }
+
+    fn print_manifest(&self, io: &mut Io<'_>) {
+        io.out_lines(["# Add this manifest to Git."]);
+        io.out_verbatim(&ichor_yaml_edit::manifest(&self.manifest));
+    }
+
+    async fn print(
+        &self,
+        added: &Added,
+        output: Option<Output>,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let dry = match self.args.dry_run {
+            DryRun::Server => " (server dry run)",
+            _ => "",
+        };
+        let (name, result) = (&self.args.name, added.result);
+        let line = format!("talosmachine.{} {name:?} {result}{dry}", names::GROUP);
+        io.out_lines([&line]);
+        io.out_lines(added.outcome.iter().map(ToString::to_string));
+        match output {
+            Some(form @ (Output::Json | Output::Yaml)) => {
+                let action = if added.overridden {
+                    "add-override"
+                } else {
+                    "add"
+                };
+                let request = added.outcome.as_ref().and_then(Outcome::request);
+                let record = AuditRecord {
+                    pull_request: request.map(PullRequestReference::from),
+                    notice: Some(line),
+                    ..output::record(self.session, action, "TalosMachine", name).await
+                };
+                output::document(
+                    io,
+                    form,
+                    &Document {
+                        record,
+                        git: added.git,
+                    },
+                )?;
+            }
+            Some(Output::Name) => output::name(io, &self.machine),
+            Some(Output::Wide) | None => {}
+        }
+        Ok(())
+    }
+
+    /// A review can take days, so only Ctrl-C or a permanent error ends the wait.
+    async fn wait_for_sync(&self, io: &mut Io<'_>) -> Result<(), Error> {
+        io.note("Waiting for the change to be merged and synced.");
+        loop {
+            match self.exists().await {
+                Ok(true) => return Ok(()),
+                Err(error) if !error.is_outage() => return Err(error),
+                _ => tokio::time::sleep(Duration::from_secs(2)).await,
+            }
+        }
+    }
+}

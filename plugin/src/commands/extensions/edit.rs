@@ -1,0 +1,372 @@
+//! `extensions add` and `extensions remove`: register edited schematics, and set their installers.
+
+use std::collections::BTreeSet;
+
+use ichor_api::TalosMachine;
+use ichor_api::upgrade::{Component, InstallerChoice, InstallerFacts};
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use ichor_upgrade::FactoryRepository;
+use ichor_upgrade::extensions::contains;
+use serde_json::json;
+
+use super::entries::{self, Assignment};
+use super::names::{is_named, resolve};
+use super::{Selection, from_factory};
+use crate::access;
+use crate::cli::{DryRun, ExtensionsArgs, Output};
+use crate::commands::upgrade::{Request, preview};
+use crate::error::{Error, exit};
+use crate::factory::{Factories, Factory, Schematic};
+use crate::format::{abridged, escaped};
+use crate::io::{Env, Io};
+use crate::output;
+use crate::propose::Change;
+use crate::resources::name_of;
+use crate::session::Session;
+use crate::write::plan::Action;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Add,
+    Remove,
+}
+
+/// The selected machines that share an installer.
+struct Group<'m> {
+    repository: FactoryRepository<'m>,
+    machines: Vec<&'m TalosMachine>,
+    factory: Factory,
+    schematic: Schematic,
+    /// The extensions after the change.
+    extensions: Vec<String>,
+}
+
+pub(super) async fn run(
+    session: &Session,
+    verb: Verb,
+    args: &ExtensionsArgs,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    if args.dry_run == DryRun::Client {
+        output::only(output, &[], "extensions --dry-run=client")?;
+    }
+    output::only(output, &output::CHANGES, "extensions")?;
+    let factories = Factories {
+        flag: args.scope.factory.as_deref(),
+        env,
+    };
+    let selection = Selection::read(session, &args.scope).await?;
+    let repositories = selection.selected().map(|m| selection.repository(m));
+    let repositories = repositories.collect::<Result<Vec<_>, _>>()?;
+    let mut groups = groups(&selection, &repositories, factories).await?;
+    edit(session, &selection, &mut groups, verb, args).await?;
+    let is_changed = groups.iter().any(Group::is_changed);
+    if is_changed {
+        check_hold(session, &selection)?;
+    }
+    if args.dry_run == DryRun::Client {
+        let mut lines = Vec::new();
+        for group in groups.iter().filter(|group| group.is_changed()) {
+            lines.extend(group.upload("Would upload"));
+        }
+        if lines.is_empty() {
+            lines.push("No schematic would change.".to_owned());
+        }
+        io.out_lines(lines);
+        return Ok(exit::DONE);
+    }
+
+    if is_changed && (args.override_ || selection.cluster.spec.gitops.is_none()) {
+        check_permission(session, name_of(&selection.cluster.metadata)).await?;
+    }
+    let mut assignments = Vec::new();
+    for group in &groups {
+        assignments.push(group.register(&selection, io).await?);
+    }
+    let (old, machines) = (&selection.cluster, &selection.machines);
+    let installers = entries::rewritten(old, machines, &assignments, &selection.targets);
+    if installers.len() > entries::LIMIT {
+        return Err(Error::Refused(format!(
+            "spec.upgrades.installers was not changed, because it would have more than {} entries. Replace entries that name machines with roles or selectors",
+            entries::LIMIT
+        )));
+    }
+    let (base, changes) = (change(old.installers()), [change(&installers)]);
+    let notes = future_machines(old.installers(), &installers);
+    let mut cluster = old.clone();
+    cluster.spec.upgrades.get_or_insert_default().installers = installers;
+    let preview = if base == changes[0] {
+        io.note("No selected machine needs another schematic.");
+        None
+    } else {
+        let mut preview = preview(session, &cluster, factories).await?;
+        preview.notes.extend(notes);
+        Some(preview)
+    };
+    let name = name_of(&cluster.metadata);
+    // Without a change, an override only opens the pull request that an earlier one could not.
+    let mut overrides = cluster.status.iter().flat_map(|status| &status.overrides);
+    let was_overridden = overrides.any(|record| record.kind == Action::Extensions.kind());
+    let request = Request {
+        action: Action::Extensions,
+        name,
+        changes: &changes,
+        base: Some(&base),
+        yes: args.yes,
+        queue: args.queue,
+        override_asked: args.override_ && (preview.is_some() || was_overridden),
+        dry_run: args.dry_run == DryRun::Server,
+    };
+    let code = Box::pin(request.submit(session, preview.as_ref(), output, env, io)).await?;
+    if code == exit::DONE && !request.dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
+        io.note(&format!(
+            "To watch the installation, once the cluster has the change:\n  {}",
+            session.suggest("kubectl ichor upgrade", name, "-w")
+        ));
+    }
+    Ok(code)
+}
+
+/// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.
+fn check_hold(session: &Session, selection: &Selection) -> Result<(), Error> {
+    let cluster = &selection.cluster;
+    let target = cluster.target_id(Component::Talos);
+    let Some(hold) = cluster
+        .upgrade_hold()
+        .filter(|hold| hold.targets.contains(&target))
+    else {
+        return Ok(());
+    };
+    let is_held = |name: &String| hold.machines.is_empty() || hold.machines.contains(name);
+    let plan = ichor_upgrade::plan(cluster, &selection.machines);
+    let restarts = plan
+        .hops
+        .iter()
+        .filter(|hop| hop.component == Component::Talos)
+        .any(|hop| {
+            let mut held = hop.machines.iter().filter(|m| is_held(&m.name));
+            held.any(|m| m.from < hop.to || !selection.names.contains(&m.name))
+        });
+    if !restarts || !selection.names.iter().any(is_held) {
+        return Ok(());
+    }
+    let object = format!("tcl/{}", name_of(&cluster.metadata));
+    Err(Error::WouldWait(format!(
+        "the extensions were not changed, because that would restart an upgrade that is held: {}. Set spec.talos.version and spec.upgrades.installers to what the machines run, or continue that upgrade first:\n  {}{}",
+        printable(&hold.message),
+        Command::new("kubectl ichor resume").arg(object),
+        session.given.at(&session.namespace)
+    )))
+}
+
+/// Admission would refuse the write only after the upload and the prompt.
+async fn check_permission(session: &Session, cluster: &str) -> Result<(), Error> {
+    let review = access::override_of(session, Action::Extensions.resource(), cluster);
+    if access::may(session, &review).await? {
+        return Ok(());
+    }
+    let actor = access::actor(session).await;
+    let actor = actor.unwrap_or_else(|_| access::UNKNOWN.to_owned());
+    Err(Error::Refused(access::denied(
+        &review,
+        &actor,
+        &session.given,
+    )))
+}
+
+/// What the changed entries mean for machines that are added later.
+fn future_machines(old: &[InstallerChoice], new: &[InstallerChoice]) -> Vec<String> {
+    let changed = new.iter().filter(|entry| !old.contains(entry));
+    let notes = changed.map(|entry| match entry.target.machines {
+        Some(_) => "Machines that are added later do not get the installer of an entry that names its machines.",
+        None => "Machines that are added later also get the installer of an entry whose role or labels they match, with its overlay, kernel arguments and Secure Boot setting.",
+    });
+    notes
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .map(str::to_owned)
+        .collect()
+}
+
+fn change(installers: &[InstallerChoice]) -> Change {
+    Change {
+        path: &["spec", "upgrades", "installers"],
+        value: json!(installers),
+    }
+}
+
+/// Reads the schematic of each repository. `repositories` has one item for each selected machine.
+async fn groups<'m>(
+    selection: &'m Selection,
+    repositories: &'m [String],
+    factories: Factories<'_>,
+) -> Result<Vec<Group<'m>>, Error> {
+    let mut groups: Vec<Group<'m>> = Vec::new();
+    for (machine, name) in selection.selected().zip(repositories) {
+        let repository = from_factory(name, machine)?;
+        if let Some(group) = groups.iter_mut().find(|g| g.repository == repository) {
+            group.machines.push(machine);
+            continue;
+        }
+        let factory = factories.of(repository.factory)?;
+        let schematic = factory.schematic(repository.schematic).await?;
+        groups.push(Group {
+            repository,
+            machines: vec![machine],
+            factory,
+            extensions: schematic.extensions(),
+            schematic,
+        });
+    }
+    Ok(groups)
+}
+
+/// Sets the extensions of each group. Fails for an unknown name, before anything is uploaded.
+async fn edit(
+    session: &Session,
+    selection: &Selection,
+    groups: &mut [Group<'_>],
+    verb: Verb,
+    args: &ExtensionsArgs,
+) -> Result<(), Error> {
+    let version = selection.version()?;
+    let mut list = Command::new("kubectl ichor extensions list --available");
+    for (flag, value) in [("--of", &args.scope.of), ("--factory", &args.scope.factory)] {
+        if let Some(value) = value {
+            list = list.flag(flag, value);
+        }
+    }
+    let list = format!("{list}{}", session.given.at(&session.namespace));
+    // An extension that the target version has dropped can still be removed.
+    let entries = selection
+        .selected()
+        .filter_map(|m| selection.cluster.installer_entry(m));
+    let mut present: Vec<String> = entries.flat_map(|entry| entry.extensions.clone()).collect();
+    present.extend(groups.iter().flat_map(|group| group.extensions.clone()));
+    for group in groups {
+        let own = if verb == Verb::Add {
+            &group.extensions
+        } else {
+            &present
+        };
+        let mut absent: Vec<&String> = args.names.iter().collect();
+        absent.retain(|typed| !own.iter().any(|name| is_named(name, typed)));
+        let offered = if absent.is_empty() {
+            Vec::new()
+        } else {
+            group.factory.extensions(&version).await?
+        };
+        let mut known: Vec<&str> = offered.iter().map(AsRef::as_ref).collect();
+        if verb == Verb::Remove {
+            known.extend(present.iter().map(String::as_str));
+        }
+        let resolved = absent
+            .iter()
+            .map(|typed| resolve(typed, &known, &version, &list));
+        let resolved = resolved.collect::<Result<Vec<_>, _>>()?;
+        match verb {
+            Verb::Add => {
+                // The order is part of the ID, and the factory's own form sorts the list.
+                let is_sorted = group.extensions.is_sorted();
+                for name in resolved {
+                    if !contains(&group.extensions, &name) {
+                        group.extensions.push(name);
+                    }
+                }
+                if is_sorted {
+                    group.extensions.sort();
+                }
+            }
+            Verb::Remove => group.extensions.retain(|name| {
+                !contains(&resolved, name) && !args.names.iter().any(|typed| is_named(name, typed))
+            }),
+        }
+    }
+    Ok(())
+}
+
+impl<'m> Group<'m> {
+    fn is_changed(&self) -> bool {
+        self.extensions != self.schematic.extensions()
+    }
+
+    /// Describes the upload. Other fields are only named, because their values can be secret.
+    fn upload(&self, verb: &str) -> Vec<String> {
+        let names: Vec<_> = self.machines.iter().map(|m| name_of(&m.metadata)).collect();
+        let (url, registry) = (&self.factory.url, self.repository.factory);
+        let listed = |text: String| {
+            if text.is_empty() {
+                "<none>".to_owned()
+            } else {
+                text
+            }
+        };
+        let mut lines = vec![
+            format!("{verb} a schematic to {url}"),
+            format!("  Machines:    {}", abridged(&names, 8)),
+            format!("  Based on:    {}", self.repository.schematic),
+            format!("  Extensions:  {}", listed(self.extensions.join(", "))),
+            format!(
+                "  Unchanged:   {}",
+                listed(self.schematic.other_fields().join(", "))
+            ),
+        ];
+        if !url.as_str().ends_with(&format!("//{registry}/")) {
+            lines.push(format!(
+                "  Pulled from: {registry}, which must serve this factory's images"
+            ));
+        }
+        escaped(lines)
+    }
+
+    /// Uploads the schematic if it has changed, and returns the machines whose entry must change.
+    async fn register(
+        &self,
+        selection: &Selection,
+        io: &mut Io<'_>,
+    ) -> Result<Assignment<'m>, Error> {
+        let mut machines = self.machines.clone();
+        let id = if self.is_changed() {
+            let schematic = self.schematic.with_extensions(&self.extensions);
+            let schematic = schematic.ok_or_else(|| Error::Failed {
+                what: format!("cannot edit the schematic of {}", printable(&self.repository.to_string())),
+                next: "Register the new schematic yourself, and name its installer in spec.upgrades.installers.".to_owned(),
+            })?;
+            io.note(&format!("{}\n", self.upload("Uploading").join("\n")));
+            self.factory.register(&schematic).await?
+        } else {
+            // Only correct a list that names an extension which the schematic lacks.
+            machines.retain(|machine| {
+                let entry = selection.cluster.installer_entry(machine);
+                entry.is_some_and(|e| {
+                    e.extensions
+                        .iter()
+                        .any(|name| !contains(&self.extensions, name))
+                })
+            });
+            self.repository.schematic.to_owned()
+        };
+        // The CRD of an earlier release has no such list, so a sync would fail on it.
+        let mut facts = selection
+            .machines
+            .iter()
+            .filter_map(TalosMachine::installer_facts);
+        let is_supported = facts.any(InstallerFacts::lists_extensions);
+        let repository = FactoryRepository {
+            schematic: &id,
+            ..self.repository
+        };
+        Ok(Assignment {
+            repository: repository.to_string(),
+            extensions: if is_supported {
+                self.extensions.clone()
+            } else {
+                Vec::new()
+            },
+            machines,
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! `extensions list`: the extensions that machines run or will run, and those that a factory offers.
+
+use std::collections::BTreeMap;
+
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::membership::may_be_member;
+use ichor_rules::mode::unknown_effect;
+use ichor_upgrade::EMPTY_SCHEMATIC;
+use ichor_upgrade::extensions::{contains, current, has_booted, reported};
+use serde::Serialize;
+
+use super::{Selection, from_factory};
+use crate::cli::{ExtensionsScope, Output};
+use crate::error::{Error, exit};
+use crate::factory::Factories;
+use crate::format::abridged;
+use crate::io::{Env, Io};
+use crate::output;
+use crate::resources::name_of;
+use crate::session::Session;
+use crate::table::Table;
+
+/// How many machines a row names without `-o wide`.
+const SHOWN: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum State {
+    Running,
+    /// The machine's entry lists it, and the machine has not booted that installer yet.
+    Pending,
+    /// The machine runs it, but the entry that it has not booted yet does not list it.
+    Removing,
+    /// The machine has booted its entry's installer without it.
+    Missing,
+}
+
+#[derive(Serialize)]
+struct Listed<'m> {
+    machine: &'m str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schematic: Option<&'m str>,
+    /// Null until the machine has reported them.
+    extensions: Option<BTreeMap<&'m str, State>>,
+}
+
+pub(super) async fn run(
+    session: &Session,
+    scope: &ExtensionsScope,
+    available: bool,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(
+        output,
+        &[Output::Json, Output::Yaml, Output::Wide],
+        "extensions list",
+    )?;
+    let selection = Selection::read(session, scope).await?;
+    if available {
+        let flag = scope.factory.as_deref();
+        offered(&selection, Factories { flag, env }, output, io).await?;
+        return Ok(exit::DONE);
+    }
+    let members = selection.selected().filter(|m| may_be_member(m));
+    let all: Vec<_> = members
+        .map(|machine| Listed {
+            machine: name_of(&machine.metadata),
+            schematic: machine
+                .installer_facts()
+                .and_then(|f| f.schematic.as_deref()),
+            extensions: states(&selection.cluster, machine),
+        })
+        .collect();
+    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+        output::document(io, form, &all)?;
+        return Ok(exit::DONE);
+    }
+    let shown = if output.is_some() { usize::MAX } else { SHOWN };
+    let (mut rows, mut unknown) = (BTreeMap::<_, Vec<&str>>::new(), Vec::<&str>::new());
+    for listed in &all {
+        unknown.extend(listed.extensions.is_none().then_some(listed.machine));
+        for row in listed.extensions.iter().flatten() {
+            rows.entry(row).or_default().push(listed.machine);
+        }
+    }
+    let mut table = Table::new(["EXTENSION", "STATE", "MACHINES"]);
+    for ((name, state), machines) in rows {
+        table.row([
+            (*name).to_owned(),
+            format!("{state:?}"),
+            abridged(&machines, shown),
+        ]);
+    }
+    if !table.is_empty() {
+        io.out_lines(table.folded(session.format(io).width));
+    } else if unknown.is_empty() {
+        io.note("No selected machine has a system extension.");
+    }
+    if !unknown.is_empty() {
+        let cause =
+            unknown_effect(&selection.cluster).unwrap_or("the agent has not reported them yet");
+        let names = abridged(&unknown, shown);
+        io.note(&format!(
+            "The extensions of {names} are unknown, because {cause}."
+        ));
+    }
+    Ok(exit::DONE)
+}
+
+fn states<'m>(
+    cluster: &'m TalosCluster,
+    machine: &'m TalosMachine,
+) -> Option<BTreeMap<&'m str, State>> {
+    let running = reported(machine).filter(|_| unknown_effect(cluster).is_none())?;
+    let entry = cluster.installer_entry(machine);
+    let listed = entry.map_or(&[][..], |entry| &entry.extensions);
+    let is_pending = entry.is_some_and(|entry| !has_booted(machine, entry));
+    let is_complete =
+        !listed.is_empty() || entry.is_some_and(|e| e.repository.ends_with(EMPTY_SCHEMATIC));
+    let absent = if is_pending {
+        State::Pending
+    } else {
+        State::Missing
+    };
+    let mut states: BTreeMap<_, _> = listed.iter().map(|name| (current(name), absent)).collect();
+    states.extend(running.into_iter().map(|name| {
+        let is_removed = is_pending && is_complete && !contains(listed, name);
+        (
+            current(name),
+            if is_removed {
+                State::Removing
+            } else {
+                State::Running
+            },
+        )
+    }));
+    Some(states)
+}
+
+async fn offered(
+    selection: &Selection,
+    factories: Factories<'_>,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let version = selection.version()?;
+    let Some(machine) = selection.selected().next() else {
+        return Ok(());
+    };
+    let repository = selection.repository(machine)?;
+    let factory = factories.of(from_factory(&repository, machine)?.factory)?;
+    let mut offered = factory.extensions(&version).await?;
+    offered.sort_by(|a, b| a.name.cmp(&b.name));
+    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+        return output::document(io, form, &offered);
+    }
+    io.note(&format!(
+        "{} offers these extensions for Talos {version}:",
+        factory.url
+    ));
+    let mut table = Table::new(["NAME"].into_iter().chain(output.map(|_| "DESCRIPTION")));
+    for extension in offered {
+        let summary = extension
+            .description
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        table.row([extension.name].into_iter().chain(output.map(|_| summary)));
+    }
+    io.out_lines(table.lines());
+    Ok(())
+}

@@ -1,0 +1,233 @@
+//! Requests the TalosOperation of a rollback or reset, and shows the status of any operation.
+
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
+use kube::api::{Api, PostParams};
+use kube::runtime::watcher;
+
+use super::operate;
+use super::remove::admitted;
+use super::status::Known;
+use crate::cli::{DryRun, Output};
+use crate::error::{Error, Request, exit};
+use crate::follow::{self, Frame};
+use crate::format::Format;
+use crate::io::Io;
+use crate::output;
+use crate::resources::{self, OPERATIONS, name_of};
+use crate::session::Session;
+use crate::table::Table;
+use crate::view::operation::{action, single_machine};
+use crate::view::rollout;
+
+/// An operation to request.
+pub(super) struct Submission<'a> {
+    pub session: &'a Session,
+    pub spec: TalosOperationSpec,
+    /// The machines that it acts on.
+    pub machines: &'a [TalosMachine],
+    pub watch: bool,
+    pub dry_run: DryRun,
+    pub output: Option<Output>,
+}
+
+impl Submission<'_> {
+    /// An unfinished operation that does the same.
+    pub async fn existing(&self) -> Result<Option<TalosOperation>, Error> {
+        let all = resources::operations(self.session, Some(&self.session.namespace)).await?;
+        let is_same = |other: &TalosOperationSpec| match (&other.rollback, &self.spec.rollback) {
+            // The machines that it has finished are no longer selected.
+            (Some(rollback), Some(_)) => {
+                other.cluster_ref == self.spec.cluster_ref
+                    && !self.machines.is_empty()
+                    && self.machines.iter().all(|m| rollback.target.includes(m))
+            }
+            _ => *other == self.spec,
+        };
+        Ok(all.into_iter().find(|other| {
+            is_same(&other.spec) && !other.phase().is_over() && !other.is_being_deleted()
+        }))
+    }
+
+    /// Fails if admission would deny the operation, so that the user is not asked in vain.
+    pub async fn check_admission(&self, io: &mut Io<'_>) -> Result<(), Error> {
+        if self.dry_run != DryRun::Client {
+            admitted(io, async || self.create(true).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the operation, runs `then`, and reports. A dry run only says so.
+    pub async fn submit(
+        &self,
+        then: impl Future<Output = Result<(), Error>>,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let kind = match self.dry_run {
+            DryRun::None => {
+                let operation = admitted(io, async || self.create(false).await).await?;
+                then.await?;
+                return Box::pin(self.report(operation, "created", io)).await;
+            }
+            DryRun::Client => "dry run",
+            DryRun::Server => "server dry run",
+        };
+        let verb = action(&self.operation());
+        for machine in self.machines {
+            let name = name_of(&machine.metadata);
+            let line = format!("The {verb} of {name} would be requested ({kind}).");
+            output::changed(self.session, self.output, &verb, machine, &line, io).await?;
+        }
+        Ok(exit::DONE)
+    }
+
+    /// Reports on the operation that [`Self::existing`] found.
+    pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
+        Box::pin(self.report(operation, "already exists; no changes were made", io)).await
+    }
+
+    fn operation(&self) -> TalosOperation {
+        let mut operation = TalosOperation::new("", self.spec.clone());
+        let subject = single_machine(&operation).unwrap_or(&self.spec.cluster_ref.name);
+        let prefix = format!("{}-{subject}-", action(&operation));
+        operation.metadata.name = None;
+        operation.metadata.generate_name = Some(prefix);
+        operation
+    }
+
+    async fn create(&self, dry_run: bool) -> Result<TalosOperation, Error> {
+        let (session, operation) = (self.session, self.operation());
+        let request = Request::many("create", OPERATIONS, Some(&session.namespace));
+        let api: Api<TalosOperation> = Api::namespaced(session.client(), &session.namespace);
+        let params = PostParams {
+            dry_run,
+            ..PostParams::default()
+        };
+        match session
+            .bounded(request, api.create(&params, &operation))
+            .await
+        {
+            Err(error) if error.is_unknown_outcome() && !dry_run => {
+                let found = self.existing().await.ok().flatten();
+                found.ok_or_else(|| Error::Failed {
+                    what: error.to_string(),
+                    next: format!(
+                        "The {} may have been requested anyway. To check:\n  kubectl get talosoperations{}",
+                        action(&operation),
+                        session.given.at(&session.namespace)
+                    ),
+                })
+            }
+            result => result,
+        }
+    }
+
+    async fn report(
+        &self,
+        operation: TalosOperation,
+        result: &str,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let (session, verb) = (self.session, action(&operation));
+        let name = name_of(&operation.metadata).to_owned();
+        session.tell(io);
+        let line = format!("TalosOperation {name} {result}.");
+        output::changed(session, self.output, &verb, &operation, &line, io).await?;
+        if self.dry_run != DryRun::None {
+            return Ok(exit::DONE);
+        }
+        if self.watch {
+            return Box::pin(operate::follow(session, operation, self.machines, None, io)).await;
+        }
+        let operation = operate::first_report(session, operation).await;
+        let format = session.format(io);
+        io.out_lines(operate::lines(&operation, self.machines, None, &format));
+        if !operation.phase().is_over() {
+            io.note(&format!(
+                "To watch:\n  {}\nTo cancel:\n  {}",
+                session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
+                session.suggest("kubectl delete talosoperation", &name, "")
+            ));
+        }
+        Ok(match operation.phase() {
+            OperationPhase::Failed => exit::ERROR,
+            OperationPhase::Paused => exit::WAIT,
+            _ => exit::DONE,
+        })
+    }
+}
+
+/// Runs `status top/NAME`. A watch ends with the operation.
+pub async fn status(
+    session: &Session,
+    name: &str,
+    watch: bool,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let namespace = session.namespace.as_str();
+    let mut operation = resources::operation(session, name).await?;
+    let cluster = Some(operation.spec.cluster_ref.name.as_str());
+    // The machines only improve the estimate.
+    let machines = resources::machines(session, Some(namespace), cluster).await;
+    let machines = machines.unwrap_or_default();
+    session.tell(io);
+    let form = output.filter(|form| output::DOCUMENTS.contains(form));
+    if !watch || operation.phase().is_over() {
+        operation.metadata.managed_fields = None;
+        match form {
+            Some(form) => output::document(io, form, &operation)?,
+            None if output == Some(Output::Name) => output::name(io, &operation),
+            None => io.out_lines(lines(&operation, &machines, &session.format(io))),
+        }
+        return Ok(exit::DONE);
+    }
+    let formats = [Output::Json, Output::Yaml, Output::Wide];
+    output::only(output, &formats, "status --watch")?;
+    let api: Api<TalosOperation> = Api::namespaced(session.client(), namespace);
+    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let changes = follow::changes(api, config, OPERATIONS, Some(namespace));
+    let mut known: Known<TalosOperation> = Known(None);
+    Box::pin(follow::run(session, io, changes, |change, format| {
+        if let Some(change) = change {
+            known.take(change);
+        }
+        let Some(found) = &mut known.0 else {
+            return Frame::NotYet;
+        };
+        let Some(operation) = found.values_mut().next() else {
+            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
+        };
+        operation.metadata.managed_fields = None;
+        let frame = match form {
+            Some(form) => Frame::document(form, &*operation),
+            None => Frame::Show(lines(operation, &machines, format)),
+        };
+        if operation.phase().is_over() {
+            frame.last()
+        } else {
+            frame
+        }
+    }))
+    .await?;
+    Ok(exit::DONE)
+}
+
+fn lines(operation: &TalosOperation, machines: &[TalosMachine], format: &Format) -> Vec<String> {
+    let mut lines = operate::lines(operation, machines, None, format);
+    let entries = rollout::entries(operation);
+    if entries.len() > 1 {
+        let mut table = Table::new(["MACHINE", "PHASE", "REASON"]);
+        for entry in entries {
+            let phase = if entry.skipped {
+                "Skipped"
+            } else {
+                entry.phase.as_str()
+            };
+            table.row([&entry.name[..], phase, &entry.reason].map(str::to_owned));
+        }
+        lines.push(String::new());
+        lines.extend(table.lines());
+    }
+    lines
+}

@@ -1,0 +1,120 @@
+//! `kubectl ichor reset`: plans and confirms like a removal, then requests a TalosOperation.
+
+use ichor_api::operation::{MachineReference, NodeAction, NodeOperation};
+use ichor_api::{TalosMachine, TalosOperationSpec};
+
+use super::{Remove, replaced, require_confirmation};
+use crate::cli::{DryRun, Output, ResetArgs};
+use crate::commands::operation::Submission;
+use crate::commands::removal::find;
+use crate::error::Error;
+use crate::io::{Env, Io};
+use crate::output;
+use crate::resources::{self, name_of};
+use crate::session::Session;
+
+/// Wipes a machine and leaves its TalosMachine unapproved. Repeating the command resumes a reset.
+pub async fn run(
+    session: &Session,
+    args: &ResetArgs,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "reset")?;
+    require_confirmation(args.yes || args.dry_run != DryRun::None, &args.machine, io)?;
+    // Without a prompt, do not accept a Node name, because names are reused.
+    let machine = if args.yes {
+        resources::machine(session, &args.machine).await?
+    } else {
+        find(session, &args.machine).await?
+    };
+    let removal = args.removal();
+    let mut remove = Remove {
+        session,
+        args: &removal,
+        name: name_of(&machine.metadata).to_owned(),
+        accepted: args.accept_data_loss.clone(),
+        overridden: false,
+        output,
+        env,
+    };
+    if machine.is_being_deleted() && machine.reset().is_some() {
+        return Box::pin(remove.go_on(machine, io)).await;
+    }
+    require_member(session, &machine)?;
+    io.lines_to_stderr = output.is_some();
+    Box::pin(request(remove, machine, io)).await
+}
+
+fn require_member(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
+    let name = name_of(&machine.metadata);
+    let cause = if machine.is_being_deleted() {
+        "it is already being removed"
+    } else if !machine.has_finalizer() || machine.identity().node_id.is_none() {
+        "it is not approved or has not joined the cluster"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Refused(format!(
+        "cannot reset {name}: {cause}. To see its state:\n  {}",
+        session.suggest("kubectl ichor status", name, "")
+    )))
+}
+
+async fn request(
+    mut remove: Remove<'_>,
+    machine: TalosMachine,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (session, args, name) = (remove.session, remove.args, remove.name.clone());
+    let submission = Submission {
+        session,
+        spec: TalosOperationSpec {
+            cluster_ref: machine.spec.cluster_ref.clone(),
+            node: Some(NodeOperation {
+                machine_ref: MachineReference { name: name.clone() },
+                action: NodeAction::Reset,
+                override_rules: false,
+                override_reason: None,
+                break_glass_reason: None,
+                mode: None,
+            }),
+            ..TalosOperationSpec::default()
+        },
+        machines: std::slice::from_ref(&machine),
+        watch: args.watch,
+        dry_run: args.dry_run,
+        output: remove.output,
+    };
+    if let Some(existing) = submission.existing().await? {
+        return Box::pin(submission.attach(existing, io)).await;
+    }
+    remove.plan(&machine, io).await?;
+    submission.check_admission(io).await?;
+    if args.dry_run == DryRun::None {
+        let question = format!(
+            "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
+            machine.spec.role, machine.spec.cluster_ref.name, session.place
+        );
+        remove.confirm(io, &question, &name)?;
+        // The operation names its machine, which may have been recreated during the prompt.
+        let current = resources::machine(session, &name).await?;
+        if current.metadata.uid != machine.metadata.uid {
+            return Err(replaced(&name));
+        }
+    }
+    // Consent that was stored first would stay after a failure, and apply to a later removal.
+    // Until it is stored, the agent blocks the reset.
+    let accept_data_loss = async {
+        let consent = |m: &TalosMachine| Ok(Vec::from_iter(remove.data_loss(m)));
+        let stored = remove.annotate(machine.clone(), &consent).await;
+        stored.map(drop).map_err(|error| Error::Failed {
+            what: format!(
+                "the reset of {name} was requested, but the data loss was not accepted: {error}"
+            ),
+            next: "Run the command again.".to_owned(),
+        })
+    };
+    Box::pin(submission.submit(accept_data_loss, io)).await
+}

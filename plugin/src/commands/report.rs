@@ -1,0 +1,144 @@
+//! `kubectl ichor report`: writes an archive for a bug report.
+//!
+//! [`collect`] reads the parts, and every part passes through [`redact`] on its way to the archive.
+
+mod collect;
+mod redact;
+mod words;
+
+use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use ichor_text::{count, printable};
+use k8s_openapi::jiff::Timestamp;
+use serde::Serialize;
+
+use self::collect::{Content, Part};
+use self::redact::Redactor;
+use crate::cli::{Output, ReportArgs};
+use crate::error::{Error, exit};
+use crate::io::Io;
+use crate::output;
+use crate::resources;
+use crate::session::Session;
+
+/// The directory that the archive unpacks to.
+const DIRECTORY: &str = "ichor-report";
+
+/// The output of `-o json` and `-o yaml`.
+#[derive(Serialize)]
+struct Summary {
+    file: String,
+    files: Vec<String>,
+    missing: Vec<Missing>,
+}
+
+#[derive(Serialize)]
+struct Missing {
+    file: String,
+    cause: String,
+}
+
+/// Writes the archive. A part that cannot be read is reported, and does not fail the command.
+pub async fn run(
+    session: &Session,
+    args: &ReportArgs,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::DOCUMENTS, "report")?;
+    let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
+    let parts = Box::pin(collect::parts(session, namespace)).await?;
+    let now = session.clock().now;
+    let default = || {
+        PathBuf::from(format!(
+            "{DIRECTORY}-{}.tar.gz",
+            now.strftime("%Y%m%d-%H%M%S")
+        ))
+    };
+    let path = args.file.clone().unwrap_or_else(default);
+    let (files, missing) = redacted(parts)?;
+    write(&path, &files, now).map_err(|error| Error::Failed {
+        what: format!("failed to write {}: {error}", path.display()),
+        next: "Pass the name of a new file in a writable directory to --file.".to_owned(),
+    })?;
+    for Missing { file, cause } in &missing {
+        io.note(&format!("Warning: {} is missing: {cause}", printable(file)));
+    }
+    if namespace.is_some()
+        && let Some(elsewhere) = resources::elsewhere(session, "report").await
+    {
+        io.note(&format!(
+            "Warning: namespace {} has no TalosCluster. {elsewhere}",
+            session.namespace
+        ));
+    }
+    let summary = Summary {
+        file: path.display().to_string(),
+        files: files.into_iter().map(|(name, _)| name).collect(),
+        missing,
+    };
+    match output {
+        Some(form) => output::document(io, form, &summary)?,
+        None => io.out_lines([format!(
+            "Wrote {} to {}.",
+            count(summary.files.len(), "file"),
+            summary.file
+        )]),
+    }
+    io.note("The report contains object names and machine addresses. Read it before you share it.");
+    Ok(exit::DONE)
+}
+
+/// The name and text of each file.
+type Files = Vec<(String, String)>;
+
+fn redacted(parts: Vec<Part>) -> Result<(Files, Vec<Missing>), Error> {
+    let mut redactor = Redactor::default();
+    for (_, content) in &parts {
+        if let Ok(Content::Objects(objects)) = content {
+            redactor.learn(objects);
+        }
+    }
+    let (mut files, mut missing) = (Files::new(), Vec::new());
+    for (file, content) in parts {
+        let text = match content {
+            Ok(Content::Objects(objects)) => {
+                output::serialize(Output::Yaml, &redactor.objects(&objects))?
+            }
+            Ok(Content::Text(text)) => redactor.lines(&text),
+            Ok(Content::Log(log)) => redactor.log(&log),
+            Err(error) => {
+                let cause = error.to_string();
+                missing.push(Missing { file, cause });
+                continue;
+            }
+        };
+        files.push((file, text));
+    }
+    if !missing.is_empty() {
+        let line = |m: &Missing| [&m.file[..], ": ", &redactor.lines(&m.cause)].concat();
+        files.push(("missing.txt".to_owned(), missing.iter().map(line).collect()));
+    }
+    Ok((files, missing))
+}
+
+/// Creates the archive completely or not at all, readable only by its owner.
+fn write(path: &Path, files: &Files, now: Timestamp) -> std::io::Result<()> {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    let file = tempfile::NamedTempFile::new_in(parent.unwrap_or(Path::new(".")))?;
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    for (name, text) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o644);
+        header.set_mtime(now.as_second().unsigned_abs());
+        archive.append_data(&mut header, format!("{DIRECTORY}/{name}"), text.as_bytes())?;
+    }
+    let file = archive.into_inner()?.finish()?;
+    file.persist_noclobber(path)?;
+    Ok(())
+}

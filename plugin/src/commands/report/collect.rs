@@ -1,0 +1,206 @@
+//! Reads what a report contains, unredacted. It never reads a Secret.
+
+use futures::future::join_all;
+use ichor_api::names::{self, AGENT_APP, AGENT_NAMESPACE};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, LogParams};
+use serde_json::{Value, json};
+
+use crate::cli::Output;
+use crate::commands::{version, why};
+use crate::error::{Error, Request};
+use crate::format::Given;
+use crate::io::Io;
+use crate::percent::encode;
+use crate::resources;
+use crate::session::Session;
+
+/// How many of the last lines of each log are read.
+const LOG_LINES: i64 = 5000;
+
+/// The content of one file.
+#[derive(Debug)]
+pub(super) enum Content {
+    Objects(Value),
+    Text(String),
+    Log(String),
+}
+
+/// The name of a file, and its content or why it could not be read.
+pub(super) type Part = (String, Result<Content, Error>);
+
+/// Reads every part. `namespace` is `None` for all namespaces.
+///
+/// # Errors
+/// If the API server does not respond. Each part would then fail in turn.
+pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<Vec<Part>, Error> {
+    let request = Request::many("get", "/version", None);
+    session.get::<Value>(request, "/version").await?;
+    let objects = |name: &str, list: Result<Vec<Value>, Error>| -> Part {
+        (
+            format!("{name}.yaml"),
+            list.map(|list| Content::Objects(list.into())),
+        )
+    };
+    let mut parts = vec![
+        (
+            "versions.yaml".to_owned(),
+            Box::pin(versions(session)).await,
+        ),
+        (
+            "why.txt".to_owned(),
+            Box::pin(explanation(session, namespace)).await,
+        ),
+    ];
+    for plural in [
+        "talosclusters",
+        "talosmachines",
+        "talosconfigpatches",
+        "talosoperations",
+    ] {
+        let request = Request::many("list", resources::rbac_name(plural), namespace);
+        let path = resources::path(plural, namespace);
+        parts.push(objects(
+            plural,
+            session.list::<Value, Value>(request, &path, "").await,
+        ));
+    }
+    let own = format!(
+        "involvedObject.apiVersion={}/{}",
+        names::GROUP,
+        names::VERSION
+    );
+    let own = format!("&fieldSelector={}", encode(&own));
+    parts.push(objects("events", events(session, namespace, &own).await));
+    parts.push(objects("leases", leases(session, namespace).await));
+    let agent = Some(AGENT_NAMESPACE);
+    parts.push(objects("agent/events", events(session, agent, "").await));
+    let pods = pods(session).await;
+    let logs = join_all(pods.iter().flatten().map(|pod| logs(session, pod))).await;
+    parts.push(objects("agent/pods", pods));
+    parts.extend(logs.into_iter().flatten());
+    Ok(parts)
+}
+
+async fn versions(session: &Session) -> Result<Content, Error> {
+    let mut out = Vec::new();
+    let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
+    version::run(session, Some(Output::Json), &mut io).await?;
+    drop(io);
+    Ok(Content::Objects(
+        serde_json::from_slice(&out).unwrap_or_default(),
+    ))
+}
+
+async fn explanation(session: &Session, namespace: Option<&str>) -> Result<Content, Error> {
+    // Suggested commands would repeat the caller's connection flags.
+    let mut session = session.clone();
+    session.given = Given::default();
+    let mut out = Vec::new();
+    let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
+    why::run(&session, None, namespace.is_none(), None, &mut io).await?;
+    drop(io);
+    Ok(Content::Text(String::from_utf8_lossy(&out).into_owned()))
+}
+
+fn path(api: &str, namespace: Option<&str>, plural: &str) -> String {
+    match namespace {
+        Some(namespace) => format!("{api}/namespaces/{namespace}/{plural}"),
+        None => format!("{api}/{plural}"),
+    }
+}
+
+/// Oldest first.
+async fn events(
+    session: &Session,
+    namespace: Option<&str>,
+    query: &str,
+) -> Result<Vec<Value>, Error> {
+    let request = Request::many("list", "events", namespace);
+    let path = path("/api/v1", namespace, "events");
+    let all = session.list::<Value, Value>(request, &path, query).await?;
+    let summary = |event: &Value| {
+        let times = [
+            "/series/lastObservedTime",
+            "/lastTimestamp",
+            "/eventTime",
+            "/metadata/creationTimestamp",
+        ];
+        let object = &event["involvedObject"];
+        json!({
+            "time": times.iter().find_map(|time| event.pointer(time)?.as_str()),
+            "count": event.pointer("/series/count").or(event.get("count")),
+            "kind": object["kind"], "namespace": object["namespace"], "name": object["name"],
+            "type": event["type"], "reason": event["reason"], "message": event["message"],
+        })
+    };
+    let mut events: Vec<Value> = all.iter().map(summary).collect();
+    events.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
+    Ok(events)
+}
+
+/// The cluster locks.
+async fn leases(session: &Session, namespace: Option<&str>) -> Result<Vec<Value>, Error> {
+    let request = Request::many("list", "leases.coordination.k8s.io", namespace);
+    let path = path("/apis/coordination.k8s.io/v1", namespace, "leases");
+    let mut all = session.list::<Value, Value>(request, &path, "").await?;
+    all.retain(|lease| text(lease, "/metadata/name").starts_with("ichor"));
+    Ok(all)
+}
+
+/// The agent's pods, without their environment, volumes and annotations.
+async fn pods(session: &Session) -> Result<Vec<Value>, Error> {
+    let request = Request::many("list", "pods", Some(AGENT_NAMESPACE));
+    let path = path("/api/v1", Some(AGENT_NAMESPACE), "pods");
+    let selector = encode(&format!("app.kubernetes.io/name={AGENT_APP}"));
+    let query = format!("&labelSelector={selector}");
+    let all = session.list::<Value, Value>(request, &path, &query).await?;
+    let summary = |pod: &Value| {
+        let (container, status) = (&pod["spec"]["containers"][0], &pod["status"]);
+        let mut states = status["containerStatuses"].as_array().into_iter().flatten();
+        let none = Value::Null;
+        let state = states
+            .find(|state| state["name"] == container["name"])
+            .unwrap_or(&none);
+        json!({
+            "name": pod["metadata"]["name"], "nodeName": pod["spec"]["nodeName"],
+            "phase": status["phase"], "conditions": status["conditions"],
+            "container": {
+                "name": container["name"], "image": container["image"], "args": container["args"],
+                "resources": container["resources"], "restartCount": state["restartCount"],
+                "state": state["state"], "lastState": state["lastState"],
+            },
+        })
+    };
+    Ok(all.iter().map(summary).collect())
+}
+
+/// The log of a pod from [`pods`] and, after a restart, that of its previous container.
+async fn logs(session: &Session, pod: &Value) -> Vec<Part> {
+    let name = text(pod, "/name");
+    let api: Api<Pod> = Api::namespaced(session.client(), AGENT_NAMESPACE);
+    let restarted = pod["container"]["restartCount"]
+        .as_u64()
+        .is_some_and(|n| n > 0);
+    let mut parts = Vec::new();
+    for previous in std::iter::once(false).chain(restarted.then_some(true)) {
+        let params = LogParams {
+            container: Some(text(pod, "/container/name").to_owned()),
+            previous,
+            tail_lines: Some(LOG_LINES),
+            ..LogParams::default()
+        };
+        let request = Request::one("get", "pods/log", AGENT_NAMESPACE, name);
+        let log = session.bounded(request, api.logs(name, &params)).await;
+        let suffix = if previous { ".previous" } else { "" };
+        parts.push((format!("agent/{name}{suffix}.log"), log.map(Content::Log)));
+    }
+    parts
+}
+
+fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
+    value
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+}

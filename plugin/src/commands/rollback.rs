@@ -1,0 +1,207 @@
+//! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
+
+use ichor_api::installation::InstallationState;
+use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
+use ichor_text::{count, printable};
+use ichor_upgrade::predates_last_upgrade;
+
+use super::operate::Selection;
+use super::operation::Submission;
+use crate::cli::{DryRun, Output, RollbackArgs};
+use crate::error::Error;
+use crate::io::Io;
+use crate::output;
+use crate::plan::gather::{Snapshot, plans_in};
+use crate::plan::render;
+use crate::resources::{self, name_of};
+use crate::session::Session;
+
+/// How many machines an operation can name.
+const MOST_NAMES: usize = 256;
+
+/// Lists the machines and their images, asks for confirmation, and requests the operation.
+pub async fn run(
+    session: &Session,
+    args: &RollbackArgs,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "rollback")?;
+    io.lines_to_stderr = output.is_some();
+    let asks = !args.yes && args.dry_run == DryRun::None;
+    if asks && !io.in_is_terminal {
+        return Err(Error::Usage("a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes".to_owned()));
+    }
+    let selection = args.selection();
+    let selection = Selection::new(&selection)?;
+    let mut machines = selection.machines(session).await?;
+    machines.retain(|m| {
+        args.of
+            .as_ref()
+            .is_none_or(|of| m.spec.cluster_ref.name == *of)
+    });
+    let cluster = cluster_of(session, &machines).await?;
+    let selected = machines.clone();
+    let is_named = matches!(selection, Selection::Names(_));
+    machines.retain(|m| image(m).is_some() && (is_named || !predates_last_upgrade(&cluster, m)));
+    if !is_named {
+        // The order of an upgrade: control planes first, with etcd's leader as the last of them.
+        let etcd = cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.etcd.as_ref());
+        let leader = etcd.and_then(|etcd| etcd.leader.clone());
+        machines.sort_by_cached_key(|m| {
+            (
+                !m.is_control_plane(),
+                leader.is_some() && m.identity().etcd_member_name == leader,
+            )
+        });
+    }
+    // A selector would also reach machines that are upgraded while the user reads the prompt.
+    let target = if machines.len() <= MOST_NAMES {
+        Selection::Names(&[])
+    } else {
+        selection
+    }
+    .target(&machines);
+    let submission = Submission {
+        session,
+        spec: TalosOperationSpec {
+            cluster_ref: selected[0].spec.cluster_ref.clone(),
+            rollback: Some(RollbackOperation { target }),
+            ..TalosOperationSpec::default()
+        },
+        machines: &machines,
+        watch: args.watch,
+        dry_run: args.dry_run,
+        output,
+    };
+    if let Some(existing) = submission.existing().await? {
+        return Box::pin(submission.attach(existing, io)).await;
+    }
+    if let Some(machine) = selected.iter().find(|m| is_named && image(m).is_none()) {
+        return Err(no_image(session, machine));
+    }
+    if machines.is_empty() {
+        return Err(Error::Refused(format!(
+            "no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines. To list the upgrades:\n  kubectl ichor history{}",
+            session.given.at(&session.namespace)
+        )));
+    }
+    submission.check_admission(io).await?;
+    io.out_lines(preview(&machines));
+    warn_of_upgrade(session, &cluster, io).await;
+    let question = format!(
+        "Drain, roll back and reboot {} in TalosCluster {}/{} ({})?",
+        count(machines.len(), "machine"),
+        session.namespace,
+        name_of(&cluster.metadata),
+        printable(&session.place)
+    );
+    if asks {
+        let plans = async {
+            let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+            plans_in(session, &snapshot, &machines, NodeAction::Reboot).await
+        };
+        for line in render::warnings("rollback", Box::pin(plans).await.as_deref()) {
+            io.note(&line);
+        }
+        if !io.confirm(&question) {
+            return Err(Error::declined());
+        }
+    }
+    Box::pin(submission.submit(std::future::ready(Ok(())), io)).await
+}
+
+/// The cluster of all of `machines`. Fails if there are none.
+async fn cluster_of(session: &Session, machines: &[TalosMachine]) -> Result<TalosCluster, Error> {
+    let Some(first) = machines.first() else {
+        let namespace = &session.namespace;
+        return Err(Error::Failed {
+            what: format!(
+                "no approved TalosMachine in namespace {namespace} matches the selection"
+            ),
+            next: format!(
+                "To list the machines:\n  kubectl get talosmachines --show-labels{}",
+                session.given.at(namespace)
+            ),
+        });
+    };
+    let cluster = &first.spec.cluster_ref;
+    if let Some(other) = machines.iter().find(|m| m.spec.cluster_ref != *cluster) {
+        return Err(Error::Usage(format!(
+            "{} and {} belong to different clusters; roll back one cluster at a time, by machine names or with --of",
+            name_of(&first.metadata),
+            name_of(&other.metadata)
+        )));
+    }
+    resources::cluster(session, &cluster.name).await
+}
+
+fn is_rolled_back(machine: &TalosMachine) -> bool {
+    let record = machine.installation();
+    record.is_some_and(|record| record.rollback && record.state == InstallationState::Booted)
+}
+
+/// The image that a rollback installs, unless it would change nothing.
+fn image(machine: &TalosMachine) -> Option<&str> {
+    let image = machine.installation()?.rollback_image();
+    image.filter(|_| !is_rolled_back(machine))
+}
+
+fn no_image(session: &Session, machine: &TalosMachine) -> Error {
+    let name = name_of(&machine.metadata);
+    let cause = if is_rolled_back(machine) {
+        "it has already been rolled back"
+    } else {
+        "it does not run an upgrade by Ichor, so no previous image is recorded"
+    };
+    Error::Refused(format!(
+        "cannot roll back {name}: {cause}. To see its state:\n  {}",
+        session.suggest("kubectl ichor status", name, "")
+    ))
+}
+
+/// Machines usually share an image, which is too long for a table.
+fn preview(machines: &[TalosMachine]) -> Vec<String> {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for machine in machines {
+        let (name, image) = (
+            name_of(&machine.metadata),
+            image(machine).unwrap_or_default(),
+        );
+        match groups.iter_mut().find(|(other, _)| *other == image) {
+            Some((_, names)) => names.push(name),
+            None => groups.push((image, vec![name])),
+        }
+    }
+    let mut lines = Vec::new();
+    for (image, names) in groups {
+        lines.push(format!("{} will return to:", names.join(", ")));
+        lines.push(format!("  {}", printable(image)));
+    }
+    lines.push(
+        "Automatic upgrades are then held until the target version changes or you resume them."
+            .to_owned(),
+    );
+    lines
+}
+
+/// A running upgrade holds the cluster lock, and continues to other machines meanwhile.
+async fn warn_of_upgrade(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) {
+    let all = resources::operations(session, Some(&session.namespace)).await;
+    let running = all.iter().flatten().find(|other| {
+        other.spec.upgrade.is_some()
+            && other.spec.cluster_ref.name == name_of(&cluster.metadata)
+            && other.phase() == OperationPhase::Running
+    });
+    if let Some(upgrade) = running {
+        let name = name_of(&upgrade.metadata);
+        io.note(&format!(
+            "Warning: the upgrade {name} is still running, and the rollback may wait for it. To pause the upgrade:\n  {}",
+            session.suggest("kubectl ichor pause", name, "")
+        ));
+    }
+}

@@ -1,0 +1,172 @@
+//! Tests `add`, `rollback` and `reset` on a cluster that Git does not manage.
+
+use serde_json::json;
+
+use crate::support::cluster::{Cluster, OPERATION};
+use crate::support::ichor_asked;
+
+const ADD: &str = "add w-3 --address 192.0.2.30 --role worker";
+const OLD: &str = "registry.example/installer:v1.13.9";
+
+/// Records that Ichor has upgraded `name` to `version`, as the cluster's last upgrade.
+pub fn upgraded(cluster: &Cluster, name: &str, version: &str) {
+    let at = "2026-01-01T00:00:00Z";
+    let installation = json!({"state": "Booted", "image": format!("registry.example/installer:{version}"), "previousImage": OLD, "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
+    cluster.patch(
+        &format!("talosmachines/{name}"),
+        json!({"status": {"installation": installation}}),
+    );
+    let record = json!({"operation": "o", "uid": "u", "component": "Talos", "to": version, "requestedAt": at});
+    cluster.patch(
+        "talosclusters/demo",
+        json!({"status": {"upgrade": {"history": [record]}}}),
+    );
+}
+
+#[test]
+fn add_creates_and_joins_a_machine_even_if_a_response_is_lost() {
+    for loses in ["", "POST"] {
+        let cluster = Cluster::start();
+        cluster.world().loses = loses;
+        let ran = cluster.exits(0, &format!("{ADD} --label rack=a --yes"));
+        assert!(
+            ran.out.ends_with("w-3 has joined the cluster.\n"),
+            "{ran:?}"
+        );
+        let machine = cluster.get("talosmachines/w-3");
+        assert_eq!(machine["spec"]["nodeName"], "w-3");
+        assert_eq!(machine["metadata"]["labels"]["rack"], "a");
+        cluster.exits(0, &format!("{ADD} --yes"));
+        assert_eq!(
+            cluster.writes(),
+            ["POST talosmachines", "PATCH talosmachines/w-3"]
+        );
+    }
+}
+
+#[test]
+fn add_sends_no_secrets_without_a_confirmed_fingerprint() {
+    let cluster = Cluster::start();
+    assert_eq!(ichor_asked(&cluster.server, ADD, Some("n")).code, 1);
+    assert_eq!(cluster.writes(), ["POST talosmachines"]);
+    cluster.exits(0, ADD);
+    assert!(cluster.get("talosmachines/w-3")["spec"]["join"].is_null());
+}
+
+#[test]
+fn add_refuses_a_taken_name_or_address_and_an_unknown_cluster() {
+    let cluster = Cluster::start();
+    cluster.exits(3, "add w-1 --address 192.0.2.30 --role worker");
+    cluster.exits(3, "add w-3 --address 192.0.2.7 --role worker");
+    cluster.exits(1, &format!("{ADD} --of absent"));
+    let ran = cluster.exits(0, &format!("{ADD} --dry-run"));
+    let manifest: serde_json::Value = serde_saphyr::from_str(&ran.out).unwrap();
+    assert_eq!(manifest["spec"]["clusterRef"]["name"], "demo");
+    assert_eq!(cluster.writes(), [""; 0]);
+}
+
+#[test]
+fn replace_says_how_to_add_a_missing_replacement() {
+    let cluster = Cluster::start();
+    let ran = cluster.exits(1, "replace w-1 --with w-3 --yes");
+    let (_, advice) = ran.err.split_once("  kubectl ichor ").unwrap();
+    cluster.exits(0, &advice.replace("ADDRESS", "192.0.2.30"));
+    assert_eq!(cluster.writes(), ["POST talosmachines"]);
+    cluster.exits(0, "replace w-1 --with w-3 --yes");
+}
+
+#[test]
+fn rollback_selects_only_the_last_upgrade_unless_a_machine_is_named() {
+    let cluster = Cluster::start();
+    cluster.exits(3, "rollback --all --yes");
+    upgraded(&cluster, "w-1", "v1.14.0");
+    upgraded(&cluster, "w-2", "v1.14.1");
+    let ran = cluster.exits(0, "rollback --role worker --dry-run");
+    assert!(
+        ran.out
+            .starts_with(&format!("w-2 will return to:\n  {OLD}\n")),
+        "{ran:?}"
+    );
+    cluster.exits(3, "rollback w-1 cp-1 --yes");
+    cluster.exits(2, "rollback w-1");
+    cluster.exits(2, "rollback --selector= --yes");
+    assert_eq!(cluster.writes(), [""; 0]);
+    assert_eq!(
+        ichor_asked(&cluster.server, "rollback w-1", Some("n")).code,
+        1
+    );
+    assert!(cluster.get(OPERATION).is_null());
+    cluster.exits(0, "rollback w-1 --yes");
+    let target = json!({"target": {"machines": ["w-1"]}});
+    assert_eq!(cluster.get(OPERATION)["spec"]["rollback"], target);
+    let writes = cluster.writes();
+    cluster.exits(0, "rollback w-1 -w --yes");
+    assert_eq!(cluster.writes(), writes);
+}
+
+#[test]
+fn rollback_names_the_confirmed_machines_and_is_not_requested_twice() {
+    let cluster = Cluster::start();
+    for name in ["w-1", "cp-2"] {
+        upgraded(&cluster, name, "v1.14.1");
+    }
+    cluster.exits(0, "rollback --all --yes");
+    let target = &cluster.get(OPERATION)["spec"]["rollback"]["target"];
+    assert_eq!(target["machines"], json!(["cp-2", "w-1"]));
+    cluster.patch(
+        "talosmachines/cp-2",
+        json!({"status": {"installation": {"rollback": true}}}),
+    );
+    let writes = cluster.writes();
+    cluster.exits(0, "rollback --all --yes");
+    assert_eq!(cluster.writes(), writes);
+}
+
+#[test]
+fn add_keeps_the_name_of_a_running_node() {
+    let cluster = Cluster::start();
+    let node = json!({"metadata": {"name": "talos-abc"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.30"}]}});
+    let nodes = json!({"metadata": {}, "items": [node]});
+    cluster
+        .server
+        .with(|state| drop(state.objects.insert("/api/v1/nodes".to_owned(), nodes)));
+    cluster.exits(0, &format!("{ADD} --no-approve"));
+    assert_eq!(
+        cluster.get("talosmachines/w-3")["spec"]["nodeName"],
+        "talos-abc"
+    );
+}
+
+#[test]
+fn reset_needs_confirmation_permission_and_a_passing_plan() {
+    let cluster = Cluster::start();
+    cluster.exits(2, "reset w-1");
+    cluster.exits(3, "reset w-new --yes");
+    let blocked = cluster.exits(4, "reset cp-1 --yes");
+    assert_eq!(ichor_asked(&cluster.server, "reset w-1", Some("y")).code, 1);
+    cluster.world().forbids = "POST";
+    let denied = ichor_asked(&cluster.server, "reset w-1", Some("w-1"));
+    assert!(
+        denied.code == 3 && !denied.err.contains("Type w-1"),
+        "{denied:?}"
+    );
+    assert!(cluster.get(OPERATION).is_null());
+    cluster.world().forbids = "";
+    let (_, queue) = blocked.err.rsplit_once("  kubectl ichor ").unwrap();
+    cluster.exits(0, &format!("{queue} --yes"));
+    let node = &cluster.get(OPERATION)["spec"]["node"];
+    assert_eq!(
+        (&node["action"], &node["machineRef"]["name"]),
+        (&json!("Reset"), &json!("cp-1"))
+    );
+}
+
+#[test]
+fn reset_records_accepted_data_loss_and_deletes_nothing() {
+    let cluster = Cluster::start();
+    cluster.exits(0, "reset w-1 --yes --accept-data-loss db/data -w");
+    let machine = cluster.get("talosmachines/w-1");
+    let annotations = json!({"ichor.maesh.dev/accept-data-loss": "db/data"});
+    assert_eq!(machine["metadata"]["annotations"], annotations);
+    assert!(machine["metadata"]["deletionTimestamp"].is_null());
+}

@@ -1,0 +1,58 @@
+//! The commands that add, reset and roll back a machine, against the real controllers.
+
+use serde_json::json;
+
+use super::scenario;
+use super::steps::{blocked, healthy, voters, with_workers, without_workers};
+use crate::api::resources::MACHINE;
+use crate::world::Topology::Dedicated;
+
+#[test]
+fn advice_to_add_a_control_plane_unblocks_a_reset() {
+    without_workers(async |world| {
+        world.types("kubectl ichor reset cp-1 --queue").await;
+        blocked(world, "cp-1", "BelowDeclaredCount").await;
+        let advice = world.follow_advice("BelowDeclaredCount").await;
+        assert!(advice.starts_with("kubectl ichor add "), "{advice}");
+        let reset = world.unfinished_operations().remove(0);
+        assert!(world.end_of(reset.name()).await.starts_with("Complete"));
+        assert_eq!(voters(world), ["cp-2", "cp-3", "cp-4"]);
+    });
+}
+
+#[test]
+fn reset_wipes_once_and_the_machine_can_join_again() {
+    with_workers(async |world| {
+        world.types("kubectl ichor reset worker-1 -w").await;
+        let machine = world.object(MACHINE, "worker-1").unwrap();
+        assert_ne!(machine["spec"]["approved"], true);
+        let again = world.run_command("kubectl ichor reset worker-1").await;
+        assert_eq!(again.code, 3);
+        world.types("kubectl ichor approve worker-1").await;
+        healthy(world, "worker-1").await;
+        assert_eq!(world.calls("Reset"), ["worker-1"]);
+    });
+}
+
+#[test]
+fn rollback_returns_the_selected_machines_once() {
+    scenario(Dedicated, async |world| {
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.settle().await;
+        world.types("kubectl ichor rollback worker-2 -w").await;
+        let again = world.run_command("kubectl ichor rollback worker-2").await;
+        assert_eq!(again.code, 3);
+        let preview = world.types("kubectl ichor rollback --role worker -w").await;
+        assert!(
+            preview.starts_with("worker-1, worker-3 will return"),
+            "{preview}"
+        );
+        let version = |name| world.machine(name).system().version;
+        assert_eq!(
+            ["worker-1", "worker-2", "worker-3"].map(version),
+            ["v1.14.1"; 3]
+        );
+        assert_eq!(version("cp-1"), "v1.14.2");
+        assert_eq!(world.calls("Upgrade").len(), 9);
+    });
+}

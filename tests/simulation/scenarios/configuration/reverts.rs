@@ -1,0 +1,31 @@
+//! Reverting a trial restarts the same components as starting it.
+
+use serde_json::json;
+
+use crate::api::text;
+use crate::scenarios::scenario;
+use crate::world::Topology;
+
+#[test]
+fn a_worker_waits_for_the_api_server_that_a_revert_restarts() {
+    scenario(Topology::Dedicated, async |world| {
+        let api_server =
+            json!({"cluster": {"apiServer": {"extraArgs": {"max-requests-inflight": "127"}}}});
+        world.create_patch("api-server", "cp-1", &api_server);
+        let is_on_trial = || world.machine("cp-1").is_on_trial();
+        world.until(5, "cp-1 is on trial", is_on_trial).await;
+
+        // The failure of a peer ends the trial, although cp-1 stays healthy.
+        let leader = world.leader().unwrap();
+        let is_bystander = |name: &&str| *name != text(&leader["spec"]["nodeName"]);
+        let peer = ["cp-2", "cp-3"].into_iter().find(is_bystander).unwrap();
+        world.cut_power(peer).await;
+        let kubelet = json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "128"}}}});
+        world.create_patch("kubelet", "worker-1", &kubelet);
+        let has_followed = || world.trials() == ["cp-1", "worker-1"];
+        world.until(15, "worker-1 is on trial", has_followed).await;
+
+        world.restore_power(peer).await;
+        world.settle().await;
+    });
+}

@@ -1,0 +1,170 @@
+//! Admission rules for `spec.mode` of a TalosCluster.
+
+use ichor_api::cluster::Reboots;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{JOINING, PatchReason, READY};
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_rules::deletion::list;
+use ichor_rules::mode::{self, RULE};
+use kube::ResourceExt as _;
+
+use crate::access::override_permission;
+use crate::answer::{Admitted, Refusal};
+use crate::judge::Judge;
+use crate::record::OverrideUse;
+use crate::review::Request;
+
+/// The rule that requires Git or the verb `override` to leave `Observe` mode.
+const MODE_GATE: &str = "mode-gate";
+
+/// Refuses `action`, such as "remove cp-1", on an observed cluster.
+pub(super) fn refusal(request: &Request, cluster: &TalosCluster, action: &str) -> Refusal {
+    let manage = mode::manage_command(&cluster.name_any()).namespace(&request.namespace);
+    let cause = mode::cause(cluster);
+    Refusal::rule(
+        RULE,
+        format!("cannot {action}: {cause}. To allow changes: {manage}"),
+    )
+}
+
+/// The named cluster, if it is in `Observe` mode. A failed read admits the request, because the agent
+/// enforces the mode too.
+async fn observed(judge: &Judge, request: &Request, name: &str) -> Option<TalosCluster> {
+    let read = judge.reader.get::<TalosCluster>(&request.namespace, name);
+    let read = tokio::time::timeout(judge.limits.lookup / 2, read).await;
+    read.ok()?.ok()?.filter(TalosCluster::is_observed)
+}
+
+/// Judges the request to join a machine. One from Git waits instead, so that the sync succeeds.
+pub(super) async fn join(
+    judge: &Judge,
+    request: &Request,
+    old: Option<&TalosMachine>,
+    new: &TalosMachine,
+) -> Result<(), Refusal> {
+    if !request.exempt
+        && new.spec.join.is_some()
+        && old.is_none_or(|old| old.spec.join != new.spec.join)
+        && let Some(cluster) = observed(judge, request, &new.spec.cluster_ref.name).await
+    {
+        let action = format!("join {}", request.name());
+        return Err(refusal(request, &cluster, &action));
+    }
+    Ok(())
+}
+
+/// Judges a new TalosOperation.
+pub(super) async fn operation(
+    judge: &Judge,
+    request: &Request,
+    operation: &TalosOperation,
+) -> Result<(), Refusal> {
+    if !mode::allows(operation)
+        && let Some(cluster) = observed(judge, request, &operation.spec.cluster_ref.name).await
+    {
+        let action = format!("create TalosOperation {}", request.name());
+        return Err(refusal(request, &cluster, &action));
+    }
+    Ok(())
+}
+
+/// Judges an update of a TalosCluster.
+pub(super) async fn cluster(
+    judge: &Judge,
+    request: &Request,
+    old: &TalosCluster,
+) -> Result<Admitted, Refusal> {
+    let new: TalosCluster = request.wanted()?;
+    let mut admitted = Admitted::default();
+    if !old.is_observed() {
+        return Ok(admitted);
+    }
+    if new.is_observed() {
+        let is_retargeted = |c: &Component| old.target_id(*c) != new.target_id(*c);
+        if new.manages_versions() && Component::ALL.iter().any(is_retargeted) {
+            let warning = format!("no upgrade starts: {}", mode::cause(&new));
+            admitted.warnings.push(warning);
+        }
+        return Ok(admitted);
+    }
+    // Someone may rely on the mode during maintenance, and pending work runs as root.
+    if !request.exempt {
+        if !judge.may_override(request).await? {
+            let permission = override_permission(request, "talosclusters", request.name());
+            return Err(Refusal::rule(
+                MODE_GATE,
+                format!(
+                    "leaving Observe mode starts all pending upgrades, patches and joins, so doing that outside Git requires {permission}"
+                ),
+            ));
+        }
+        admitted.crossing = Some(OverrideUse::of(MODE_GATE));
+    }
+    if let Some(cause) = mode::unknown_effect(old) {
+        let warning = format!(
+            "Manage mode does not work yet, because {cause}. To see how to replace it: kubectl ichor doctor"
+        );
+        admitted.warnings.push(warning);
+    }
+    let namespace = &request.namespace;
+    let reads = async {
+        tokio::try_join!(
+            judge.reader.machines_of(namespace, request.name()),
+            judge.reader.list::<TalosConfigPatch>(namespace, None)
+        )
+    };
+    match tokio::time::timeout(judge.limits.lookup / 2, reads).await {
+        Ok(Ok((machines, patches))) => admitted.warnings.extend(pending(&new, &machines, &patches)),
+        _ => admitted.warnings.push(
+            "Manage mode starts all pending upgrades, patches and joins. To see them: kubectl ichor status".to_owned(),
+        ),
+    }
+    Ok(admitted)
+}
+
+/// One warning for each kind of work that `Manage` mode starts.
+fn pending(
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    patches: &[TalosConfigPatch],
+) -> Vec<String> {
+    let hops = ichor_upgrade::plan(cluster, machines).hops;
+    let versions = hops
+        .iter()
+        .map(|hop| format!("{} {}", hop.component, hop.to));
+    let is_pending = |patch: &&TalosConfigPatch| {
+        let status = patch.status.as_ref();
+        let ready = status.and_then(|status| find_condition(&status.conditions, READY));
+        cluster.metadata.name.as_ref() == Some(&patch.spec.cluster_ref.name)
+            && ready.is_none_or(|ready| ready.reason != PatchReason::Applied.as_str())
+    };
+    let patches = patches
+        .iter()
+        .filter(is_pending)
+        .map(TalosConfigPatch::name_any);
+    let joins = machines.iter().filter(|m| m.condition(JOINING).is_some());
+    let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
+    let reboots = machines.iter().filter(|machine| {
+        (policy == Some(Reboots::Automatic) && machine.waits_for_boot())
+            || machine
+                .boot_failure()
+                .is_some_and(|failure| !failure.reverted)
+    });
+    let work: [(&str, Vec<String>); 4] = [
+        ("allows the upgrade to", versions.collect()),
+        (
+            "reboots these machines:",
+            reboots.map(TalosMachine::name_any).collect(),
+        ),
+        ("applies these TalosConfigPatches:", patches.collect()),
+        (
+            "joins these machines:",
+            joins.map(TalosMachine::name_any).collect(),
+        ),
+    ];
+    work.iter()
+        .filter(|(_, names)| !names.is_empty())
+        .map(|(verb, names)| format!("Manage mode {verb} {}", list(names)))
+        .collect()
+}

@@ -1,0 +1,86 @@
+//! Admission in `Observe` mode.
+
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+const REFUSED: [&str; 2] = ["[rule: observe-mode]", "kubectl patch tcl demo"];
+
+fn observed() -> Value {
+    patched(cluster("demo"), &json!({"spec": {"mode": "Observe"}}))
+}
+
+fn observed_api() -> FakeApi {
+    let api = FakeApi::demo();
+    api.change_cluster(|stored| *stored = observed());
+    api
+}
+
+#[tokio::test]
+async fn only_a_backup_can_be_requested() {
+    let api = observed_api();
+    let create = |spec: &Value| {
+        review(
+            "CREATE",
+            "talosoperations",
+            OTTO,
+            None,
+            Some(&operation("new", spec)),
+        )
+    };
+    for spec in [
+        json!({"node": {"machineRef": {"name": "cp-1"}, "action": "Shutdown", "override": true}}),
+        json!({"reboot": {"target": {"role": "worker"}}}),
+        json!({"upgrade": {"talos": "v1.14.1"}}),
+        json!({"rollback": {"target": {"role": "worker"}}}),
+    ] {
+        assert_refused(
+            &spec.to_string(),
+            &api.ask(&create(&spec)).await,
+            403,
+            &REFUSED,
+        );
+    }
+    let backup = create(&json!({"etcdSnapshot": {}}));
+    assert_allowed("a backup", &api.ask(&backup).await);
+}
+
+#[tokio::test]
+async fn a_removal_a_join_and_a_teardown_with_reset_are_refused() {
+    let api = observed_api();
+    let identity = json!({"status": {"identity": {"nodeID": "id"}}});
+    let member = deletable(patched(control_plane("cp-1", 1), &identity));
+    let removal = review("DELETE", "talosmachines", OTTO, Some(&member), None);
+    assert_refused("a removal", &api.ask(&removal).await, 403, &REFUSED);
+
+    let new = patched(worker("w-9", 99), &json!({"spec": {"join": "Any"}}));
+    let join = |user| review("CREATE", "talosmachines", user, None, Some(&new));
+    assert_refused("a join", &api.ask(&join(OTTO)).await, 403, &REFUSED);
+    assert_allowed("a join from Git", &api.ask(&join(ARGOCD)).await);
+
+    let wiped = deletable(patched(
+        observed(),
+        &json!({"spec": {"deletionPolicy": "Reset"}}),
+    ));
+    let teardown = review("DELETE", "talosclusters", OTTO, Some(&wiped), None);
+    assert_refused("a teardown", &api.ask(&teardown).await, 403, &REFUSED);
+}
+
+#[tokio::test]
+async fn leaving_the_mode_requires_git_or_override_and_names_the_pending_work() {
+    let api = observed_api();
+    api.put(&format!("{PATCHES}/tuning"), config_patch("tuning"));
+    let (observed, managed) = (observed(), cluster("demo"));
+    let update = |user, old, new| review("UPDATE", "talosclusters", user, Some(old), Some(new));
+    assert_allowed(
+        "entering",
+        &api.ask(&update(EVE, &managed, &observed)).await,
+    );
+    let refused = api.ask(&update(EVE, &observed, &managed)).await;
+    assert_refused(EVE, &refused, 403, &["[rule: mode-gate]"]);
+    for user in [OTTO, ARGOCD] {
+        let answer = api.ask(&update(user, &observed, &managed)).await;
+        assert_allowed(user, &answer);
+        assert_warns(&answer, &["TalosConfigPatches: tuning"]);
+    }
+}
