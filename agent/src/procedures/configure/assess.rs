@@ -134,7 +134,12 @@ pub(super) fn assess(
     }
 
     let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
-    if recorded.iter().any(|own| own.state == EntryState::Tried) {
+    let was_tried = recorded.iter().any(|own| own.state == EntryState::Tried);
+    let is_reverted = was_tried
+        && machine.intent().is_none()
+        && plan.as_ref().is_ok_and(|plan| plan.trial == Trial::None);
+    let reverted_for = state.timers.note(&Timer::Reverted, is_reverted, now);
+    if was_tried {
         state.is_excused |= read.is_new_boot || matches!(health, Err(Unhealthy::Peer(_)));
     } else {
         state.is_excused = false;
@@ -231,7 +236,7 @@ pub(super) fn assess(
         now,
     );
     let watch = settings.configuration_watch.min(read.settle);
-    let watched = watch.saturating_sub(monitored.unwrap_or_default());
+    let watched = watch.saturating_sub(reverted_for.or(monitored).unwrap_or_default());
     let is_partial = read.wanted != ichor_machine_config::wanted(read.patches, &machine);
     let observed = Observed {
         order,

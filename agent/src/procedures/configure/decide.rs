@@ -198,12 +198,17 @@ pub(super) fn next(s: &Snapshot) -> Step {
     if s.recorded.iter().any(went_back) {
         // A change that applies immediately may fix the machine, so it does not wait for health.
         // Waiting for another control plane would block its repair.
-        if let Err(why) = &s.health
-            && !matches!(why, Unhealthy::Peer(_))
-            && plan.effect != Effect::Live
-            && !s.is_reverting
-        {
-            return unhealthy(why);
+        if plan.effect != Effect::Live && !s.is_reverting {
+            if let Err(why) = &s.health
+                && !matches!(why, Unhealthy::Peer(_))
+            {
+                return unhealthy(why);
+            }
+            // The revert restarts the same components as the trial, and not immediately.
+            if !s.watched.is_zero() {
+                let why = "configuration trial reverted; monitoring the machine's health before the rollout continues";
+                return Step::Wait(why.to_owned());
+            }
         }
         let mut entries = s.recorded.clone();
         for own in &mut entries {
@@ -455,6 +460,11 @@ mod tests {
             ..of
         };
         assert!(matches!(next(&back(unhealthy)), Step::Wait(_)));
+        let restarting = Snapshot {
+            watched: Duration::from_secs(1),
+            ..back(tries.clone())
+        };
+        assert!(matches!(next(&restarting), Step::Wait(_)));
         let failed = vec![entry(EntryState::Failed)];
         assert_eq!(next(&back(tries)), Step::Record(failed));
     }

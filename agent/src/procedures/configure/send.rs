@@ -100,6 +100,7 @@ impl Request for Reconfigure {
         now.snapshot.lock_held = true;
         // The new entries were recorded with the intent, but have not been sent.
         now.snapshot.recorded.clone_from(&before.snapshot.recorded);
+        now.snapshot.watched = before.snapshot.watched;
         let decision = next(&now.snapshot);
         let text = |observed: &Observed| {
             let plan = observed.snapshot.plan.as_ref().ok();

@@ -17,6 +17,8 @@ pub(super) enum Timer {
     Trial,
     TrialHealthy,
     TrialUnhealthy,
+    /// A trial has been reverted, and the machine is being monitored.
+    Reverted,
     /// The machine has booted with a change, and its health is observable.
     Booted,
 }

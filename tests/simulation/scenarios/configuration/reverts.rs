@@ -1,4 +1,4 @@
-//! Reverting a trial restarts the same components as starting it.
+//! The wait between a trial, or its revert, and the changes before and after it.
 
 use serde_json::json;
 
@@ -26,6 +26,22 @@ fn a_worker_waits_for_the_api_server_that_a_revert_restarts() {
         world.until(15, "worker-1 is on trial", has_followed).await;
 
         world.restore_power(peer).await;
+        world.settle().await;
+    });
+}
+
+#[test]
+fn a_trial_follows_a_change_that_is_still_being_monitored() {
+    scenario(Topology::Dedicated, async |world| {
+        let sysctl = json!({"machine": {"sysctls": {"vm.swappiness": "10"}}});
+        world.create_patch("sysctl", "worker-1", &sysctl);
+        let is_sent = || world.machine("worker-1").config().contains("vm.swappiness");
+        world.until(5, "worker-1 has the sysctl", is_sent).await;
+
+        let kubelet = json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "128"}}}});
+        world.create_patch("kubelet", "worker-1", &kubelet);
+        let has_followed = || world.trials() == ["worker-1"];
+        world.until(2, "worker-1 is on trial", has_followed).await;
         world.settle().await;
     });
 }
