@@ -13,7 +13,8 @@ use super::facts::{
 };
 use super::identity::{another_machine, boot_id, identity, in_maintenance, owned, unidentified};
 use super::members::{
-    is_own, joined_again, listed_members, looks_like_target, own_member, owned_by_another,
+    is_own, joined_again, listed_members, looks_like_target, new_member, own_member,
+    owned_by_another,
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
 use super::step::{LetGo, Step, blocked};
@@ -113,7 +114,7 @@ pub fn next(s: &Snapshot) -> Step {
         && !teardown
         && let Some(step) = refused(s)
     {
-        return step;
+        return new_member(s).unwrap_or(step);
     }
     if let DrainFact::TimedOut { message } = &s.drain
         && !past_leave(s)

@@ -149,7 +149,7 @@ impl Procedure for Removal<'_> {
                 tracing::warn!(
                     machine = key.name,
                     member = names::format_etcd_id(member_id),
-                    "the machine rejoined etcd; removing its new member"
+                    "the machine rejoined etcd as a new member"
                 );
                 let assigned = ichor_rules::owners::assigned_member_id(&observed.machine);
                 write(&ctx.client, &observed.machine, |status| {

@@ -62,6 +62,17 @@ pub(super) fn owned_by_another<'m>(
     (owner != s.machine.name).then_some(owner)
 }
 
+/// Records the member ID that the target got while its removal was waiting, as in an etcd restore.
+/// Until then, the member has no owner, which blocks the removal.
+pub(super) fn new_member(s: &Snapshot) -> Option<Step> {
+    let member_id = s.target.answer()?.member_id?;
+    let member = listed_members(s).ok()?.by_id(member_id)?;
+    let is_new = s.machine.member_id() != Some(member_id)
+        && member.machine.is_none()
+        && looks_like_target(s, &member.listed);
+    is_new.then_some(Step::RejoinedAs { member_id })
+}
+
 /// Handles a member with the target's name or peer address but a different ID. If the recorded
 /// machine and node confirm it, the target has rejoined. Otherwise, the member is left alone.
 pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMember) -> Step {

@@ -45,6 +45,22 @@ fn approved_non_voter_does_not_count_toward_the_declared_count() {
 }
 
 #[test]
+fn a_waiting_removal_follows_a_new_member_id() {
+    removal(0, async |world| {
+        approve_spare_in_maintenance(world).await;
+        remove(world, "cp-1");
+        blocked(world, "cp-1", "BelowDeclaredCount").await;
+        // An etcd restore gives each member a new ID, and brings back the status with the old one.
+        let identity = json!({"status": {"identity": {"etcdMemberID": "00000000000000ff"}}});
+        let stored = world.object(MACHINE, "cp-1").unwrap();
+        world.api.patch(MACHINE, &stored, &identity);
+        world.machine("cp-4").join().await.unwrap();
+        world.gone(MACHINE, "cp-1").await;
+        assert_eq!(world.calls("EtcdLeaveCluster"), ["cp-1"]);
+    });
+}
+
+#[test]
 fn healthy_control_plane_removal_waits_for_the_dead_one() {
     removal(0, async |world| {
         join_spare(world).await;
