@@ -85,6 +85,15 @@ impl Subject {
         })
     }
 
+    /// Whether the object has Argo CD's tracking annotation or the labels of a Flux owner.
+    pub fn is_marked(&self) -> bool {
+        let has_labels = |kind: FluxKind| {
+            self.label(&format!("{}/name", kind.label_prefix()))
+                .is_some()
+        };
+        self.annotation(TRACKING_ID).is_some() || FluxKind::ALL.into_iter().any(has_labels)
+    }
+
     fn label(&self, key: &str) -> Option<&str> {
         filled(self.labels.get(key))
     }

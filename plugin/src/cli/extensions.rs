@@ -7,8 +7,6 @@ use super::DryRun;
 use super::complete::{complete_cluster, complete_machine};
 use super::parse::{parse_cluster, parse_machine_or_node};
 
-const PERMISSION: &str = "Opens a pull request if Git manages the TalosCluster. A direct change\nrequires the RBAC verb override, because an installer runs as root.";
-
 /// The subcommands of `extensions`.
 #[derive(Subcommand, Debug)]
 pub enum ExtensionsAction {
@@ -22,10 +20,12 @@ pub enum ExtensionsAction {
         available: bool,
     },
     /// Add extensions, which reboots the machines
-    #[command(after_help = PERMISSION)]
+    ///
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
     Add(ExtensionsArgs),
     /// Remove extensions, which reboots the machines
-    #[command(after_help = PERMISSION)]
+    ///
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
     Remove(ExtensionsArgs),
 }
 

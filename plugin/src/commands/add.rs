@@ -296,6 +296,12 @@ impl Add<'_> {
             if matches!(cluster.tracking, TrackingDecision::CannotTell(_))
                 && cluster.gitops().is_none()
             {
+                if cluster.subject.is_marked() {
+                    self.print_manifest(io);
+                    return Err(Error::Refused(format!(
+                        "the machine was not added, because Git appears to manage TalosCluster {name}, and you lack permission to find the repository. Commit this manifest next to the TalosCluster"
+                    )));
+                }
                 io.note(&format!("Warning: you lack permission to see whether Git manages TalosCluster {name}. If it does, also add the machine there. To print the manifest, add --dry-run."));
                 return self.create(exists).await;
             }

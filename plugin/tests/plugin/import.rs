@@ -506,7 +506,13 @@ fn malformed_talconfigs_are_refused() {
 
 #[test]
 fn an_import_without_patches_gives_no_advice_about_them() {
-    let files = Files::new(&[("all/w-1.yaml", "machine: {type: worker}")]);
+    let generated = include_str!("../../../crates/import/src/defaults/v1.13.yaml")
+        .replace(
+            "machine:\n",
+            "machine:\n  type: controlplane\n  ca: {crt: a}\n",
+        )
+        .replace("{kind:", "{apiVersion: v1alpha1, kind:");
+    let files = Files::new(&[("all/cp-1.yaml", &generated)]);
     let ran = files.import("--rendered DIR/all --of demo --base-dir DIR/bases");
     assert!(
         ran.err

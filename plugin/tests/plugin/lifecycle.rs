@@ -89,6 +89,7 @@ fn rollback_selects_only_the_last_upgrade_unless_a_machine_is_named() {
     );
     cluster.exits(3, "rollback w-1 cp-1 --yes");
     cluster.exits(2, "rollback w-1");
+    cluster.exits(2, "rollback --all");
     cluster.exits(2, "rollback --selector= --yes");
     assert_eq!(cluster.writes(), [""; 0]);
     assert_eq!(

@@ -65,7 +65,7 @@ async fn run(stage: &Stage, command: &str) {
     for address in addresses.split(',') {
         let is_named = |name: &&String| stage.machine_of(name).address().to_string() == address;
         let name = stage.voters.iter().find(is_named).expect(command);
-        let mut client = talosctl(&stage.bed, name).await;
+        let mut client = talosctl(stage.bed, name).await;
         match action {
             ["defrag"] => client.etcd_defragment(()).await.map(drop),
             ["alarm", "disarm"] => client.etcd_alarm_disarm(()).await.map(drop),

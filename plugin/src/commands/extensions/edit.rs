@@ -65,7 +65,7 @@ pub(super) async fn run(
     edit(session, &selection, &mut groups, verb, args).await?;
     let is_changed = groups.iter().any(Group::is_changed);
     if is_changed {
-        check_hold(session, &selection)?;
+        check_hold(session, &selection, verb)?;
     }
     if args.dry_run == DryRun::Client {
         let mut lines = Vec::new();
@@ -131,7 +131,8 @@ pub(super) async fn run(
 }
 
 /// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.
-fn check_hold(session: &Session, selection: &Selection) -> Result<(), Error> {
+/// Only a removal can fix the schematic that was rolled back; an addition would install it again.
+fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<(), Error> {
     let cluster = &selection.cluster;
     let target = cluster.target_id(Component::Talos);
     let Some(hold) = cluster
@@ -148,7 +149,7 @@ fn check_hold(session: &Session, selection: &Selection) -> Result<(), Error> {
         .filter(|hop| hop.component == Component::Talos)
         .any(|hop| {
             let mut held = hop.machines.iter().filter(|m| is_held(&m.name));
-            held.any(|m| m.from < hop.to || !selection.names.contains(&m.name))
+            held.any(|m| verb == Verb::Add || m.from < hop.to || !selection.names.contains(&m.name))
         });
     if !restarts || !selection.names.iter().any(is_held) {
         return Ok(());

@@ -147,9 +147,10 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         let command = Command::new(verb).object("serviceaccounts.talos.dev", secret);
         command.namespace(namespace)
     };
-    let request_roles = |mode| match account {
-        None => advice::new_talosconfig(mode, namespace, secret, &control_planes, &flags),
-        Some(_) => {
+    let request_roles = |mode| {
+        if account.is_none() {
+            advice::new_talosconfig(mode, namespace, secret, &control_planes, &flags)
+        } else {
             let patch = json!({"spec": {"roles": needed_for(mode)}});
             vec![found.command(on_account("kubectl patch").merge_patch(&patch))]
         }

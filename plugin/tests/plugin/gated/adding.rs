@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::bed::{Bed, json_of, machine};
+use crate::support::status;
 
 const ADD: &str = "add m3 --address 192.0.2.3 --role worker";
 const CREATED: &str = "api POST /talosmachines";
@@ -97,6 +98,28 @@ fn add_prints_the_manifest_if_no_pull_request_is_possible() {
         "{ran:?}"
     );
     assert!(!created(&bed));
+}
+
+#[test]
+fn a_user_who_cannot_read_the_gitops_settings_does_not_bypass_git() {
+    for is_marked in [true, false] {
+        let bed = managed(Bed::new());
+        if !is_marked {
+            bed.cluster(|cluster| cluster["metadata"]["annotations"] = json!({}));
+        }
+        bed.with(|world| world.may = false);
+        bed.stand(|asked| {
+            if asked.uri.contains("argocd-cm") || asked.method == "PATCH" {
+                return Some((403, status(403, "Forbidden", "forbidden")));
+            }
+            let is_creation = asked.method == "POST" && asked.body["kind"] == "TalosMachine";
+            is_creation.then(|| (201, asked.body.clone()))
+        });
+        let ran = bed.ichor(&format!("{ADD} --of demo --no-approve"));
+        let expected = if is_marked { (3, false) } else { (0, true) };
+        assert_eq!((ran.code, created(&bed)), expected, "{ran:?}");
+        assert!(ran.err.contains("you lack permission"), "{ran:?}");
+    }
 }
 
 #[test]

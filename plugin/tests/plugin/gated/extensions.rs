@@ -374,6 +374,14 @@ fn a_held_upgrade_is_not_restarted() {
     assert!(!fixture.has_uploaded());
     hold("v1.13.9");
     fixture.extensions(0, "add gvisor --machine m2");
+
+    // Both machines were rolled back from a schematic with gvisor.
+    let rejected = "customization: {systemExtensions: {officialExtensions: [siderolabs/gvisor]}}";
+    fixture.factory.register(rejected).unwrap();
+    fixture.set(&json!([{"target": {}, "repository": installer(rejected)}]));
+    hold("v1.13.9");
+    fixture.extensions(4, "add iscsi-tools --queue");
+    fixture.extensions(0, "remove gvisor");
 }
 
 #[test]

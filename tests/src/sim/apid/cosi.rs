@@ -341,7 +341,6 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             let yaml = serde_json::json!({"image": "etcd:v3.6.16", "extraArgs": arguments});
             one("etcd", Vec::new(), yaml.to_string())
         }
-        ("etcd", "EtcdSpecs.etcd.talos.dev") => none(),
         ("cluster", "Identities.cluster.talos.dev") => {
             let Some(node_id) = lock(&node.inner).disk.node_id.clone() else {
                 return none();
@@ -401,7 +400,9 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             }
             Ok(all)
         }
-        ("config", "MachineConfigs.config.talos.dev") => none(),
+        ("etcd", "EtcdSpecs.etcd.talos.dev") | ("config", "MachineConfigs.config.talos.dev") => {
+            none()
+        }
         _ if let Some(found) = super::kubernetes::resources(node, namespace, kind) => Ok(found),
         _ => Err(Status::permission_denied(format!(
             "no access is permitted to resource {kind} in namespace {namespace}"

@@ -254,4 +254,6 @@ async fn joins_and_reboots(cluster: &Cluster) {
     run(cluster, "kubectl ichor reboot worker-1 --queue -w").await;
     assert_eq!(cluster.nodes.boots(FIRST_WORKER).len(), 2);
     assert_eq!(cluster.nodes.boots(1).len(), 1);
+    // The cluster is in Manage mode this time.
+    run(cluster, &runbook("Stop changes")).await;
 }
