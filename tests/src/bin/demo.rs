@@ -80,8 +80,9 @@ impl Shell {
     fn command(&self, line: &str) -> Command {
         println!("\n$ {line}");
         let mut command = Command::new("sh");
+        // One stream keeps results and notices in their order.
         command
-            .args(["-c", line])
+            .args(["-c", &format!("exec 2>&1; {line}")])
             .env("KUBECONFIG", &self.kubeconfig)
             .env("PATH", &self.path);
         command
@@ -91,7 +92,6 @@ impl Shell {
         let output = self.command(line).output()?;
         let mut out = std::io::stdout();
         out.write_all(&output.stdout)?;
-        out.write_all(&output.stderr)?;
         out.flush()?;
         Ok(output)
     }
@@ -106,7 +106,7 @@ impl Shell {
 
     fn is_refused(&self, line: &str, why: &str) -> Result<(), Error> {
         let output = self.run(line)?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let said = String::from_utf8_lossy(&output.stdout);
         if output.status.success() || !said.contains(why) {
             return Err(format!("`{line}` was not refused for {why}").into());
         }
@@ -243,9 +243,15 @@ async fn tour() -> Result<(), Error> {
         workers: 1,
         gitops: Manager::Flux,
         talos: "1.13".to_owned(),
-        agent_args: ["--divide-durations=30", "--return-wait=3m"]
-            .map(str::to_owned)
-            .into(),
+        // On a busy host, an election Lease of half a second is lost faster than work gets done.
+        agent_args: [
+            "--divide-durations=30",
+            "--return-wait=3m",
+            "--election-duration=6s",
+            "--election-renew=2s",
+        ]
+        .map(str::to_owned)
+        .into(),
         progress: Arc::new(|line| println!("   {line}")),
         ..BedOptions::default()
     };
