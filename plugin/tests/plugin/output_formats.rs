@@ -93,12 +93,12 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("extensions list", &["", "--available --factory URL"], false),
     (
         "extensions add",
-        &["zfs --machine w-1 --queue --factory URL"],
+        &["zfs --machine w-1 --queue --factory URL -y"],
         true,
     ),
     (
         "extensions remove",
-        &["zfs --machine w-1 --factory URL"],
+        &["zfs --machine w-1 --factory URL -y"],
         true,
     ),
     ("shutdown", &["w-1", "w-1 --dry-run"], true),

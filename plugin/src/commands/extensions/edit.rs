@@ -66,15 +66,19 @@ pub(super) async fn run(
     let is_changed = groups.iter().any(Group::is_changed);
     if is_changed {
         check_hold(session, &selection, verb)?;
+        check_confirmable(args, io)?;
     }
     if args.dry_run == DryRun::Client {
         let mut lines = Vec::new();
         for group in groups.iter().filter(|group| group.is_changed()) {
             lines.extend(group.upload("Would upload"));
         }
-        if lines.is_empty() {
-            lines.push("No schematic would change.".to_owned());
-        }
+        let effect = if is_changed {
+            "Each of these machines would be drained, installed and rebooted."
+        } else {
+            "No schematic would change."
+        };
+        lines.push(effect.to_owned());
         io.out_lines(lines);
         return Ok(exit::DONE);
     }
@@ -102,6 +106,8 @@ pub(super) async fn run(
         io.note("No selected machine needs another schematic.");
         None
     } else {
+        // An entry can change without its schematic.
+        check_confirmable(args, io)?;
         let mut preview = preview(session, &cluster, factories).await?;
         preview.notes.extend(notes);
         Some(preview)
@@ -128,6 +134,14 @@ pub(super) async fn run(
         ));
     }
     Ok(code)
+}
+
+/// Fails if the change needs a prompt that cannot be shown.
+fn check_confirmable(args: &ExtensionsArgs, io: &Io<'_>) -> Result<(), Error> {
+    if args.yes || args.dry_run != DryRun::None || io.is_interactive() {
+        return Ok(());
+    }
+    Err(Error::Usage("changing extensions reboots machines and requires confirmation, but there is no terminal. To skip the prompt, add --yes".to_owned()))
 }
 
 /// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.

@@ -64,15 +64,21 @@ impl Fixture {
         ran
     }
 
-    /// Runs `extensions` for the cluster.
+    /// Runs `extensions` for the cluster, and confirms a change.
     fn extensions(&self, code: u8, words: &str) -> Ran {
-        self.run(code, &format!("extensions {words} --of demo"))
+        let yes = if words.starts_with("list") {
+            ""
+        } else {
+            " --yes"
+        };
+        self.run(code, &format!("extensions {words} --of demo{yes}"))
     }
 
     /// Runs the plugin command at the end of the line that has `reason`.
     fn follow(&self, ran: &Ran, reason: &str) {
         let line = ran.out.lines().find(|line| line.contains(reason)).unwrap();
-        self.run(0, line.rsplit_once("kubectl ichor ").unwrap().1);
+        let command = line.rsplit_once("kubectl ichor ").unwrap().1;
+        self.run(0, &format!("{command} --yes"));
     }
 
     /// Stores and returns the installers of the last write.
@@ -171,6 +177,21 @@ fn a_misspelled_name_and_a_dry_run_upload_nothing() {
     assert!(ran.out.contains("siderolabs/gvisor, siderolabs/zfs"));
     assert!(!fixture.has_uploaded());
     fixture.assert_nothing_written();
+}
+
+#[test]
+fn a_change_without_a_terminal_requires_yes() {
+    for fixture in [Fixture::unmanaged(), Fixture::managed()] {
+        for words in ["add gvisor", "remove zfs"] {
+            let ran = fixture.run(2, &format!("extensions {words} --of demo"));
+            assert!(ran.err.contains("add --yes"), "{ran:?}");
+            let ran = fixture.run(0, &format!("extensions {words} --of demo --dry-run"));
+            assert!(ran.out.contains("rebooted"), "{ran:?}");
+        }
+        assert!(!fixture.has_uploaded());
+        fixture.assert_nothing_written();
+    }
+    Fixture::unmanaged().run(0, "extensions add zfs --machine m1 --of demo");
 }
 
 #[test]

@@ -80,7 +80,11 @@ async fn add_extension(playground: &Playground) {
     let installations =
         || ["cp-1", "worker-1", "m1"].map(|name| sim.node(name).unwrap().installations().len());
 
-    let out = kubectl(playground, "ichor extensions add iscsi-tools --role worker").await;
+    let out = kubectl(
+        playground,
+        "ichor extensions add iscsi-tools --role worker -y",
+    )
+    .await;
     let pulls = git.pulls();
     assert!(pulls.len() == 1 && out.contains(&pulls[0].url), "{pulls:?}");
     println!("{}\n{}", pulls[0].body, pulls[0].diff);
