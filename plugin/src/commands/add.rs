@@ -104,6 +104,13 @@ pub async fn run(
     session.tell(io);
     let approves =
         args.dry_run == DryRun::None && !args.no_approve && (added.is_live || args.watch);
+    if approves && !args.yes && !io.in_is_terminal {
+        this.print(&added, output, io).await?;
+        return Err(Error::Usage(format!(
+            "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
+            args.name
+        )));
+    }
     // The approval prints the result. Only a change in Git has a record of its own.
     let own_output =
         output.filter(|form| !approves || (added.git.is_some() && *form != Output::Name));

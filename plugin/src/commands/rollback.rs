@@ -4,7 +4,7 @@ use ichor_api::installation::InstallationState;
 use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_text::{count, printable};
-use ichor_upgrade::predates_last_upgrade;
+use ichor_upgrade::{Installer, Version, predates_last_upgrade};
 
 use super::operate::Selection;
 use super::operation::Submission;
@@ -79,6 +79,9 @@ pub async fn run(
         output,
     };
     if let Some(existing) = submission.existing().await? {
+        if args.dry_run != DryRun::None {
+            io.out_lines(preview(&machines));
+        }
         return Box::pin(submission.attach(existing, io)).await;
     }
     if let Some(machine) = selected.iter().find(|m| is_named && image(m).is_none()) {
@@ -151,6 +154,14 @@ fn image(machine: &TalosMachine) -> Option<&str> {
     image.filter(|_| !is_rolled_back(machine))
 }
 
+/// The machine's Talos version, if a rollback changes only its schematic.
+fn kept_version(machine: &TalosMachine) -> Option<Version> {
+    let current = Installer::parse(&machine.installation()?.image);
+    let previous = Installer::parse(image(machine)?);
+    let is_kept = previous.version == current.version && previous.schematic != current.schematic;
+    previous.version.filter(|_| is_kept)
+}
+
 fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     let name = name_of(&machine.metadata);
     let cause = if is_rolled_back(machine) {
@@ -166,21 +177,22 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
 
 /// Machines usually share an image, which is too long for a table.
 fn preview(machines: &[TalosMachine]) -> Vec<String> {
-    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    let mut groups: Vec<((&str, _), Vec<&str>)> = Vec::new();
     for machine in machines {
-        let (name, image) = (
-            name_of(&machine.metadata),
-            image(machine).unwrap_or_default(),
-        );
-        match groups.iter_mut().find(|(other, _)| *other == image) {
+        let name = name_of(&machine.metadata);
+        let change = (image(machine).unwrap_or_default(), kept_version(machine));
+        match groups.iter_mut().find(|(other, _)| *other == change) {
             Some((_, names)) => names.push(name),
-            None => groups.push((image, vec![name])),
+            None => groups.push((change, vec![name])),
         }
     }
     let mut lines = Vec::new();
-    for (image, names) in groups {
+    for ((image, kept), names) in groups {
         lines.push(format!("{} will return to:", names.join(", ")));
         lines.push(format!("  {}", printable(image)));
+        lines.extend(kept.map(|version| {
+            format!("  Talos stays at {version}. This undoes only the last change of the schematic, such as an added extension.")
+        }));
     }
     lines.push(
         "Automatic upgrades are then held until the target version changes or you resume them."

@@ -49,8 +49,17 @@ fn add_sends_no_secrets_without_a_confirmed_fingerprint() {
     let cluster = Cluster::start();
     assert_eq!(ichor_asked(&cluster.server, ADD, Some("n")).code, 1);
     assert_eq!(cluster.writes(), ["POST talosmachines"]);
-    cluster.exits(0, ADD);
+    cluster.exits(2, ADD);
     assert!(cluster.get("talosmachines/w-3")["spec"]["join"].is_null());
+}
+
+#[test]
+fn add_without_a_terminal_approves_only_with_yes() {
+    let cluster = Cluster::start();
+    assert!(cluster.exits(2, ADD).err.contains("add --yes"));
+    assert_eq!(cluster.writes(), ["POST talosmachines"]);
+    cluster.exits(0, &format!("{ADD} --yes"));
+    assert_eq!(cluster.get("talosmachines/w-3")["spec"]["approved"], true);
 }
 
 #[test]
@@ -120,7 +129,33 @@ fn rollback_names_the_confirmed_machines_and_is_not_requested_twice() {
     );
     let writes = cluster.writes();
     cluster.exits(0, "rollback --all --yes");
+    let preview = cluster.exits(0, "rollback --all --dry-run").out;
+    assert!(
+        preview.starts_with("w-1 will return to:") && preview.contains("already exists"),
+        "{preview}"
+    );
     assert_eq!(cluster.writes(), writes);
+}
+
+#[test]
+fn rollback_says_when_only_the_schematic_changes() {
+    let cluster = Cluster::start();
+    let image =
+        |id: &str, version: &str| format!("factory.test/installer/{}:{version}", id.repeat(64));
+    upgraded(&cluster, "w-1", "v1.14.1");
+    for (previous, keeps_version) in [("v1.14.1", true), ("v1.13.9", false)] {
+        let record = json!({"image": image("a", "v1.14.1"), "previousImage": image("b", previous)});
+        cluster.patch(
+            "talosmachines/w-1",
+            json!({"status": {"installation": record}}),
+        );
+        let preview = cluster.exits(0, "rollback w-1 --dry-run").out;
+        assert_eq!(
+            preview.contains("Talos stays at v1.14.1"),
+            keeps_version,
+            "{preview}"
+        );
+    }
 }
 
 #[test]
