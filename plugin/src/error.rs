@@ -1,6 +1,6 @@
 //! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
 use ichor_k8s::connect::ConnectError;
 use ichor_k8s::reader::ReadError;
 use ichor_text::printable;
@@ -122,7 +122,7 @@ pub enum Error {
         /// Whether waiting cannot help.
         is_refused: bool,
         /// The condition reasons of the obstacles.
-        reasons: Vec<BlockedReason>,
+        reasons: Vec<Reason>,
         /// The causes and the next step.
         message: String,
     },

@@ -257,7 +257,11 @@ impl Remove<'_> {
             self.accepted.append(&mut plan.lost);
             plan = without;
         }
-        let reasons = plan.blocking().iter().filter_map(|c| c.reason).collect();
+        let reasons = plan
+            .blocking()
+            .iter()
+            .filter_map(|c| c.reason.map(Into::into))
+            .collect();
         let queue = self
             .session
             .suggest("kubectl ichor remove", &self.name, "--queue");

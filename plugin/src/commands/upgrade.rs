@@ -2,6 +2,8 @@
 
 mod watch;
 
+use std::collections::BTreeSet;
+
 use ichor_api::TalosCluster;
 use ichor_api::upgrade::Component;
 use ichor_text::printable;
@@ -124,11 +126,13 @@ impl Request<'_> {
             io.note(&preview.lines(false).join("\n"));
             if preview.is_blocked() && !self.queue {
                 io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
-                output::blocked(
-                    io,
-                    output,
-                    &Error::WouldWait(preview.lines(false).join("\n")),
-                );
+                let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
+                let blocked = Error::Blocked {
+                    is_refused: false,
+                    reasons: reasons.into_iter().map(Into::into).collect(),
+                    message: preview.lines(false).join("\n"),
+                };
+                output::blocked(io, output, &blocked);
                 return Ok(exit::WAIT);
             }
             if !self.yes

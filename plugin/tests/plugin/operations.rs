@@ -110,6 +110,16 @@ fn an_operation_that_stays_queued_never_exits_4() {
 }
 
 #[test]
+fn a_reboot_that_a_health_check_blocks_prints_the_reason() {
+    let cluster = Cluster::start();
+    let conditions = [condition("Progressing", "False", "HealthCheckForbidden")];
+    cluster.world().first_report =
+        json!({"phase": "Pending", "message": "cannot list pods", "conditions": conditions});
+    let blocked = cluster.json(4, "reboot --role worker -y");
+    assert_eq!(blocked["reasons"], json!(["HealthCheckForbidden"]));
+}
+
+#[test]
 fn an_operation_that_fails_immediately_exits_1() {
     let cluster = Cluster::start();
     cluster.world().first_report = json!({"phase": "Failed", "message": "expired"});

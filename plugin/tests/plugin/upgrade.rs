@@ -86,7 +86,8 @@ fn an_invalid_blocked_or_declined_request_writes_nothing() {
     ] {
         cluster.exits(2, words);
     }
-    cluster.exits(4, &format!("upgrade {BOTH}"));
+    let blocked = cluster.json(4, &format!("upgrade {BOTH}"));
+    assert_eq!(blocked["reasons"], json!(["BackupRequired"]));
     assert_eq!(
         ichor_asked(&cluster.server, "upgrade --talos v1.13.10", Some("n")).code,
         1

@@ -8,6 +8,7 @@ use ichor_api::TalosOperation;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::reason::Reason;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -43,9 +44,9 @@ fn cannot_start(operation: &TalosOperation) -> bool {
 }
 
 /// Why the agent is not making progress.
-pub(super) fn reason(operation: &TalosOperation) -> Option<BlockedReason> {
+pub(super) fn reason(operation: &TalosOperation) -> Option<Reason> {
     let condition = find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)?;
-    BlockedReason::parse(&condition.reason)
+    Reason::parse(&condition.reason)
 }
 
 impl Operate<'_> {
@@ -103,7 +104,10 @@ impl Operate<'_> {
         }
         Err(Error::Blocked {
             is_refused: refused,
-            reasons: blocking.iter().filter_map(|check| check.reason).collect(),
+            reasons: blocking
+                .iter()
+                .filter_map(|check| check.reason.map(Reason::from))
+                .collect(),
             message: lines.join("\n"),
         })
     }
@@ -192,7 +196,7 @@ impl Operate<'_> {
             format!("{title} is blocked and was canceled:"),
             format!("  {}", printable(message(&operation))),
         ];
-        if reason(&operation) == Some(BlockedReason::EtcdUnhealthy) {
+        if reason(&operation) == Some(Reason::EtcdUnhealthy) {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());

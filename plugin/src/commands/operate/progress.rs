@@ -97,7 +97,7 @@ pub(crate) fn lines(
     // No final period: the message can end with a command.
     let headline = format!("{subject}: {verb} {state}{progress}{message}");
     let mut lines = rollout::lines(operation, headline, machines, format);
-    if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy) {
+    if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy.into()) {
         lines.extend(quorum_advice.map(str::to_owned));
     }
     let notice = operation
