@@ -16,6 +16,7 @@ use crate::output;
 use crate::resources::{self, PATCHES, name_of};
 use crate::session::Session;
 use crate::view::advice::{self, Advice};
+use crate::view::config::patch::unusable;
 use crate::view::status::{Group, group_all};
 use crate::view::trouble::{self, Subject, Trouble};
 use crate::view::{operation, why};
@@ -73,10 +74,11 @@ pub async fn run(
     let machine = machine.as_ref();
     let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
     let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let (clusters, machines, operations) = tokio::join!(
+    let (clusters, machines, operations, patches) = tokio::join!(
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
         resources::operations(session, namespace),
+        all_patches(session, namespace, name.is_none()),
     );
     session.tell(io);
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
@@ -99,8 +101,11 @@ pub async fn run(
         let mut explained = Vec::new();
         for matter in matters {
             let advice = advise(session, &matter, &group, &format).await;
-            report.add(&group, matter.clone(), advice.clone());
             explained.push((matter, advice));
+        }
+        explained.extend(patches.iter().filter_map(|p| unusable(p, &group, &format)));
+        for (matter, advice) in &explained {
+            report.add(&group, matter.clone(), advice.clone());
         }
         paragraphs.extend(why::paragraphs(&explained, &format));
     }
@@ -136,6 +141,21 @@ pub async fn run(
     } else {
         exit::DONE
     })
+}
+
+/// The patches in one or all namespaces. Empty if they are not needed or cannot be listed.
+async fn all_patches(
+    session: &Session,
+    namespace: Option<&str>,
+    is_needed: bool,
+) -> Vec<TalosConfigPatch> {
+    if !is_needed {
+        return Vec::new();
+    }
+    let request = Request::many("list", PATCHES, namespace);
+    let path = resources::path("talosconfigpatches", namespace);
+    let listed = session.list::<TalosConfigPatch, TalosConfigPatch>(request, &path, "");
+    listed.await.unwrap_or_default()
 }
 
 /// Everything to report about `group`, or about the machine `name`, which may no longer exist.

@@ -340,6 +340,28 @@ fn status_and_why_accept_a_patch() {
 }
 
 #[test]
+fn why_names_an_unusable_patch() {
+    let cluster = Cluster::start();
+    cluster.exits(0, "why");
+    let mut ready = condition("Ready", "False", "Unusable");
+    ready["message"] = json!("unknown field");
+    cluster.patch(P1, json!({"status": {"conditions": [ready]}}));
+    let out = cluster.exits(4, "why").out;
+    assert!(out.contains("p1 is not applied: unknown field"), "{out}");
+    cluster.exits(0, "why w-1");
+
+    let report = cluster.json(4, "why");
+    let item = &report["items"][0];
+    assert_eq!([&item["kind"], &item["name"]], ["TalosConfigPatch", "p1"]);
+    let command = item["advice"]["command"].as_str().unwrap();
+    let words = format!("{} -f -", command.trim_start_matches("kubectl ichor "));
+    let corrected = "machine: {sysctls: {vm.swappiness: \"20\"}}";
+    let ran = ichor_asked(&cluster.server, &words, Some(corrected));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(cluster.writes().last().unwrap(), &format!("PATCH {P1}"));
+}
+
+#[test]
 fn replace_keeps_the_old_machine_until_the_new_one_has_its_patches() {
     let cluster = Cluster::start();
     cluster.exits(0, "approve w-new --yes");

@@ -12,6 +12,8 @@ use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of};
 use crate::table::Table;
 use crate::view::advice::Advice;
+use crate::view::status::Group;
+use crate::view::trouble::{Activity, Subject, Trouble};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,6 +28,33 @@ pub struct Report<'a> {
     machines: &'a [PatchedMachine],
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<Advice>,
+}
+
+/// Explains `patch` if it belongs to `group` and is unusable, which no machine reports.
+pub fn unusable<'a>(
+    patch: &TalosConfigPatch,
+    group: &Group<'a>,
+    format: &Format,
+) -> Option<(Trouble<'a>, Advice)> {
+    let report = Report::new(patch, &[], &format.given.at(group.namespace));
+    if (report.namespace, report.cluster) != (group.namespace, group.name)
+        || report.reason != PatchReason::Unusable.as_str()
+    {
+        return None;
+    }
+    let on = Activity {
+        kind: report.kind,
+        name: report.name.to_owned(),
+        reason: report.reason.to_owned(),
+        moving: false,
+        since: None,
+        message: format!(
+            "TalosConfigPatch {} is not applied: {}",
+            report.name, report.message
+        ),
+    };
+    let subject = Subject::Cluster;
+    Some((Trouble { on, subject }, report.advice?))
 }
 
 impl<'a> Report<'a> {
