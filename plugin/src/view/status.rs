@@ -720,8 +720,9 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let (quiet, telling): (Vec<_>, Vec<_>) = group.machines.iter().partition(|m| is_quiet(m));
         if !telling.is_empty() {
             lines.push(String::new());
-            let width = if wide { None } else { format.width };
-            lines.extend(machine_table(group, &telling, etcd, format, wide).fitting(width));
+            let table = machine_table(group, &telling, etcd, format, wide);
+            let fit = if wide { Table::folded } else { Table::fitting };
+            lines.extend(fit(&table, format.width));
         }
         match quiet.as_slice() {
             [] => {}

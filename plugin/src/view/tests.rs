@@ -277,6 +277,21 @@ fn wide_status_of_a_healthy_cluster() {
 }
 
 #[test]
+fn wide_status_moves_columns_below_their_row_on_a_narrow_terminal() {
+    let clusters = [cluster(&["cp-1"])];
+    let machines = [control_plane("cp-1")];
+    let groups = status::group(&clusters, &machines, Some("demo"));
+    let narrow = Format {
+        width: Some(30),
+        ..format()
+    };
+    let lines = status::lines(&groups, &narrow, true);
+    let header = lines.iter().find(|line| line.starts_with("NAME")).unwrap();
+    assert!(header.len() <= 30, "{header}");
+    assert!(joined(&lines).contains("address: 192.0.2.1"), "{lines:?}");
+}
+
+#[test]
 fn status_reports_unhealthy_etcd() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let mut cluster = cluster(&names);
