@@ -24,6 +24,10 @@ use crate::bed::objects::{self, CLUSTER, NAMESPACE};
 use crate::controlplane::{ControlPlane, client_of_token};
 use crate::error::{BedError, Result};
 
+pub(crate) use sync::failure;
+
+/// The only API version that the sync supports.
+pub(crate) const API_VERSION: &str = "ichor.maesh.dev/v1alpha1";
 /// The worker that is approved in Git.
 pub const APPROVED: &str = "m1";
 /// The worker that is in maintenance mode, awaiting approval.
@@ -253,6 +257,32 @@ impl GitOps {
             .repository(|repository| repository.merge(number))
             .map_err(BedError::Refused)?;
         self.sync().await
+    }
+
+    /// Lets the controller list every kind, as a default installation can. Admission requires
+    /// `list` on the kind of each health check.
+    pub(crate) async fn allow_listing(&self, client: &Client) -> Result<()> {
+        let (namespace, account) = (self.manager.namespace(), self.manager.account());
+        let name = format!("{account}-list");
+        let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
+            "metadata": {"name": name},
+            "rules": [{"apiGroups": ["*"], "resources": ["*"], "verbs": ["list"]}]});
+        let binding = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding",
+            "metadata": {"name": name},
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name},
+            "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": namespace}]});
+        objects::ensure(client, role).await?;
+        objects::ensure(client, binding).await
+    }
+
+    /// Moves the workers out of [`FILE`], so that committing a file of that name does not prune
+    /// them.
+    pub(crate) fn move_machines(&self) {
+        let path = format!("{FOLDER}/rack-7.yaml");
+        self.host.repository(|repository| {
+            repository.write(BRANCH, &path, Some(self.machines.as_bytes()));
+            repository.write(BRANCH, FILE, None);
+        });
     }
 
     /// Commits the TalosCluster as it was created, so that the next sync takes it over.

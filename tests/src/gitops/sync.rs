@@ -8,7 +8,8 @@ use kube::core::GroupVersionKind;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use super::{Applied, BRANCH, GitOps, Manager, NAME, argocd, documents, flux};
+use super::{API_VERSION, Applied, BRANCH, GitOps, Manager, NAME, argocd, documents, flux};
+use crate::bed::objects::NAMESPACE;
 use crate::error::{BedError, Result};
 use crate::wait::until;
 
@@ -127,14 +128,15 @@ impl GitOps {
 }
 
 /// Reports a rejection by its message, because `kube::Error` also prints the whole response.
-fn failure(what: String, error: kube::Error) -> BedError {
+pub(crate) fn failure(what: String, error: kube::Error) -> BedError {
     match error {
         kube::Error::Api(status) => BedError::Refused(format!("{what}: {}", status.message)),
         error => BedError::api(what, error),
     }
 }
 
-/// Kind, namespace and name of a document, which is one of Ichor's resources.
+/// Kind, namespace and name of a document, which is one of Ichor's resources. The namespace
+/// defaults to the cluster's, which is also where the plugin looks for such a manifest.
 fn identity(document: &Value) -> Result<Applied> {
     let text = |pointer: &str| {
         let found = document.pointer(pointer).and_then(Value::as_str);
@@ -144,7 +146,7 @@ fn identity(document: &Value) -> Result<Applied> {
             ))
         })
     };
-    if text("/apiVersion")? != "ichor.maesh.dev/v1alpha1" {
+    if text("/apiVersion")? != API_VERSION {
         return Err(BedError::Refused(format!(
             "the simulated sync supports only Ichor resources, but found {} {}",
             text("/apiVersion")?,
@@ -153,7 +155,7 @@ fn identity(document: &Value) -> Result<Applied> {
     }
     Ok((
         text("/kind")?,
-        text("/metadata/namespace")?,
+        text("/metadata/namespace").unwrap_or_else(|_| NAMESPACE.to_owned()),
         text("/metadata/name")?,
     ))
 }

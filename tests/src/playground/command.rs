@@ -64,7 +64,7 @@ pub enum Command {
         #[command(subcommand)]
         workload: Workload,
     },
-    /// List or merge pull requests, commit a file, or sync the cluster from Git.
+    /// List or merge pull requests, commit files, or sync the cluster from Git.
     Git {
         /// The action to perform.
         #[command(subcommand)]
@@ -318,11 +318,14 @@ pub enum GitAction {
         /// The pull request's number.
         number: u64,
     },
-    /// Commit a file of Ichor manifests to the deployed directory, and sync the cluster.
+    /// Commit Ichor manifests to the deployed directory, and sync the cluster.
+    ///
+    /// A file replaces the one with the same name. Files of other kinds are applied without a
+    /// commit. The default namespace is the playground's.
     Commit {
-        /// The file. Each manifest must name its namespace.
-        #[arg(value_parser = absolute)]
-        file: PathBuf,
+        /// Files, or directories of YAML files.
+        #[arg(required = true, value_parser = absolute)]
+        paths: Vec<PathBuf>,
     },
     /// Sync the cluster from Git. The playground never syncs automatically.
     Sync,

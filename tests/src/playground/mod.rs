@@ -2,6 +2,7 @@
 
 mod backups;
 pub mod command;
+mod commit;
 mod perform;
 mod server;
 mod table;
@@ -85,7 +86,10 @@ impl Playground {
         let git = match bed.gitops() {
             Err(_) => None,
             Ok(gitops) => {
-                gitops.commit_cluster(&bed.client("admin").await?).await?;
+                let admin = bed.client("admin").await?;
+                gitops.allow_listing(&admin).await?;
+                gitops.move_machines();
+                gitops.commit_cluster(&admin).await?;
                 gitops.add_patch().await?;
                 let git_token_file = bed.state().join("git-token");
                 crate::agents::write_private(&git_token_file, gitops.token())?;

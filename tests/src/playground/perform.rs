@@ -1,7 +1,6 @@
 //! Executes `playground ctl` commands.
 
 use std::fmt::Write as _;
-use std::path::Path;
 use std::time::Duration;
 
 use ichor_talos::ApplyMode;
@@ -9,10 +8,10 @@ use serde::Serialize;
 
 use crate::bed::Bed;
 use crate::error::{BedError, Result};
-use crate::gitops::{BRANCH, FILE};
 use crate::proxy::faults::{Fault, Matcher};
 
 use super::command::{AgentAction, ApiAction, Command, EtcdAction, GitAction, OutputFormat, Which};
+use super::commit::commit;
 use super::table::table;
 
 /// How long to wait for an agent to stop.
@@ -175,14 +174,7 @@ async fn git(bed: &Bed, action: GitAction) -> Result<String> {
     let gitops = bed.gitops()?;
     match action {
         GitAction::Merge { number } => Ok(lines(gitops.merge(number).await?)),
-        GitAction::Commit { file } => {
-            let text = std::fs::read(&file).map_err(|e| BedError::file(&file, e))?;
-            let path = Path::new(FILE).with_file_name(file.file_name().unwrap_or_default());
-            gitops.host().repository(|repository| {
-                repository.write(BRANCH, &path.to_string_lossy(), Some(&text));
-            });
-            Ok(lines(gitops.sync().await?))
-        }
+        GitAction::Commit { paths } => Ok(lines(commit(bed, &paths).await?)),
         GitAction::Sync => Ok(lines(gitops.sync().await?)),
         GitAction::Pulls { output } => {
             let pulls = gitops.pulls();
