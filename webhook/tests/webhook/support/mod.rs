@@ -170,9 +170,14 @@ impl Stored {
             Method::GET if query.contains("watch=true") => (200, self.watch(query)),
             Method::GET if self.objects.contains_key(path) => (200, self.objects[path].clone()),
             Method::GET
-                if ["talosmachines", "talosclusters", "talosconfigpatches"]
-                    .iter()
-                    .any(|plural| path.ends_with(plural)) =>
+                if [
+                    "talosmachines",
+                    "talosclusters",
+                    "talosconfigpatches",
+                    "talosoperations",
+                ]
+                .iter()
+                .any(|plural| path.ends_with(plural)) =>
             {
                 let selector = query
                     .split('&')
