@@ -78,6 +78,9 @@ pub(super) async fn cluster(
     let new: TalosCluster = request.wanted()?;
     let mut admitted = Admitted::default();
     if !old.is_observed() {
+        if new.is_observed() {
+            admitted.warnings.extend(interrupted(judge, request).await);
+        }
         return Ok(admitted);
     }
     if new.is_observed() {
@@ -121,6 +124,29 @@ pub(super) async fn cluster(
         ),
     }
     Ok(admitted)
+}
+
+/// Warns of the requested operations that `Observe` mode fails. A failed read must not delay the switch.
+async fn interrupted(judge: &Judge, request: &Request) -> Option<String> {
+    let read = judge
+        .reader
+        .list::<TalosOperation>(&request.namespace, None);
+    let read = tokio::time::timeout(judge.limits.lookup / 2, read).await;
+    let mut operations = read.ok()?.ok()?;
+    operations.retain(|operation| {
+        operation.spec.cluster_ref.name == request.name()
+            && !mode::allows(operation)
+            && !operation.is_automatic()
+            && !operation.phase().is_over()
+            && !operation.is_being_deleted()
+    });
+    let names: Vec<_> = operations.iter().map(TalosOperation::name_any).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "Observe mode fails the remaining work of these TalosOperations, and Manage mode does not restart it: {}",
+            list(&names)
+        )
+    })
 }
 
 /// One warning for each kind of work that `Manage` mode starts.

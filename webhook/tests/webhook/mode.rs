@@ -84,3 +84,22 @@ async fn leaving_the_mode_requires_git_or_override_and_names_the_pending_work() 
         assert_warns(&answer, &["TalosConfigPatches: tuning"]);
     }
 }
+
+#[tokio::test]
+async fn entering_the_mode_names_the_requested_operations_that_fail() {
+    let api = FakeApi::demo();
+    let reboot = json!({"reboot": {"target": {"role": "worker"}}});
+    let done = json!({"status": {"phase": "Complete"}});
+    for (name, object) in [
+        ("backup", operation("backup", &json!({"etcdSnapshot": {}}))),
+        ("done", patched(operation("done", &reboot), &done)),
+        ("rolling", operation("rolling", &reboot)),
+    ] {
+        api.put(&format!("{OPERATIONS}/{name}"), object);
+    }
+    let (old, new) = (cluster("demo"), observed());
+    let update = review("UPDATE", "talosclusters", EVE, Some(&old), Some(&new));
+    let answer = api.ask(&update).await;
+    assert_allowed("entering", &answer);
+    assert_warns(&answer, &["does not restart it: rolling"]);
+}
