@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::age::{Clock, human, seconds_between};
 use crate::format::{Format, abridged, escaped};
 use crate::resources::{is_active_rollout, name_of};
-use crate::view::operation::is_between_machines;
+use crate::view::operation::{is_between_machines, is_starting};
 
 const BAR_WIDTH: usize = 20;
 
@@ -139,8 +139,8 @@ pub fn own_message(operation: &TalosOperation) -> Option<&str> {
     );
     let is_repeated = operation.phase() == OperationPhase::Running
         && working(operation).any(|entry| progressing.is_some_and(|c| c.reason == entry.reason));
-    (!message.is_empty() && !is_repeated && !is_between_machines(operation))
-        .then_some(message.as_str())
+    let is_filler = is_starting(operation) || is_between_machines(operation);
+    (!message.is_empty() && !is_repeated && !is_filler).then_some(message.as_str())
 }
 
 fn working(operation: &TalosOperation) -> impl Iterator<Item = &OperationMachine> {

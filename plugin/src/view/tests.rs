@@ -368,6 +368,10 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
         super::rollout::lines(&operation, filler.to_owned(), &machines, &log),
         ["[1/2] cp-1: rebooted"]
     );
+
+    let mut starting = operation;
+    starting.status.as_mut().unwrap().conditions[0].reason = "Pending".to_owned();
+    assert_eq!(super::rollout::own_message(&starting), None);
 }
 
 #[test]

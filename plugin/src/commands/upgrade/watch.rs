@@ -15,6 +15,7 @@ use crate::format::Format;
 use crate::io::Io;
 use crate::resources::{self, CLUSTERS, OPERATIONS, name_of};
 use crate::session::Session;
+use crate::view::operation::is_starting;
 use crate::view::rollout;
 
 enum Update {
@@ -142,7 +143,11 @@ fn describe(
     {
         let message = rollout::own_message(operation).unwrap_or(operation.phase().as_str());
         let headline = format!("{}: {message}", name_of(&operation.metadata));
-        let lines = rollout::lines(operation, headline, machines, format);
+        let lines = if format.is_log() && is_starting(operation) {
+            Vec::new()
+        } else {
+            rollout::lines(operation, headline, machines, format)
+        };
         let code = match operation.phase() {
             _ if operation.is_superseded(cluster) && status.hold.is_none() => None,
             OperationPhase::Failed => Some(exit::ERROR),

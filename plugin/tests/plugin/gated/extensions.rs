@@ -399,7 +399,8 @@ fn a_held_upgrade_is_not_restarted() {
     // Both machines were rolled back from a schematic with gvisor.
     let rejected = "customization: {systemExtensions: {officialExtensions: [siderolabs/gvisor]}}";
     fixture.factory.register(rejected).unwrap();
-    fixture.set(&json!([{"target": {}, "repository": installer(rejected)}]));
+    fixture
+        .set(&json!([{"target": {"machines": ["m1", "m2"]}, "repository": installer(rejected)}]));
     hold("v1.13.9");
     fixture.extensions(4, "add iscsi-tools --queue");
     fixture.extensions(0, "remove gvisor");
