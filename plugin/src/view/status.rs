@@ -420,7 +420,7 @@ fn databases(etcd: &EtcdStatus, here: &str, format: &Format, wide: bool) -> Vec<
         }
     }
     if is_full {
-        let text = "etcd is close to its quota. For the steps to make room:";
+        let text = "etcd is close to its quota. For the steps to free space:";
         lines.extend(Advice::run(text, Command::new("kubectl ichor doctor"), here).lines());
     }
     escaped(lines)

@@ -149,7 +149,7 @@ impl Advisor<'_> {
         let alarms = status.map_or(&[][..], |etcd| &etcd.alarms);
         if !alarms.is_empty() {
             if alarms.iter().all(|a| a.alarm == AlarmKind::NoSpace) {
-                return self.doctor("etcd is full. To see the commands that make room:");
+                return self.doctor("etcd is full. To see the commands that free space:");
             }
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");
         }

@@ -1,4 +1,4 @@
-//! Checks that etcd's databases are well below their quota, and explains how to make room.
+//! Checks that etcd's databases are well below their quota, and advises defragmentation or a higher quota.
 
 use ichor_api::TalosCluster;
 use ichor_api::cluster::{AlarmKind, EtcdDatabase, EtcdMemberStatus, EtcdStatus};
@@ -99,7 +99,7 @@ impl<'a> Etcd<'a> {
         } else if alarm == NoSpace::Raised && now < Fullness::Critical {
             Check {
                 commands: vec![self.alarm("disarm").into()],
-                ..result.with_hint("The databases have room again. Disarm the alarm:")
+                ..result.with_hint("The databases are below their quota again. Disarm the alarm:")
             }
         } else {
             self.raise_quota(result, fullest, alarm)
