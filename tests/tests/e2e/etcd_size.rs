@@ -91,8 +91,9 @@ fn doctor_warns_before_the_quota_and_its_commands_end_nospace() {
         }
         until_databases(stage, "the new quota", |d| d.quota == Some(QUOTA)).await;
 
-        for _ in 0..31 {
-            put(stage, 500_000).await.unwrap();
+        // Large values leave so many free pages that the file would reach the quota.
+        for _ in 0..760 {
+            put(stage, 20_000).await.unwrap();
         }
         until_databases(stage, "the data", |d| d.size_in_use > QUOTA / 10 * 7).await;
         let check = doctor(stage, "Warning").await.to_string();
