@@ -73,6 +73,8 @@ pub struct Answer {
     pub boot_id: String,
     /// Machine type: `controlplane`, `worker`, `init`.
     pub machine_type: String,
+    /// The Talos version and platform.
+    pub version: ichor_talos::model::Version,
     /// The Node name, if it has one.
     pub node_name: Option<String>,
     /// Its etcd member ID, if its etcd is running.

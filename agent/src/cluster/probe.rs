@@ -109,6 +109,7 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
             ichor_talos::MachineType::Unknown => "unknown",
         }
         .to_owned(),
+        version: identity.version,
         node_name: identity.node_name,
         member_id: identity.member_id.map(|id| id.0),
         leads: false,
@@ -130,7 +131,7 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
     }
     let (volumes, platform, service) = tokio::join!(
         client.volume_statuses(),
-        client.platform(),
+        client.platform_of(&answer.version),
         client.service("etcd")
     );
     let volumes = volumes?;

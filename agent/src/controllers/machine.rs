@@ -479,11 +479,10 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     } else {
         Box::pin(System::refresh(&client, &cluster, machine, &answered)).await
     };
-    let (version, source) = tokio::join!(client.version(), client.platform());
-    let (version, platform) = version.ok().map(|v| (v.tag, v.platform)).unzip();
+    let source = client.platform_of(&answered.version).await;
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
         reason = Reason::NoHardwareUUID;
-        message = if platform.as_deref() == Some("container") {
+        message = if answered.version.platform == "container" {
             "the machine is healthy, but Ichor cannot remove it: it runs in a container and has no hardware UUID".to_owned()
         } else {
             format!(
@@ -519,13 +518,13 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         message,
         joined,
         identity: Some(identity),
-        talos_version: version,
+        talos_version: Some(answered.version.tag),
         schedulable: node.as_ref().map(|n| n.schedulable),
         api_server_version,
         lacks_admin,
         kubernetes_version: node.map(|n| n.kubelet_version),
         maintenance: None,
-        platform,
+        platform: Some(answered.version.platform),
         system,
         powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,

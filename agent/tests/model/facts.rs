@@ -137,6 +137,7 @@ fn target(world: &World, number: usize) -> TargetFact {
         etcd_crash_loops: host.member.is_none() && host.data,
         partitions: vec!["STATE".into(), "EPHEMERAL".into()],
         platform_config: false,
+        version: ichor_talos::model::Version::default(),
     }))
 }
 

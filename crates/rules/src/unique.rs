@@ -59,35 +59,45 @@ pub fn same_address(a: &str, b: &str) -> bool {
 
 /// The first of `machines` (all in one cluster) with the same address or Node name as `machine`.
 /// Machines that are being deleted count, because their node still exists.
-pub fn clash(machines: &[TalosMachine], machine: &TalosMachine) -> Option<Clash> {
+pub fn clash<'m>(
+    machines: impl IntoIterator<Item = &'m TalosMachine, IntoIter: Clone>,
+    machine: &TalosMachine,
+) -> Option<Clash> {
     let name = machine.metadata.name.as_deref().unwrap_or_default();
-    let others = || {
-        machines
-            .iter()
-            .filter(|other| other.metadata.name.as_deref() != Some(name))
-    };
+    let mut others = machines
+        .into_iter()
+        .filter(|other| other.metadata.name.as_deref() != Some(name));
     let found = |other: &TalosMachine, field, value: &str| Clash {
         with: other.metadata.name.clone().unwrap_or_default(),
         field,
         value: value.to_owned(),
     };
     let address = &machine.spec.address;
-    if let Some(other) = others().find(|o| same_address(&o.spec.address, address)) {
+    let endpoint = canonical(address);
+    if let Some(other) = others
+        .clone()
+        .find(|o| canonical(&o.spec.address) == endpoint)
+    {
         return Some(found(other, "spec.address", address));
     }
     let node = machine.spec.node_name.as_deref()?;
-    others()
-        .find(|o| node_of(o).as_deref() == Some(node))
+    others
+        .find(|o| node_of(o) == Some(node))
         .map(|other| found(other, "spec.nodeName", node))
 }
 
 /// The machine's Node name: from its spec, or else from its recorded identity.
-fn node_of(machine: &TalosMachine) -> Option<String> {
-    machine
-        .spec
-        .node_name
-        .clone()
-        .or_else(|| machine.identity().node_name)
+fn node_of(machine: &TalosMachine) -> Option<&str> {
+    let recorded = || {
+        machine
+            .status
+            .as_ref()?
+            .identity
+            .as_ref()?
+            .node_name
+            .as_deref()
+    };
+    machine.spec.node_name.as_deref().or_else(recorded)
 }
 
 /// How a machine was matched with the record of another TalosMachine.
@@ -159,11 +169,8 @@ pub fn is_of_one_cluster(a: &TalosMachine, b: &TalosMachine) -> bool {
 
 /// Whether `a` was created before `b`. The UID breaks ties within one second.
 pub fn older(a: &TalosMachine, b: &TalosMachine) -> bool {
-    let age = |m: &TalosMachine| {
-        let created = m.metadata.creation_timestamp.as_ref().map(|t| t.0);
-        (created, m.metadata.uid.clone())
-    };
-    age(a) < age(b)
+    let created = |m: &TalosMachine| m.metadata.creation_timestamp.as_ref().map(|t| t.0);
+    (created(a), &a.metadata.uid) < (created(b), &b.metadata.uid)
 }
 
 #[cfg(test)]

@@ -643,22 +643,22 @@ impl TalosClient {
 
     /// The platform, and whether it supplies a configuration after the machine is wiped.
     pub async fn platform(&self) -> Result<Platform, CallError> {
+        self.platform_of(&self.version().await?).await
+    }
+
+    /// Like [`Self::platform`], given the `version` that was read on this connection.
+    pub async fn platform_of(&self, version: &Version) -> Result<Platform, CallError> {
         let coordinates = at("runtime", "KernelCmdlines.runtime.talos.dev", "cmdline");
-        let (version, cmdline) = tokio::join!(
-            self.version(),
-            self.get_raw::<specs::KernelCmdline>(&coordinates)
-        );
-        let version = version?;
         // Versions without this resource return an error, which leaves only the platform to go by.
-        let cmdline = match cmdline? {
+        let cmdline = match self.get_raw::<specs::KernelCmdline>(&coordinates).await? {
             Ok(cmdline) => Some(cmdline.cmdline),
             Err(status) if status.source_is_none() => None,
             Err(status) => return Err(classify(Kind::Read, &self.label("KernelCmdline"), &status)),
         };
         Ok(Platform {
-            config: platform_config(&version, cmdline.as_deref()),
-            name: version.platform,
-            mode: version.mode,
+            config: platform_config(version, cmdline.as_deref()),
+            name: version.platform.clone(),
+            mode: version.mode.clone(),
         })
     }
 
@@ -721,14 +721,13 @@ impl TalosClient {
                 self.machine_status(),
                 self.machine_type(),
                 self.node_name(),
-                self.hostname(),
                 self.etcd_member_id_local(),
             )?;
             Ok::<_, CallError>((version, rest))
         };
         let (
             version,
-            (hardware_uuid, node_id, boot_id, status, machine_type, node_name, hostname, member_id),
+            (hardware_uuid, node_id, boot_id, status, machine_type, node_name, member_id),
         ) = match timeout(self.options.read_deadline, Box::pin(all)).await {
             Ok(all) => all?,
             Err(_) => {
@@ -746,7 +745,6 @@ impl TalosClient {
             status,
             machine_type,
             node_name,
-            hostname,
             member_id,
             version,
         })

@@ -138,7 +138,7 @@ pub struct Disk {
 }
 
 /// A release of Talos and the platform it runs on.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Version {
     /// Such as `v1.14.1`.
     pub tag: String,
@@ -415,8 +415,6 @@ pub struct Snapshot {
     pub machine_type: MachineType,
     /// The Kubernetes node's name, once it is known.
     pub node_name: Option<String>,
-    /// The host name, which is also the etcd member's name.
-    pub hostname: String,
     /// The ID of the machine's etcd member, while that member is healthy.
     pub member_id: Option<MemberId>,
     /// The Talos version and platform.

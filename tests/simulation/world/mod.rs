@@ -98,6 +98,8 @@ pub struct World {
     safety: Mutex<safety::Monitor>,
     router: Mutex<Option<Router>>,
     changing: Mutex<Vec<Call>>,
+    /// The number of Talos calls, by machine.
+    calls: Mutex<std::collections::HashMap<String, usize>>,
     journal: Mutex<String>,
     violations: Mutex<Vec<String>>,
 }
@@ -134,6 +136,7 @@ impl World {
             safety: Mutex::default(),
             router: Mutex::default(),
             changing: Mutex::default(),
+            calls: Mutex::default(),
             journal: Mutex::default(),
             violations: Mutex::default(),
         });
@@ -146,6 +149,12 @@ impl World {
                 if CHANGING.contains(&call.method.as_str()) {
                     world.changing.lock().unwrap().push(call.clone());
                 }
+                *world
+                    .calls
+                    .lock()
+                    .unwrap()
+                    .entry(call.node.clone())
+                    .or_default() += 1;
                 world.on_call(call);
             }
         }));
@@ -314,6 +323,11 @@ impl World {
     /// Every call of a method that changes a machine or its etcd, including dry runs.
     pub fn changing_requests(&self) -> Vec<Call> {
         self.changing.lock().unwrap().clone()
+    }
+
+    /// How many Talos calls the machine `name` has received.
+    pub fn calls_to(&self, name: &str) -> usize {
+        self.calls.lock().unwrap().get(name).copied().unwrap_or(0)
     }
 
     /// Redirects each new connection of an agent for which `router` returns an address.

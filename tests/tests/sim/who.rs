@@ -26,8 +26,9 @@ async fn running_control_plane_reports_its_identity() {
         assert_eq!(cp.boot_id, sim.node("cp-1").now().boot_id);
         assert_eq!((cp.status.stage, cp.status.ready), (Stage::Running, true));
         assert_eq!(cp.machine_type, MachineType::ControlPlane);
+        let hostname = sim.client("cp-1").hostname().await.unwrap();
         assert_eq!(
-            (cp.hostname.as_str(), cp.node_name.as_deref()),
+            (hostname.as_str(), cp.node_name.as_deref()),
             ("cp-1", Some("cp-1"))
         );
         assert_eq!(cp.member_id, Some(sim.member_id("cp-1").await));

@@ -60,6 +60,7 @@ fn targets() -> impl Strategy<Value = TargetFact> {
                     vec![]
                 },
                 platform_config,
+                version: ichor_talos::model::Version::default(),
             }))
         });
     prop_oneof![

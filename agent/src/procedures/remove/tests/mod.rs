@@ -154,6 +154,7 @@ fn answer() -> Answer {
         etcd_crash_loops: false,
         partitions: vec!["STATE".into(), "EPHEMERAL".into()],
         platform_config: false,
+        version: ichor_talos::model::Version::default(),
     }
 }
 
