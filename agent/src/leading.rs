@@ -1,6 +1,8 @@
 //! Starts the controllers when this replica becomes the leader, and stops them safely when it no
 //! longer is.
 
+mod heartbeat;
+
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -8,6 +10,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::heartbeat::Heartbeat;
 use crate::controllers::{self, Wakes};
 use crate::engine::lock::hand_over;
 use crate::run::RunError;
@@ -22,7 +25,7 @@ const PASSES_END_WITHIN: Duration = Duration::from_secs(30);
 
 /// Campaigns and leads repeatedly until `stop`.
 ///
-/// Fails if a term cannot be ended.
+/// Fails if the controllers hang, or if a term cannot be ended.
 pub async fn lead(
     replica: &Replica,
     elects: bool,
@@ -31,7 +34,7 @@ pub async fn lead(
     let Replica {
         instance,
         settings,
-        client,
+        election_client: client,
         clock,
         metrics,
         ..
@@ -83,14 +86,19 @@ async fn term(
         wake_clusters,
         wake_operations,
     );
-    let mut work = AbortOnDropHandle::new(tokio::spawn(controllers::run(
+    let controllers = Box::pin(controllers::run(
         ctx.clone(),
         Wakes {
             machines,
             clusters,
             operations,
         },
-    )));
+    ));
+    let heartbeat = Heartbeat::default();
+    let work = replica
+        .controllers
+        .spawn(heartbeat.clone().during(controllers));
+    let mut work = AbortOnDropHandle::new(work);
     let for_ever = CancellationToken::new();
     let mut hold = async || {
         if elects {
@@ -100,16 +108,21 @@ async fn term(
         }
     };
     let makes_way = tokio::select! {
-        () = stop.cancelled() => false,
-        () = hold() => false,
-        () = ctx.step_down.notified() => true,
+        () = stop.cancelled() => Ok(false),
+        () = hold() => Ok(false),
+        () = ctx.step_down.notified() => Ok(true),
+        // Only a restart frees a blocked thread.
+        () = heartbeat.stopped() => Err(RunError::Stuck(format!(
+            "the controllers were unresponsive for {:?}",
+            heartbeat::LIMIT
+        ))),
         _ = &mut work => {
             tracing::error!("the controllers stopped unexpectedly; giving up leadership");
-            true
+            Ok(true)
         }
     };
     end(&ctx, &mut work, hold).await?;
-    Ok(makes_way)
+    makes_way
 }
 
 /// Ends the term: starts no new work, waits for calls in flight and running reconciles, and hands

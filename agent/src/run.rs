@@ -13,6 +13,7 @@ use ichor_webhook::{TlsSource, Users, Webhook, WebhookConfig};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use prometheus_client::registry::Registry;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -171,11 +172,16 @@ async fn publish(
     tokio::join!(publishing, serving).1
 }
 
-/// Runs the agent until a termination signal arrives.
-pub async fn run(args: RunArgs) -> Result<(), RunError> {
+/// Runs the agent until a termination signal arrives. Admission, the health endpoints and leader
+/// election stay on the caller's runtime, where work on `controllers` cannot delay them.
+pub async fn run(args: RunArgs, controllers: Handle) -> Result<(), RunError> {
     let settings = args.settings.clone().divided();
     settings.lock().validate()?;
     let (client, api) = client(args.kubeconfig.as_ref()).await?;
+    let controllers_client = {
+        let _entered = controllers.enter();
+        ichor_k8s::connect::client(api.clone()).map_err(|e| RunError::Connect(e.to_string()))?
+    };
     let metrics = Arc::new(Metrics::default());
     let stop = CancellationToken::new();
     let serving = CancellationToken::new();
@@ -217,7 +223,9 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
     let replica = Replica {
         instance: args.instance.clone(),
         settings,
-        client,
+        client: controllers_client,
+        election_client: client,
+        controllers,
         api: Arc::new(api),
         connect: Arc::new(ichor_k8s::connect::client),
         network: ichor_talos::Network::default(),

@@ -139,6 +139,8 @@ impl ApiServer {
             instance: args.instance,
             settings: args.settings,
             client: self.client(),
+            election_client: self.client(),
+            controllers: tokio::runtime::Handle::current(),
             api: Arc::new(kube::Config::new(http::Uri::default())),
             connect: Arc::new(ichor_k8s::connect::client),
             network: ichor_talos::Network::default(),
@@ -210,6 +212,68 @@ async fn leader_steps_down_if_the_initial_lists_time_out() {
             .await;
     });
     ended.await.unwrap();
+}
+
+/// A runtime that never polls its tasks, as if all its threads were busy.
+fn blocked_runtime() -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.build().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_with_blocked_controllers_renews_for_a_minute_and_then_exits() {
+    let (server, blocked) = (ApiServer::new(Lists::Answered), blocked_runtime());
+    let mut replica = server.replica();
+    replica.controllers = blocked.handle().clone();
+    replica.client = {
+        let _entered = blocked.enter();
+        server.client()
+    };
+    let stop = CancellationToken::new();
+    let is_renewed_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        if let Some(spec) = lock(&server.lease).get_mut("spec") {
+            spec["renewTime"] = Value::Null;
+        }
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        lock(&server.lease)["spec"]["renewTime"].is_string()
+    };
+    let (ended, renewed) = tokio::join!(
+        timeout(Duration::from_mins(2), lead(&replica, true, &stop)),
+        async { [is_renewed_after(51).await, is_renewed_after(6).await] }
+    );
+    blocked.shutdown_background();
+    assert_eq!(renewed, [true, false]);
+    assert!(matches!(ended, Ok(Err(RunError::Stuck(_)))), "{ended:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_resigns_if_its_controllers_die() {
+    let (server, blocked) = (ApiServer::new(Lists::Answered), blocked_runtime());
+    let mut replica = server.replica();
+    replica.controllers = blocked.handle().clone();
+    let stop = CancellationToken::new();
+    let holder = async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        lock(&server.lease)["spec"]["holderIdentity"].clone()
+    };
+    let (ended, holders) = tokio::join!(lead(&replica, true, &stop), async {
+        let _stop = stop.clone().drop_guard();
+        let before = holder().await;
+        blocked.shutdown_background();
+        [before, holder().await]
+    });
+    ended.unwrap();
+    assert_eq!(holders, [json!("this"), Value::Null]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_controllers_keep_their_heartbeat() {
+    let heartbeat = Heartbeat::default();
+    tokio::select! {
+        () = heartbeat.clone().during(tokio::time::sleep(heartbeat::LIMIT * 10)) => {}
+        () = heartbeat.stopped() => panic!("the heartbeat stopped"),
+    }
 }
 
 /// Ends a term that runs `work`. Returns whether that succeeded, and the seconds of leadership

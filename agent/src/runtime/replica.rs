@@ -6,6 +6,7 @@ use ichor_k8s::connect::ConnectError;
 use ichor_lock::Clock;
 use ichor_talos::Network;
 use kube::{Client, Config};
+use tokio::runtime::Handle;
 
 use super::instance::Instance;
 use super::metrics::Metrics;
@@ -23,6 +24,11 @@ pub struct Replica {
     pub settings: Settings,
     /// The cluster that the agent runs in. Writes are never retried: see `ichor_k8s::connect`.
     pub client: Client,
+    /// The same cluster, for leader election. The runtime that opens a connection also drives it,
+    /// so the controllers must never use this client.
+    pub election_client: Client,
+    /// The runtime of the controllers. Leader election runs on the runtime that calls `lead`.
+    pub controllers: Handle,
     /// The address and authority of that cluster's API server.
     pub api: Arc<Config>,
     /// Connects with other credentials than the agent's own.
