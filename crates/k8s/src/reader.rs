@@ -1,5 +1,7 @@
 //! Uncached reads from the API server, which every safety decision is based on.
 
+mod listed;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kube::api::{Api, ListParams};
@@ -11,6 +13,8 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use ichor_text::printable;
+
+use self::listed::ListedMachine;
 
 /// The page size for lists, large enough for the machines of a large cluster.
 const PAGE: u32 = 1000;
@@ -318,6 +322,41 @@ impl DirectReader {
             .await
     }
 
+    /// The versions of the objects whose `spec.clusterRef` names `cluster`, without their content.
+    pub async fn versions<K>(
+        &self,
+        namespace: &str,
+        cluster: &str,
+    ) -> Result<Vec<Version>, ReadError>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        #[derive(serde::Deserialize)]
+        struct Item {
+            metadata: Version,
+        }
+        #[derive(serde::Deserialize)]
+        struct List {
+            items: Option<Vec<Item>>,
+        }
+        let params = ListParams::default().fields(&format!("spec.clusterRef.name={cluster}"));
+        let request = kube::core::Request::new(K::url_path(&(), Some(namespace)));
+        let what = format!("{} in {namespace}", K::plural(&()));
+        let read = async {
+            let request = request
+                .list_metadata(&params)
+                .map_err(kube::Error::BuildRequest)?;
+            self.client.request::<List>(request).await
+        };
+        let list = Self::bounded(self.deadline, what, read.boxed()).await?;
+        Ok(list
+            .items
+            .into_iter()
+            .flatten()
+            .map(|item| item.metadata)
+            .collect())
+    }
+
     /// Every object of all namespaces.
     pub async fn list_all<K>(&self) -> Result<Vec<K>, ReadError>
     where
@@ -369,7 +408,12 @@ impl DirectReader {
         loop {
             let page =
                 Self::bounded(self.deadline, what.clone(), api.list(&params).boxed()).await?;
-            items.extend(page.items);
+            if items.is_empty() {
+                // Most lists have one page, which need not be copied.
+                items = page.items;
+            } else {
+                items.extend(page.items);
+            }
             match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => params.continue_token = Some(token),
                 None => return Ok(items),
@@ -438,10 +482,9 @@ impl DirectReader {
     }
 
     async fn fresh(&self, namespace: &str, fields: String) -> Result<FreshMachines, ReadError> {
-        let mut machines = self
-            .list::<ichor_api::TalosMachine>(namespace, Some(&fields))
-            .await?;
-        machines.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        let listed = self.list::<ListedMachine>(namespace, Some(&fields)).await?;
+        let mut machines: Vec<_> = listed.into_iter().map(|listed| listed.0).collect();
+        machines.sort_unstable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         Ok(FreshMachines(machines))
     }
 }
@@ -454,6 +497,28 @@ fn other_version(group: &Value, kind: &ForeignKind) -> Option<String> {
         .as_str()
         .filter(|preferred| !served && is_object_name(preferred))
         .map(str::to_owned)
+}
+
+/// The metadata that identifies one version of an object. Unlike `ObjectMeta`, it skips the large
+/// `managedFields`.
+#[derive(Debug, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Version {
+    /// The object's name.
+    pub name: String,
+    /// The object's UID.
+    pub uid: Option<String>,
+    /// Changes with the spec.
+    pub generation: Option<i64>,
+    /// Changes with every write.
+    pub resource_version: Option<String>,
+}
+
+impl Version {
+    /// Whether `metadata` belongs to exactly this version.
+    pub fn is_of(&self, metadata: &kube::core::ObjectMeta) -> bool {
+        self.uid == metadata.uid && self.resource_version == metadata.resource_version
+    }
 }
 
 /// The result of reading an object of a foreign kind.
