@@ -1,16 +1,26 @@
 //! Turns a snapshot stream into a verified object: spool, verify, upload and read back.
+//!
+//! The spooled object is decoded while the database is checked and the object is uploaded. A hash
+//! then shows that the store returns exactly the bytes that were decoded.
+//!
+//! The work of each thread is a plain function. Generic and async code would be compiled with the
+//! settings of the agent, which is optimized for size.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::iter::from_fn;
+use std::os::unix::fs::FileExt as _;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures::{Stream, StreamExt as _};
+use ring::digest::{Context, Digest, SHA256};
 use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::layers::{self, Identities, Recipients};
 use crate::snapshot::{self, Hasher, Summary};
-use crate::spool::{BLOCK, EncryptedFile, Spool};
+use crate::spool::{BLOCK, EncryptedFile, Spool, SpoolFile};
 use crate::store::{self, Store};
 
 const BATCH: usize = 64 * BLOCK;
@@ -32,10 +42,13 @@ pub enum Error {
     /// A request to the bucket failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The stored object cannot be downloaded or decoded.
+    /// The object cannot be decoded.
+    #[error("cannot decode the uploaded object: {0}")]
+    Decode(#[from] layers::Error),
+    /// The download of the stored object was interrupted.
     #[error("cannot read the uploaded object back: {0}")]
-    ReadBack(#[from] layers::Error),
-    /// The stored object decodes to something else.
+    ReadBack(io::Error),
+    /// The object decodes to something else, or the store returns other bytes.
     #[error("the uploaded object differs from the snapshot")]
     Mismatch,
 }
@@ -46,8 +59,16 @@ pub struct Prepared {
     pub summary: Summary,
     /// The size of the object.
     pub size: u64,
-    object: File,
-    key: Identities,
+    object: Arc<File>,
+    decoded: JoinHandle<Result<Decoded, Error>>,
+}
+
+/// The result of decoding the spooled object.
+struct Decoded {
+    /// The SHA-256 of the object.
+    object: Digest,
+    /// The SHA-256 of the snapshot in it, in hex.
+    snapshot: String,
 }
 
 /// Receives a snapshot. One thread verifies it while another compresses and encrypts it.
@@ -57,29 +78,26 @@ pub async fn prepare(
     spool: Spool,
 ) -> Result<Prepared, Error> {
     let key = recipients.add_ephemeral();
-    let (mut database, object) = (EncryptedFile::new(spool.create()?)?, spool.create()?);
-    let (to_verify, mut unverified) = mpsc::channel::<Bytes>(QUEUE);
-    let (to_pack, mut unpacked) = mpsc::channel(QUEUE);
-    let verify = blocking(move || -> Result<Summary, Error> {
-        let mut hasher = Hasher::default();
-        while let Some(batch) = unverified.blocking_recv() {
-            hasher.write_all(&batch)?;
-            database.append(&batch)?;
-        }
-        Ok(snapshot::inspect(&database, hasher)?)
-    });
-    let pack =
-        blocking(move || layers::pack(from_fn(|| unpacked.blocking_recv()), &recipients, object));
-    let (received, object, summary) =
-        tokio::join!(distribute(stream, [to_verify, to_pack]), pack, verify);
+    let (database, object) = (EncryptedFile::new(spool.create()?)?, spool.create()?);
+    let (to_verify, unverified) = mpsc::channel(QUEUE);
+    let (to_pack, unpacked) = mpsc::channel(QUEUE);
+    let verified = joined(spawn_blocking(move || verify(unverified, database)));
+    let packed = async {
+        let packing = spawn_blocking(move || pack(unpacked, &recipients, object));
+        let object = Arc::new(joined(packing).await?);
+        let file = Arc::downgrade(&object);
+        Ok::<_, Error>((object, spawn_blocking(move || decode(file, &key))))
+    };
+    let (received, packed, summary) =
+        tokio::join!(distribute(stream, [to_verify, to_pack]), packed, verified);
     // Either of the first two failures also makes the snapshot look incomplete.
     received.map_err(Error::Stream)?;
-    let object = object?.file;
+    let (object, decoded) = packed?;
     Ok(Prepared {
         summary: summary?,
         size: object.metadata()?.len(),
         object,
-        key,
+        decoded,
     })
 }
 
@@ -96,7 +114,9 @@ async fn distribute(
             if chunk.is_empty() {
                 chunk = stream.next().await.transpose()?.unwrap_or_default();
             }
-            batch.extend_from_slice(&chunk.split_to(chunk.len().min(BATCH - batch.len())));
+            let length = chunk.len().min(BATCH - batch.len());
+            batch.extend_from_slice(&chunk[..length]);
+            chunk.advance(length);
         }
         let batch = Bytes::from(batch);
         for thread in &threads {
@@ -108,8 +128,65 @@ async fn distribute(
     Ok(())
 }
 
+fn verify(mut batches: mpsc::Receiver<Bytes>, mut copy: EncryptedFile) -> Result<Summary, Error> {
+    let mut hasher = Hasher::default();
+    while let Some(batch) = batches.blocking_recv() {
+        hasher.write_all(&batch)?;
+        copy.append(&batch)?;
+    }
+    Ok(snapshot::inspect(&copy, hasher)?)
+}
+
+fn pack(
+    mut batches: mpsc::Receiver<Bytes>,
+    recipients: &Recipients,
+    object: SpoolFile,
+) -> Result<File, Error> {
+    Ok(layers::pack(from_fn(|| batches.blocking_recv()), recipients, object)?.file)
+}
+
+/// Stops early if the backup is abandoned, which drops `file`.
+fn decode(file: Weak<File>, key: &Identities) -> Result<Decoded, Error> {
+    let mut object = ObjectReader {
+        file,
+        offset: 0,
+        hash: Context::new(&SHA256),
+    };
+    let mut snapshot = Hasher::default();
+    layers::unpack(&mut object, key, &mut snapshot)?;
+    Ok(Decoded {
+        object: object.hash.finish(),
+        snapshot: snapshot.finish().map_err(|_| Error::Mismatch)?,
+    })
+}
+
+/// Reads and hashes the spooled object without moving the file's position, which the upload uses.
+struct ObjectReader {
+    file: Weak<File>,
+    offset: u64,
+    hash: Context,
+}
+
+impl Read for ObjectReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let file = self.file.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
+        let length = file.read_at(buffer, self.offset)?;
+        self.hash.update(&buffer[..length]);
+        self.offset += length as u64;
+        Ok(length)
+    }
+}
+
+fn hash_download(download: &mut dyn Read) -> Result<Digest, Error> {
+    let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; BATCH]);
+    while let length @ 1.. = download.read(&mut buffer).map_err(Error::ReadBack)? {
+        hash.update(&buffer[..length]);
+    }
+    Ok(hash.finish())
+}
+
 impl Prepared {
-    /// Uploads the object, then downloads and decodes it. On failure, tries to delete it, so that
+    /// Uploads the object, then downloads and compares it. On failure, tries to delete it, so that
     /// nobody mistakes it for a backup. `key` must not be in use.
     pub async fn upload(self, store: &Store, key: &str) -> Result<(), Error> {
         let result = self.round_trip(store, key).await;
@@ -120,56 +197,45 @@ impl Prepared {
     }
 
     async fn round_trip(self, store: &Store, key: &str) -> Result<(), Error> {
-        store.upload(key, self.object, self.size).await?;
-        let stored = store.read_back(key).await?;
-        let (to_hash, mut unhashed) = mpsc::channel(QUEUE);
-        let unpack = blocking(move || layers::unpack(stored, &self.key, ChannelWriter(to_hash)));
-        let compare = blocking(move || {
-            let mut hasher = Hasher::default();
-            while let Some(bytes) = unhashed.blocking_recv() {
-                hasher.write_all(&bytes)?;
-            }
-            let is_same = hasher
-                .finish()
-                .is_ok_and(|hash| hash == self.summary.sha256);
-            is_same.then_some(()).ok_or(Error::Mismatch)
-        });
-        let (unpacked, compared) = tokio::join!(unpack, compare);
-        unpacked?;
-        compared
+        store
+            .upload(key, self.object.try_clone()?, self.size)
+            .await?;
+        // One more byte reveals an object that is too long.
+        let mut download = store.read_back(key).await?.take(self.size + 1);
+        let stored = joined(spawn_blocking(move || hash_download(&mut download))).await?;
+        self.compare(stored).await
+    }
+
+    /// Checks that an object with the hash `stored` decodes to the verified snapshot.
+    async fn compare(self, stored: Digest) -> Result<(), Error> {
+        let decoded = joined(self.decoded).await?;
+        // The decoder needs the file until it has finished.
+        drop(self.object);
+        let is_same =
+            decoded.snapshot == self.summary.sha256 && decoded.object.as_ref() == stored.as_ref();
+        is_same.then_some(()).ok_or(Error::Mismatch)
     }
 }
 
-struct ChannelWriter(mpsc::Sender<Vec<u8>>);
-
-impl Write for ChannelWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0
-            .blocking_send(bytes.to_vec())
-            .map_err(io::Error::other)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, E>
-where
-    T: Send + 'static,
-    E: From<io::Error> + Send + 'static,
-{
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(io::Error::other)?
+async fn joined<T>(thread: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
+    thread.await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
+    use age::secrecy::ExposeSecret as _;
+
     use super::*;
     use crate::bbolt;
     use crate::testing::{sample, with_trailer};
+
+    static KEY: LazyLock<age::pq::Identity> = LazyLock::new(age::pq::Identity::generate);
+
+    fn object(prepared: &Prepared) -> Vec<u8> {
+        bbolt::read(&*prepared.object, 0, prepared.size).unwrap()
+    }
 
     async fn run(
         file: &[u8],
@@ -180,7 +246,7 @@ mod tests {
         let chunks = file
             .chunks(chunk)
             .map(|chunk| Ok(Bytes::copy_from_slice(chunk)));
-        let recipient = age::pq::Identity::generate().to_public().to_string();
+        let recipient = KEY.to_public().to_string();
         let spool = Spool::new(std::env::temp_dir(), limit).unwrap();
         prepare(
             futures::stream::iter(chunks.chain([end])),
@@ -196,12 +262,31 @@ mod tests {
         for chunk in [1000, BATCH, file.len()] {
             let prepared = run(&file, chunk, Ok(Bytes::new()), 1 << 20).await.unwrap();
             assert_eq!(prepared.summary, snapshot::verify(&file).unwrap());
-            let (object, mut plain) = (
-                bbolt::read(&prepared.object, 0, prepared.size).unwrap(),
-                Vec::new(),
-            );
-            layers::unpack(&object[..], &prepared.key, &mut plain).unwrap();
+            let (object, mut plain) = (object(&prepared), Vec::new());
+            let key = Identities::parse(KEY.to_string().expose_secret()).unwrap();
+            layers::unpack(&object[..], &key, &mut plain).unwrap();
             assert_eq!(plain, file);
+            let stored = hash_download(&mut &object[..]).unwrap();
+            prepared.compare(stored).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn another_object_or_another_snapshot_is_a_mismatch() {
+        let file = with_trailer(sample(70_000));
+        let changes: [fn(&mut Vec<u8>, &mut Summary); 4] = [
+            |object, _| object[100] ^= 1,
+            |object, _| object.push(0),
+            |object, _| object.truncate(100),
+            |_, summary| summary.sha256 = snapshot::sha256(b"other"),
+        ];
+        for change in changes {
+            let mut prepared = run(&file, BATCH, Ok(Bytes::new()), 1 << 20).await.unwrap();
+            let mut object = object(&prepared);
+            change(&mut object, &mut prepared.summary);
+            let stored = hash_download(&mut &object[..]).unwrap();
+            let result = prepared.compare(stored).await;
+            assert!(matches!(result, Err(Error::Mismatch)));
         }
     }
 

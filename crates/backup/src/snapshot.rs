@@ -192,9 +192,11 @@ impl Hasher {
 
 impl Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.tail.extend_from_slice(bytes);
-        let ready = self.tail.len().saturating_sub(TRAILER);
+        let (body, end) = bytes.split_at(bytes.len().saturating_sub(TRAILER));
+        let ready = (self.tail.len() + end.len()).saturating_sub(TRAILER);
         self.context.update(self.tail.drain(..ready).as_slice());
+        self.context.update(body);
+        self.tail.extend_from_slice(end);
         self.size += bytes.len() as u64;
         Ok(bytes.len())
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use ring::aead::{AES_256_GCM, Aad, Algorithm, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::error::Unspecified;
 use ring::rand::SystemRandom;
 
@@ -75,6 +75,8 @@ pub(crate) struct EncryptedFile {
     key: LessSafeKey,
     blocks: u64,
     size: u64,
+    /// Reused by each call of `append`.
+    output: Vec<u8>,
 }
 
 impl EncryptedFile {
@@ -82,30 +84,35 @@ impl EncryptedFile {
         let key: [u8; 32] = ring::rand::generate(&SystemRandom::new())
             .map_err(failed)?
             .expose();
-        let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).map_err(failed)?);
+        let key = LessSafeKey::new(UnboundKey::new(cipher(), &key).map_err(failed)?);
         Ok(Self {
             file,
             key,
             blocks: 0,
             size: 0,
+            output: Vec::new(),
         })
     }
 
     /// Only the last call may pass a length that is not a multiple of [`BLOCK`].
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut output = vec![0; bytes.len().div_ceil(BLOCK) * (BLOCK + TAG)];
-        for (plain, block) in bytes.chunks(BLOCK).zip(output.chunks_mut(BLOCK + TAG)) {
-            block[..plain.len()].copy_from_slice(plain);
+        self.output.clear();
+        self.output
+            .reserve(bytes.len().div_ceil(BLOCK) * (BLOCK + TAG));
+        for plain in bytes.chunks(BLOCK) {
+            let start = self.output.len();
+            self.output.extend_from_slice(plain);
+            self.output.resize(start + BLOCK, 0);
             let tag = self.key.seal_in_place_separate_tag(
                 nonce(self.blocks),
                 Aad::empty(),
-                &mut block[..BLOCK],
+                &mut self.output[start..],
             );
-            block[BLOCK..].copy_from_slice(tag.map_err(failed)?.as_ref());
+            self.output.extend_from_slice(tag.map_err(failed)?.as_ref());
             self.blocks += 1;
         }
         self.size += bytes.len() as u64;
-        self.file.write_all(&output)
+        self.file.write_all(&self.output)
     }
 }
 
@@ -131,6 +138,21 @@ impl ReadAt for EncryptedFile {
             skip = 0;
         }
         Ok(())
+    }
+}
+
+/// AES-GCM is the faster cipher only with hardware support, which a Raspberry Pi 4 lacks.
+fn cipher() -> &'static Algorithm {
+    #[cfg(target_arch = "x86_64")]
+    let has_aes = std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    let has_aes = std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let has_aes = false;
+    if has_aes {
+        &AES_256_GCM
+    } else {
+        &CHACHA20_POLY1305
     }
 }
 
