@@ -2,6 +2,8 @@
 //!
 //! The bucket is the source of truth, because a restore also rolls back the TalosCluster's status.
 
+mod failed;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -157,6 +159,8 @@ pub struct Catalog {
     pub unreadable: Vec<(String, Error)>,
     /// The keys of backups of which only the manifest is left.
     deleted: Vec<String>,
+    /// The snapshot times and keys of old uploads that never got a manifest.
+    failed: Vec<(Timestamp, String)>,
     sizes: BTreeMap<String, u64>,
 }
 
@@ -165,6 +169,10 @@ impl Catalog {
     pub async fn read(store: &Store, owner: &Owner, limit: usize) -> Result<Self, Error> {
         let stem = owner.stem();
         let objects = store.starting_with(&stem).await?;
+        let failed = failed::uploads(owner, &objects)
+            .into_iter()
+            .map(|time| (time, owner.key(time)))
+            .collect();
         let sizes: BTreeMap<_, _> = objects.into_iter().map(|o| (o.key, o.size)).collect();
         let keys: Vec<_> = sizes
             .keys()
@@ -204,6 +212,7 @@ impl Catalog {
             backups,
             unreadable,
             deleted,
+            failed,
             sizes,
         })
     }
@@ -230,11 +239,22 @@ impl Catalog {
         Ok(())
     }
 
-    /// Deletes all but the first `keep` backups of each trigger and user, unless they may be irreplaceable.
-    /// Zero keeps everything. Continues after a refused deletion, and returns the first error.
+    /// Deletes failed uploads, and all but the first `keep` backups of each trigger and user, unless
+    /// they may be irreplaceable. Zero keeps everything.
     pub async fn prune(&mut self, store: &Store, keep: usize) -> Result<(), Error> {
+        let keys = [self.failed_uploads(keep), self.expired(keep)].concat();
+        self.delete_all(store, keys).await
+    }
+
+    /// Like [`Self::prune`], but deletes no verified backup.
+    pub async fn prune_failed(&mut self, store: &Store, keep: usize) -> Result<(), Error> {
+        self.delete_all(store, self.failed_uploads(keep)).await
+    }
+
+    /// Starts with the last key. Continues after a refused deletion, and returns the first error.
+    async fn delete_all(&mut self, store: &Store, keys: Vec<String>) -> Result<(), Error> {
         let mut result = Ok(());
-        for key in self.expired(keep).into_iter().rev() {
+        for key in keys.into_iter().rev() {
             match self.delete(store, &key).await {
                 Ok(()) => {}
                 // A lock or a policy can protect single objects.
@@ -251,7 +271,25 @@ impl Catalog {
     async fn delete(&mut self, store: &Store, key: &str) -> Result<(), Error> {
         store.delete(key).await?;
         self.backups.retain(|backup| backup.key != key);
-        store.delete(&format!("{key}{MANIFEST}")).await
+        let manifest = format!("{key}{MANIFEST}");
+        // In a versioned bucket, deleting a missing key would add a delete marker.
+        if self.contains(&manifest) {
+            store.delete(&manifest).await?;
+        }
+        Ok(())
+    }
+
+    fn failed_uploads(&self, keep: usize) -> Vec<String> {
+        // Such an upload may hold the newest data from before the cluster was bootstrapped again.
+        let follows_lost_data = |time: Timestamp| {
+            let previous = self.backups.iter().find(|backup| backup.taken_at < time);
+            previous.is_some_and(|previous| self.has_lost_data(previous))
+        };
+        self.failed
+            .iter()
+            .filter(|(time, _)| keep > 0 && !follows_lost_data(*time))
+            .map(|(_, key)| key.clone())
+            .collect()
     }
 
     fn expired(&self, keep: usize) -> Vec<String> {
@@ -275,12 +313,17 @@ impl Catalog {
     }
 
     fn is_irreplaceable(&self, backup: &Manifest) -> bool {
-        self.backups.first().is_some_and(|newest| {
-            // The cluster was bootstrapped again with the same secrets, and lacks that data.
-            backup.snapshot.revision > newest.snapshot.revision
-                || (backup.trigger == BackupTrigger::Upgrade
-                    && newest.taken_at.duration_since(backup.taken_at) < UPGRADE_RETENTION)
-        })
+        self.has_lost_data(backup)
+            || self.backups.first().is_some_and(|newest| {
+                backup.trigger == BackupTrigger::Upgrade
+                    && newest.taken_at.duration_since(backup.taken_at) < UPGRADE_RETENTION
+            })
+    }
+
+    /// Whether the cluster was bootstrapped again with the same secrets, and lacks the backup's data.
+    fn has_lost_data(&self, backup: &Manifest) -> bool {
+        let newest = self.backups.first();
+        newest.is_some_and(|newest| backup.snapshot.revision > newest.snapshot.revision)
     }
 }
 
@@ -362,6 +405,22 @@ mod tests {
             catalog.backups.push(manifest);
         }
         assert_eq!(catalog.expired(1), ["new1"]);
+    }
+
+    #[test]
+    fn failed_uploads_are_kept_without_retention_or_if_they_may_hold_lost_data() {
+        let at = |day: i64| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24 * day);
+        let mut catalog = Catalog {
+            failed: vec![(at(2), "before".into()), (at(4), "after".into())],
+            ..Catalog::default()
+        };
+        for (day, revision) in [(9, 300), (3, 200), (1, 9000)] {
+            let mut manifest = backup(("verified", "Scheduled"));
+            (manifest.taken_at, manifest.snapshot.revision) = (at(day), revision);
+            catalog.backups.push(manifest);
+        }
+        assert_eq!(catalog.failed_uploads(0), [""; 0]);
+        assert_eq!(catalog.failed_uploads(30), ["after"]);
     }
 
     #[test]

@@ -141,12 +141,15 @@ impl<'a> Bucket<'a> {
                 pruned: Ok(()),
             });
         }
-        let backup = {
+        let uploaded = {
             let _spool = SPOOL.lock().await;
-            timeout(TIMEOUT, Box::pin(self.upload(request)))
-                .await
-                .map_err(|_| Failure::TimedOut)??
+            let uploaded = timeout(TIMEOUT, Box::pin(self.upload(request))).await;
+            uploaded.unwrap_or(Err(Failure::TimedOut))
         };
+        if matches!(uploaded, Err(Failure::Upload(_) | Failure::TimedOut)) {
+            Box::pin(self.prune_failed()).await;
+        }
+        let backup = uploaded?;
         tracing::info!(
             cluster = self.owner.cluster,
             endpoint = self.spec.s3.endpoint,
@@ -259,25 +262,37 @@ impl<'a> Bucket<'a> {
         Err(last)
     }
 
-    /// After a restore, the older backups may hold the only copy of the lost data.
     async fn prune(&mut self) -> Result<(), store::Error> {
         if let Some(error) = &self.unlisted
             && self.spec.keep > 0
         {
             return Err(error.clone());
         }
+        let keep = self.keep().await;
+        self.catalog.prune(&self.store, keep).await
+    }
+
+    /// Each failed attempt can leave an object, so this cannot wait for a successful backup.
+    async fn prune_failed(&mut self) {
+        let keep = self.keep().await;
+        if let Err(error) = self.catalog.prune_failed(&self.store, keep).await {
+            tracing::warn!(cluster = self.owner.cluster, %error, "failed uploads are not deleted");
+        }
+    }
+
+    /// `spec.backup.keep`, or zero if nothing may be deleted now. After a restore, the older objects
+    /// may hold the only copy of the lost data.
+    async fn keep(&self) -> usize {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let current = super::reread(self.ctx, self.cluster).await.ok().flatten();
         if current.is_none_or(|current| current.spec.backup != self.cluster.spec.backup) {
-            return Ok(());
+            return 0;
         }
         if let Err(hold) = restore::check(self.ctx, &namespace, &self.owner.cluster).await {
             tracing::info!(cluster = self.owner.cluster, %hold, "old backups are not pruned");
-            return Ok(());
+            return 0;
         }
-        self.catalog
-            .prune(&self.store, self.spec.keep.try_into().unwrap_or(0))
-            .await
+        self.spec.keep.try_into().unwrap_or(0)
     }
 }
 
