@@ -1,6 +1,7 @@
-//! The TalosOperation controller: runs each operation, and deletes generated ones some days after they end.
+//! The TalosOperation controller: runs each operation, and deletes it some days after it ends.
 
 pub(super) mod admission;
+mod retention;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,6 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 use ichor_api::{TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::Api;
 use kube::runtime::controller::Controller;
 
 use self::admission::Verdict;
@@ -22,10 +22,8 @@ use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::rollout;
 use crate::runtime::context::Context;
-use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::is_not_found;
 use crate::runtime::time;
-use crate::runtime::time::elapsed;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
@@ -99,7 +97,7 @@ async fn reconcile(
     }
     if !begun && operation.phase().is_over() {
         ctx.forget(&uid);
-        return Ok(tidy(&ctx, &operation).await?);
+        return Box::pin(retention::expire(&ctx, &operation)).await;
     }
     // A user can add the finalizer to an operation that has nothing to clean up.
     if begun && (operation.spec.etcd_snapshot.is_some() || was_declined(&operation)) {
@@ -138,33 +136,6 @@ async fn reconcile(
         ctx.forget(&uid);
     }
     Ok(outcome.requeue())
-}
-
-/// Deletes a finished operation after its retention period, or returns the time left. Explicitly
-/// named operations are kept: GitOps could recreate one and reboot the machine again.
-async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Duration>, kube::Error> {
-    let meta = &operation.metadata;
-    let status = operation.status.as_ref();
-    let ended = status.and_then(|s| s.finished_at.as_ref());
-    let Some(ended) = ended.or(meta.creation_timestamp.as_ref()) else {
-        return Ok(None);
-    };
-    if meta.generate_name.is_none() {
-        return Ok(None);
-    }
-    let age = elapsed(ended);
-    let left = ctx.settings.keep_operations.saturating_sub(age);
-    if !left.is_zero() {
-        return Ok(Some(left));
-    }
-    let namespace = meta.namespace.as_deref().unwrap_or_default();
-    let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), namespace);
-    let params = delete_by_uid(meta.uid.clone());
-    let name = meta.name.as_deref().unwrap_or_default();
-    match api.delete(name, &params).await {
-        Err(error) if !is_not_found(&error) => Err(error),
-        _ => Ok(None),
-    }
 }
 
 /// Reconciles operations for one term of leadership.

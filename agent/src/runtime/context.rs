@@ -190,6 +190,7 @@ impl Context {
     pub fn forget(&self, uid: &str) {
         locked(&self.deaths).forget(uid);
         self.waiters().forget(uid);
+        locked(&self.looks).remove(uid);
         self.states.forget(uid);
     }
 

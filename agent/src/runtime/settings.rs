@@ -36,6 +36,9 @@ macro_rules! settings {
             /// Disk space that a backup can use in the temporary directory, in MiB. It needs the size of the etcd database plus its compressed size.
             #[arg(long, value_name = "MIB", default_value_t = BACKUP_SPOOL_MIB)]
             pub backup_spool_mib: u32,
+            /// Also delete finished TalosOperations that have an explicit name after --keep-operations, unless Argo CD, Flux, Helm or another object owns them. Applying a deleted operation again runs it again.
+            #[arg(long)]
+            pub delete_named_operations: bool,
             $($(#[doc = $doc])+
             #[arg(long, value_parser = duration, default_value = $default, help_heading = "Durations")]
             pub $field: Duration,)+
@@ -92,6 +95,7 @@ macro_rules! settings {
                 Self {
                     divide_durations: 1,
                     backup_spool_mib: BACKUP_SPOOL_MIB,
+                    delete_named_operations: false,
                     $($field: duration($default).unwrap_or_default(),)+
                 }
             }
@@ -164,7 +168,7 @@ settings! {
     configuration_boot: "300s",
     /// How long a drain waits for the standby replica of the agent to become Ready on another Node.
     standby_wait: "120s",
-    /// Time to keep a finished TalosOperation that `kubectl ichor` created.
+    /// Time to keep a finished TalosOperation that has a generated name, as those of `kubectl ichor` and the agent do.
     keep_operations: "168h",
     /// Maximum time that the deletion of a TalosCluster waits for removals whose machines have already left etcd.
     teardown_wait: "1200s",

@@ -13,6 +13,7 @@ mod observe;
 mod patches;
 mod reboots;
 mod removal;
+mod retention;
 mod steps;
 mod teardown;
 mod unattended;

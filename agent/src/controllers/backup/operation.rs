@@ -163,5 +163,9 @@ async fn report(
         status.backup = backup;
     })
     .await?;
+    if phase.is_over() {
+        // The operation may be deleted before its next reconcile.
+        ctx.forget(&operation.uid().unwrap_or_default());
+    }
     Ok(true)
 }
