@@ -50,6 +50,8 @@ pub struct AgentOptions {
     pub program: PathBuf,
     /// Additional arguments for `ichor-agent run`.
     pub args: Vec<String>,
+    /// Whether to log every reconcile.
+    pub log_reconciles: bool,
     /// URL of the API server, as the agent sees it: the fault proxy.
     pub api_server: String,
     /// The API server's CA certificate, in PEM.
@@ -88,6 +90,9 @@ pub struct AgentStatus {
     pub last_exit: Option<String>,
     /// Where it serves `/metrics`, `/livez` and `/readyz`.
     pub http: SocketAddr,
+    /// The webhook's port on 127.0.0.1.
+    #[serde(skip)]
+    pub webhook_port: u16,
 }
 
 /// The running agents. Dropping it kills them.

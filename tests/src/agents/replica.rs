@@ -106,12 +106,13 @@ impl Replica {
             .env("ICHOR_WARNING_TIMEOUT", "2s")
             .envs(self.env.clone())
             .env_remove("ICHOR_FAILPOINT");
-        // Tests count the reconciles in the log.
-        let level = std::env::var("ICHOR_LOG").unwrap_or_else(|_| "info".to_owned());
-        command.env(
-            "ICHOR_LOG",
-            format!("{level},ichor_agent::controllers=debug"),
-        );
+        if options.log_reconciles {
+            let level = std::env::var("ICHOR_LOG").unwrap_or_else(|_| "info".to_owned());
+            command.env(
+                "ICHOR_LOG",
+                format!("{level},ichor_agent::controllers=debug"),
+            );
+        }
         if let Some(point) = &self.failpoint {
             command.env("ICHOR_FAILPOINT", point);
         }
@@ -217,6 +218,7 @@ impl Replica {
             failpoint: self.failpoint.clone(),
             last_exit: self.last_exit.clone(),
             http: self.http,
+            webhook_port: self.webhook,
         }
     }
 }

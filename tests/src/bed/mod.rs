@@ -351,6 +351,7 @@ impl Bed {
             AgentOptions {
                 program: copy,
                 args: self.options.agent_args.clone(),
+                log_reconciles: self.options.log_reconciles,
                 api_server: self.proxy.url().to_owned(),
                 authority: self.plane.authority().pem(),
                 dir,

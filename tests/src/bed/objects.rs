@@ -213,7 +213,7 @@ pub(crate) async fn ensure(client: &Client, object: Value) -> Result<()> {
 
 /// Creates an object. Retries for a minute while a dependency is still starting (a webhook, a CRD,
 /// a namespace's controller).
-async fn create<K>(api: &Api<K>, object: Value, what: &str) -> Result<()>
+pub async fn create<K>(api: &Api<K>, object: Value, what: &str) -> Result<()>
 where
     K: kube::Resource + Clone + std::fmt::Debug + DeserializeOwned + serde::Serialize,
 {

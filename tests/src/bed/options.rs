@@ -52,6 +52,8 @@ pub struct BedOptions {
     pub agents: usize,
     /// Additional agent arguments (`--lease-duration=3s`, `--divide-durations=60`).
     pub agent_args: Vec<String>,
+    /// Whether the agents log every reconcile, so that tests can count them.
+    pub log_reconciles: bool,
     /// A prebuilt agent binary. Without one, the agent is built.
     pub agent_program: Option<PathBuf>,
     /// Features that the agent is built with, besides those of this workspace.
@@ -94,6 +96,7 @@ impl Default for BedOptions {
             etcd: EtcdMode::Separate,
             agents: 1,
             agent_args: Vec::new(),
+            log_reconciles: true,
             agent_program: None,
             agent_features: Vec::new(),
             agent_placement: AgentPlacement::Aside,

@@ -1,6 +1,7 @@
 //! Records the API requests that pass through the proxy.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use http::Method;
@@ -51,6 +52,7 @@ pub struct RequestCount {
 #[derive(Debug, Default)]
 pub struct RequestLog {
     requests: Mutex<Vec<ApiRequest>>,
+    total: AtomicU64,
 }
 
 impl RequestLog {
@@ -60,6 +62,12 @@ impl RequestLog {
             requests.drain(..KEPT / 4);
         }
         requests.push(request);
+        self.total.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of requests since the start, including those that were dropped or cleared.
+    pub fn total(&self) -> u64 {
+        self.total.load(Ordering::Relaxed)
     }
 
     /// A copy of all requests.

@@ -69,7 +69,7 @@ pub const TALOS_PORT: u16 = 50000;
 const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The maximum number of machines in a cluster's address range.
-const MOST: usize = 200;
+const MOST: usize = 240;
 
 /// The state shared by all machines of a cluster.
 struct Shared {

@@ -13,6 +13,7 @@ fn assert_prints(part: &str, rows: &[&str]) {
         String::from_utf8_lossy(&output.stderr),
     );
     assert!(output.status.success(), "{log}");
+    assert!(!table.contains("unfinished"), "{table}\n{log}");
     for row in rows {
         assert!(table.contains(row), "{row}: {table}");
     }
@@ -36,7 +37,9 @@ fn all_benchmarks_pass_their_own_checks() {
             "a repository of 3 files",
             "removal among 7 machines: API calls",
             "time relative to the ideal 0.6 s",
-            "resident memory",
+            "agent idle with 7 machines and 2 patches: resident memory",
+            "waiting for a window: CPU",
+            "leadership transitions",
             "extra agent memory",
             "reviews per second",
         ],

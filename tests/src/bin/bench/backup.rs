@@ -26,9 +26,12 @@ use serde_json::json;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 
 use crate::Size;
+use crate::process::Process;
 use crate::table::Row;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+const MB_PER_MIB: f64 = 1.048_576;
 
 pub async fn run(size: Size) -> ichor_tests::Result<Vec<Row>> {
     for program in ["zstd", "age"] {
@@ -46,19 +49,8 @@ pub async fn run(size: Size) -> ichor_tests::Result<Vec<Row>> {
 }
 
 async fn measure(bed: &Bed, size: Size) -> Result<Vec<Row>> {
-    let agents = bed.agents()?.status().await;
-    let pid = agents
-        .iter()
-        .find_map(|agent| agent.pid)
-        .ok_or("no agent is running")?;
-    let memory = |field: &str| -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let kibibytes = status
-            .lines()
-            .find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
-        Ok(kibibytes.unwrap_or_default().parse::<f64>()? * 1024.0 / 1e6)
-    };
-    let idle = memory("VmRSS:")?;
+    let agent = Process::agent(bed).await?;
+    let idle = agent.resident_mib()?;
     let backups = Backups::enable(bed).await?;
     let (file, mut rows) = (bed.state().join("large.snapshot"), Vec::new());
     bed.node("cp-1")?.replace_snapshot(Some(file.clone()));
@@ -85,13 +77,13 @@ async fn measure(bed: &Bed, size: Size) -> Result<Vec<Row>> {
                 unit: "s",
                 peer: Some(peer[1]),
                 ours: ours[1],
-                wanted: Some(1.5),
+                wanted: Some(if megabytes >= 1000 { 1.3 } else { 1.5 }),
             },
             Row {
                 what: format!("backup of {megabytes} MB: extra agent memory"),
                 unit: "MB",
                 peer: None,
-                ours: memory("VmHWM:")? - idle,
+                ours: (agent.peak_mib()? - idle) * MB_PER_MIB,
                 wanted: Some(32.0),
             },
         ]);

@@ -5,16 +5,20 @@ mod command;
 mod configuration;
 mod drain;
 mod padding;
+mod process;
 mod propose;
 mod removal;
 mod rollout;
+mod scale;
 mod status;
 mod table;
 mod webhook;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use ichor_tests::bed::BedOptions;
 use ichor_tests::error::BedError;
 use kube::api::{Api, PostParams};
 
@@ -70,6 +74,10 @@ enum Part {
     Rollout,
     /// Measure the idle agent's memory with 500 machines and 50 patches.
     Idle,
+    /// Compare the agent's cost with 20 and 200 approved machines, and 50 patches.
+    Machines(scale::Options),
+    /// Compare the rollouts of 50 and 500 patches to 30 approved machines.
+    Patches(scale::Options),
     /// Back up 100 MB and 1 GB, compared with a pipe through `zstd` and `age`.
     Backup,
     /// Admission reviews, and `override check` against `kubectl auth can-i`.
@@ -86,6 +94,8 @@ impl Part {
             Self::Removal,
             Self::Rollout,
             Self::Idle,
+            Self::Machines(scale::Options::default()),
+            Self::Patches(scale::Options::default()),
             Self::Backup,
             Self::Webhook,
         ]
@@ -100,10 +110,18 @@ impl Part {
             Self::Removal => removal::run(size).await,
             Self::Rollout => rollout::run(size).await,
             Self::Idle => removal::idle(size).await,
+            Self::Machines(options) => Box::pin(scale::machines::run(options, size)).await,
+            Self::Patches(options) => Box::pin(scale::patches::run(options, size)).await,
             Self::Backup => backup::run(size).await,
             Self::Webhook => webhook::run(size).await,
         }
     }
+}
+
+/// Uses the Node heartbeats of Kubernetes. Those of the tests would overload a large cluster.
+fn use_default_heartbeats(options: &mut BedOptions) {
+    options.kubelet.heartbeat = Duration::from_secs(10);
+    options.node_monitor_grace = Duration::from_secs(50);
 }
 
 async fn create<K>(api: &Api<K>, object: serde_json::Value) -> ichor_tests::Result<()>

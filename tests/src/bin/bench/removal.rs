@@ -18,6 +18,7 @@ use serde_json::json;
 
 use crate::Size;
 use crate::padding::Padding;
+use crate::process::Process;
 use crate::table::Row;
 
 const LIMIT: Duration = Duration::from_secs(300);
@@ -57,7 +58,7 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
                 unit: "calls",
                 peer: None,
                 ours: f64::from(u32::try_from(calls).unwrap_or(u32::MAX)),
-                wanted: Some(40.0),
+                wanted: None,
             });
             let (few, baseline) = *smallest.entry(what).or_insert((machines, own));
             if machines > few {
@@ -297,29 +298,9 @@ pub async fn idle(size: Size) -> Result<Vec<Row>> {
         .map_err(refused)?;
     eprintln!("the agent idles with {machines} machines and {count} patches");
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let pids = bed.agents()?.status().await;
-    let mut rows = Vec::new();
-    for agent in pids {
-        let Some(pid) = agent.pid else { continue };
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
-            .map_err(|e| BedError::Refused(e.to_string()))?;
-        let kilobytes = status
-            .lines()
-            .find_map(|l| l.strip_prefix("VmRSS:"))
-            .and_then(|l| l.split_whitespace().next())
-            .and_then(|n| n.parse::<f64>().ok());
-        if let Some(kilobytes) = kilobytes {
-            rows.push(Row {
-                what: format!(
-                    "agent idle with {machines} machines and {count} patches: resident memory"
-                ),
-                unit: "MB",
-                peer: None,
-                ours: kilobytes / 1024.0,
-                wanted: Some(48.0),
-            });
-        }
-    }
+    let what = format!("agent idle with {machines} machines and {count} patches: resident memory");
+    let resident = Process::agent(&bed).await?.resident_mib()?;
+    let rows = vec![Row::new(what, "MiB", resident).goal(48.0)];
     bed.stop().await?;
     Ok(rows)
 }

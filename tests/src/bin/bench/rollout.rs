@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::command::{kubectl, kubectl_drain};
 use crate::table::Row;
-use crate::{Size, create};
+use crate::{Size, create, use_default_heartbeats};
 
 const NAME: &str = "bench";
 
@@ -69,9 +69,7 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
         ..BedOptions::default()
     };
     options.timings.boot = scenario.boot;
-    // The defaults of Kubernetes.
-    options.kubelet.heartbeat = Duration::from_secs(10);
-    options.node_monitor_grace = Duration::from_secs(50);
+    use_default_heartbeats(&mut options);
     let bed = Bed::start(options).await?;
     deploy(&bed, &scenario).await?;
     eprintln!("Ichor reboots {workers} workers");
@@ -88,7 +86,7 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
             unit: "times",
             peer: None,
             ours: ours / ideal,
-            wanted: Some(1.3),
+            wanted: Some(1.1),
         },
         Row {
             what: format!("{what}: time (serial loop scaled from {sampled})"),

@@ -18,6 +18,43 @@ pub struct Row {
     pub wanted: Option<f64>,
 }
 
+impl Row {
+    /// An informational row without a baseline.
+    pub fn new(what: String, unit: &'static str, ours: f64) -> Self {
+        Self {
+            what,
+            unit,
+            peer: None,
+            ours,
+            wanted: None,
+        }
+    }
+
+    pub fn against(self, baseline: f64) -> Self {
+        Self {
+            peer: Some(baseline),
+            ..self
+        }
+    }
+
+    pub fn goal(self, limit: f64) -> Self {
+        Self {
+            wanted: Some(limit),
+            ..self
+        }
+    }
+
+    /// Discards the value if the measured work did not finish, so that it cannot meet the goal.
+    pub fn finished(self, is_finished: bool) -> Self {
+        let ours = if is_finished {
+            self.ours
+        } else {
+            f64::INFINITY
+        };
+        Self { ours, ..self }
+    }
+}
+
 /// Formats `rows` as aligned text, with each ratio and whether it meets its target.
 pub fn render(rows: &[Row]) -> String {
     let width = rows.iter().map(|r| r.what.chars().count()).max();
@@ -28,7 +65,9 @@ pub fn render(rows: &[Row]) -> String {
     );
     for row in rows {
         let figure = |value: f64| match row.unit {
-            "calls" => format!("{value:.0} {}", row.unit),
+            _ if value.is_infinite() => "unfinished".to_owned(),
+            "" | "calls" => format!("{value:.0} {}", row.unit),
+            "cores" => format!("{value:.4} {}", row.unit),
             _ => format!("{value:.2} {}", row.unit),
         };
         let peer = row.peer.map_or("-".to_owned(), figure);
@@ -38,11 +77,14 @@ pub fn render(rows: &[Row]) -> String {
             "{:width$}  {peer:>12}  {:>12}  {:>6}  {:>6}{}",
             row.what,
             figure(row.ours),
-            ratio.map_or("-".to_owned(), |r| format!("{r:.3}")),
+            ratio
+                .filter(|r| r.is_finite())
+                .map_or("-".to_owned(), |r| format!("{r:.3}")),
             row.wanted.map_or("-".to_owned(), |w| format!("{w}")),
             match row.wanted {
-                Some(wanted) if ratio.unwrap_or(row.ours) > wanted => "  missed",
-                _ => "",
+                Some(wanted) if ratio.unwrap_or(row.ours) <= wanted => "  met",
+                Some(_) => "  missed",
+                None => "",
             }
         );
     }
@@ -69,6 +111,24 @@ mod tests {
             "{text}"
         );
         assert!(lines[2].ends_with("missed"), "{text}");
+    }
+
+    #[test]
+    fn unfinished_work_misses_its_goal() {
+        let row = Row::new("rollout".to_owned(), "s", 1.0).goal(2.0);
+        let text = render(&[
+            row.clone().finished(true),
+            row.clone().finished(false),
+            row.against(f64::INFINITY).finished(false),
+        ]);
+        let lines: Vec<_> = text.lines().collect();
+        assert!(lines[1].ends_with("met"), "{text}");
+        for line in &lines[2..] {
+            assert!(
+                line.contains("unfinished") && line.ends_with("missed"),
+                "{text}"
+            );
+        }
     }
 
     #[test]
