@@ -72,6 +72,8 @@ pub struct OperationState {
     pub writing: Mutex<()>,
     /// Tells the runner that a machine has taken its slot, so that the next one can be considered.
     pub started: Notify,
+    /// Tells a runner that is busy with other machines that the cluster lock may be free.
+    pub unlocked: Notify,
     /// The machines that have passed a Talos upgrade's preflight. Each is checked again at its turn.
     pub preflighted: Mutex<HashSet<String>>,
     pub manifests: Mutex<Option<AppliedManifests>>,
@@ -188,6 +190,7 @@ impl Context {
             sharers: Slot::default(),
             writing: Mutex::default(),
             started: Notify::new(),
+            unlocked: Notify::new(),
             preflighted: Mutex::default(),
             manifests: Mutex::default(),
             backup: Mutex::default(),

@@ -57,7 +57,14 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let Some(own) = own else {
         return Ok(None);
     };
-    let cluster = Box::pin(observing::update(ctx, clusters.swap_remove(own))).await?;
+    let cluster = clusters.swap_remove(own);
+    let observed = cluster.status.as_ref().and_then(|s| s.observed_generation);
+    let is_edited = observed != cluster.metadata.generation;
+    let cluster = Box::pin(observing::update(ctx, cluster)).await?;
+    if is_edited {
+        // The edit may have opened a maintenance window or ended a pause.
+        ctx.wake_operations(&namespace, &name);
+    }
     if cluster.is_being_deleted() {
         if !cluster.has_finalizer() {
             return Ok(None);
@@ -81,8 +88,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             cluster
         }
     };
-    let machines = ctx.reader.machines_of(&namespace, &name).await?;
-    let machines = with_taken_back(&cluster, &machines);
+    let machines = with_taken_back(&cluster, &ctx.reader.machines_of(&namespace, &name).await?);
     let ((observation, credentials), restored) = tokio::join!(
         look(ctx, &cluster, &machines),
         Box::pin(RestoreCheck::read(ctx, &cluster, &machines))

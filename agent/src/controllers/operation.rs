@@ -118,7 +118,13 @@ async fn reconcile(
         }
     }
     if operation.spec.etcd_snapshot.is_some() {
-        return super::backup::operation::run(&ctx, &operation).await;
+        let again = super::backup::operation::run(&ctx, &operation).await?;
+        if operation.is_automatic() {
+            // An upgrade waits for this backup.
+            let namespace = meta.namespace.as_deref().unwrap_or_default();
+            ctx.wake_operations(namespace, &operation.spec.cluster_ref.name);
+        }
+        return Ok(again);
     }
     let mut operation = operation.as_ref().clone();
     if !begun {

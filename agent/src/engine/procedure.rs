@@ -1,12 +1,14 @@
 //! The loop that runs every procedure: observe, decide, and execute one step.
 
+use std::time::Duration;
+
 use super::Outcome;
 use super::steps::Run;
 use crate::cluster::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 
-/// After this many passes without a wait, a procedure returns to its controller.
+/// After this many passes, a procedure returns to its controller.
 const PASS_LIMIT: usize = 64;
 
 /// Disruptive work on one machine.
@@ -63,9 +65,10 @@ pub async fn drive<P: Procedure>(
     run: &mut Run<P::State>,
 ) -> Result<Outcome, PassError> {
     let mut previous: Option<Box<P::Observed>> = None;
+    let began = ctx.clock.now();
     for _ in 0..PASS_LIMIT {
         if ctx.stopping.is_cancelled() {
-            break;
+            return Ok(Outcome::After(ctx.settings.retry));
         }
         if !run.lock.is_held() {
             if run.lock.held.take().is_some() {
@@ -95,7 +98,13 @@ pub async fn drive<P: Procedure>(
             Err(error) => return Err(error),
         }
     }
-    Ok(Outcome::After(ctx.settings.retry))
+    // Only a busy loop needs a delay. Passes that have taken this long were polling.
+    let has_waited = ctx.clock.now().saturating_sub(began) >= ctx.settings.retry;
+    Ok(Outcome::After(if has_waited {
+        Duration::ZERO
+    } else {
+        ctx.settings.retry
+    }))
 }
 
 #[cfg(test)]
@@ -150,7 +159,7 @@ mod tests {
         Err(kube::Error::Api(Box::new(status)).into())
     }
 
-    const LATER: Option<Outcome> = Some(Outcome::After(std::time::Duration::from_secs(30)));
+    const LATER: Option<Outcome> = Some(Outcome::After(Duration::from_secs(30)));
 
     #[tokio::test]
     async fn a_conflict_is_decided_again_and_any_other_error_is_returned() {

@@ -24,6 +24,7 @@ use crate::runtime::context::Context;
 use crate::runtime::waiters::{Priority, Ticket};
 use crate::state::{EngineState, MachineState, Slot, TargetState};
 use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
 use ichor_rules::{Check, Rule};
 
 /// Exclusive access to an operation's in-memory state, for one reconcile.
@@ -282,6 +283,23 @@ impl<S: Send + Sync> Run<S> {
         Ok(Outcome::After(
             self.backoff.next(&ctx.settings, ctx.clock.now()),
         ))
+    }
+
+    /// When to check again, if `reason` usually means that another machine is still recovering.
+    pub fn await_recovery(&mut self, ctx: &Context, reason: Reason) -> Option<Outcome> {
+        let is_recovery = matches!(
+            reason,
+            Reason::OtherMayLeave
+                | Reason::EtcdUnhealthy
+                | Reason::ComponentNotReady
+                | Reason::OutcomeUnknown
+        );
+        is_recovery.then(|| {
+            Outcome::After(
+                self.backoff
+                    .next_for_recovery(&ctx.settings, ctx.clock.now()),
+            )
+        })
     }
 
     /// Reports what the work waits for, then keeps or releases the lock.

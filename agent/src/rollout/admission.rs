@@ -1,14 +1,15 @@
 //! Asks the scheduler and the gates whether a machine of a rollout may start.
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, NODE_READY};
+use ichor_api::operation::OperationMachine;
 use ichor_api::{TalosCluster, TalosOperation};
 use kube::{Client, ResourceExt as _};
 
 use super::gates;
-use super::progress::skip_advice;
+use super::progress::{entries, is_active, skip_advice};
 use super::schedule::{Health, Schedule, Start, Wait};
-use super::survey::Reads;
-use super::survey::Survey;
+use super::survey::{Reads, Survey, may_repair};
+use crate::cluster::status::is_true;
 use crate::engine::Blocked;
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -28,10 +29,12 @@ impl<'a> Admission<'a> {
     pub async fn read(
         ctx: &Context,
         cluster: &'a TalosCluster,
+        operation: &TalosOperation,
         reads: Reads,
     ) -> Result<Self, Blocked> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let mut survey = Survey::watched(ctx, &namespace, &name);
+        survey.expect_reboots(operation);
         let managed = survey.read_nodes(ctx, cluster, reads).await?;
         Ok(Self {
             survey,
@@ -116,18 +119,34 @@ impl<'a> Admission<'a> {
     }
 }
 
+/// Refuses without any request while the schedule blocks all machines of the rollout.
+pub fn check_schedule(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    survey: &Survey,
+) -> Result<(), Blocked> {
+    let may_proceed = |entry: &OperationMachine| {
+        let is_ready = survey
+            .machine(&entry.name)
+            .is_some_and(|machine| is_true(machine, NODE_READY));
+        is_active(entry) || (!entry.phase.is_over() && !is_ready && may_repair(operation))
+    };
+    if !super::requests::obeys_schedule(operation) || entries(operation).iter().any(may_proceed) {
+        return Ok(());
+    }
+    gates::schedule(cluster, time::now()).map_err(|closed| {
+        ctx.waiters().forget(&operation.uid().unwrap_or_default());
+        missed_windows(operation, closed)
+    })
+}
+
 fn refusal(operation: &TalosOperation, wait: &Wait) -> Blocked {
     let reason = match wait {
         Wait::Held(_) => Reason::RolloutPaused,
         Wait::Yielded(_) => Reason::Yielded,
         Wait::Delay(_) => Reason::Delay,
-        Wait::Full(_)
-            if !super::progress::entries(operation)
-                .iter()
-                .any(super::progress::is_active) =>
-        {
-            Reason::Queued
-        }
+        Wait::Full(_) if !entries(operation).iter().any(is_active) => Reason::Queued,
         Wait::ZeroLimit | Wait::Full(_) | Wait::Unavailable(_) => Reason::MaxUnavailable,
         _ => Reason::Queued,
     };
@@ -142,7 +161,7 @@ fn refusal(operation: &TalosOperation, wait: &Wait) -> Blocked {
 
 /// A drain that was still blocked at the end of two windows needs a person.
 fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
-    let mut entries = super::progress::entries(operation).iter();
+    let mut entries = entries(operation).iter();
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
         Some(machine) if closed.reason == Reason::WindowClosed => Blocked {
             reason: BlockedReason::DrainFailed.into(),

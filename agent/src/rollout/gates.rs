@@ -13,7 +13,7 @@ use std::time::Duration;
 pub use health::health_checks;
 pub use placement::{agent_nodes, zone};
 pub use storage::Storage;
-pub use windows::schedule;
+pub use windows::{next_opening, schedule};
 pub use workloads::{Replacements, replacements, workloads_on};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -124,7 +124,7 @@ impl Rollout for Member {
             None => (Reason::Drain, "draining the Node"),
         };
         let checked = async {
-            let mut admission = Admission::read(ctx, cluster, Reads::Direct).await?;
+            let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
             let start = admission.check(ctx, operation, at).await?;
             let is_ungated = &target_state(ctx, subject).is_ungated;
             is_ungated.store(start == Start::Repair, Ordering::Relaxed);
@@ -187,7 +187,8 @@ impl Rollout for Member {
         } else {
             Reads::Cached
         };
-        let admission = match Admission::read(ctx, subject.cluster?, reads).await {
+        let admission = match Admission::read(ctx, subject.cluster?, subject.operation, reads).await
+        {
             Ok(admission) => admission,
             Err(refusal) => return Some(refusal.message),
         };
@@ -221,6 +222,13 @@ impl Rollout for Member {
         let operation = subject.operation;
         if !operation.is_rollout() {
             return write(&ctx.client, operation, |status| apply(status, subject, new)).await;
+        }
+        if new.phase == OperationPhase::Complete
+            && new.reason != Reason::Skipped
+            && let Some(node) = subject.machine.and_then(|m| m.identity().node_name)
+            && let Some(uid) = subject.cluster.and_then(kube::ResourceExt::uid)
+        {
+            ctx.cluster_state(&uid).nodes.lock().await.note_ready(&node);
         }
         ledger::update(
             ctx,

@@ -1,5 +1,7 @@
 //! Runs a TalosOperation: directly for one machine, and as a rollout for several.
 
+use std::time::Duration;
+
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_lock::Operation;
 use ichor_machine_config::boot::is_reverting;
@@ -29,6 +31,11 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
         return Box::pin(targets::select(ctx, operation)).await;
     }
     let (holder, cluster) = (lock_operation(operation), &operation.spec.cluster_ref.name);
+    // Determined first, in case the window opens just after the pass has found it closed.
+    let opening = ctx
+        .watched_cluster(&holder.namespace, cluster)
+        .filter(|_| requests::obeys_schedule(operation))
+        .and_then(|cluster| gates::next_opening(&cluster, time::now()));
     let outcome = if let Some(node) = &operation.spec.node {
         let name = &node.machine_ref.name;
         let mut run = Run::of_target(ctx, holder.clone(), cluster, name, |s| &s.reboot).await;
@@ -40,6 +47,10 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
     } else {
         Box::pin(runner::run(ctx, holder.clone(), cluster)).await?
     };
+    if let (Outcome::After(delay), Some(opening)) = (outcome, opening) {
+        let closed_for = Duration::try_from(opening.duration_since(time::now()));
+        return Ok(Outcome::After(delay.min(closed_for.unwrap_or_default())));
+    }
     if outcome.requeue().is_some() {
         return Ok(outcome);
     }
@@ -120,6 +131,11 @@ pub async fn refusal(
 async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
     Box::pin(upgrade::record(ctx, operation)).await?;
     finalizers::set(&ctx.client, operation, names::OPERATION_FINALIZER, false).await?;
+    if operation.is_rollout() {
+        // The planner creates the operation for the next step.
+        let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
+        ctx.wake_cluster_now(namespace, &operation.spec.cluster_ref.name);
+    }
     Ok(Outcome::Done)
 }
 

@@ -12,13 +12,12 @@ use ichor_lock::Operation;
 use kube::{Client, ResourceExt as _};
 use tokio::task::{Id, JoinError, JoinSet};
 
-use super::admission::Admission;
+use super::admission::{Admission, check_schedule};
 use super::gates::{self, Replacements};
 use super::member::Member;
 use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
-use super::survey::Reads;
-use super::survey::Survey;
+use super::survey::{Reads, Survey, delay_left};
 use super::upgrade::{kubernetes, preflight};
 use super::{cancel, ledger, requests};
 use crate::cluster::error::PassError;
@@ -96,6 +95,7 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
         tokio::select! {
             Some(ended) = runner.tasks.join_next_with_id() => runner.note_end(ended),
             () = state.started.notified() => {}
+            () = state.unlocked.notified() => runner.due.clear(),
             () = tokio::time::sleep(pause) => {}
         }
         while let Some(ended) = runner.tasks.try_join_next_with_id() {
@@ -119,6 +119,39 @@ impl<'c> Runner<'c> {
     /// The interval between checks for a change that is expected soon.
     fn poll(&self) -> Duration {
         self.ctx.settings.retry / 6
+    }
+
+    /// How long to wait before asking again whether the next machine may start.
+    fn recheck_after(
+        &self,
+        reason: Reason,
+        operation: &TalosOperation,
+        cluster: Option<&TalosCluster>,
+    ) -> Duration {
+        let settings = &self.ctx.settings;
+        let finished = entries(operation)
+            .iter()
+            .filter_map(|m| m.finished_at.as_ref());
+        let mut ages = finished.map(time::elapsed);
+        match reason {
+            // An edit or an opening window wakes the operation earlier.
+            Reason::WindowClosed
+            | Reason::RolloutPaused
+            | Reason::DrainFailed
+            | Reason::ObserveMode => settings.retry,
+            // Another machine's drain can lower the number of Ready pods for a moment.
+            Reason::WorkloadsNotReady if ages.any(|age| age < self.poll()) => {
+                settings.wipe_poll / 4
+            }
+            Reason::WorkloadsNotReady => settings.wipe_poll,
+            Reason::Delay => {
+                let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
+                let left = ages.map(|age| delay_left(age, delay));
+                left.filter(|left| !left.is_zero())
+                    .fold(self.poll(), Duration::min)
+            }
+            _ => self.poll(),
+        }
     }
 
     fn is_running(&self, machine: &str) -> bool {
@@ -191,14 +224,7 @@ impl<'c> Runner<'c> {
                 self.spawn(&operation, machine);
             }
             if let Some(refusal) = proposal.refusal {
-                pause = match refusal.reason {
-                    Reason::WindowClosed
-                    | Reason::RolloutPaused
-                    | Reason::DrainFailed
-                    | Reason::ObserveMode => pause,
-                    Reason::WorkloadsNotReady => ctx.settings.wipe_poll,
-                    _ => self.poll(),
-                };
+                pause = self.recheck_after(refusal.reason, &operation, cluster.as_ref());
             }
         }
         let due = wanted.iter().filter_map(|machine| self.due.get(machine));
@@ -397,7 +423,8 @@ async fn propose(
             return Err(Blocked::observed(cluster));
         }
         preflight::check(ctx, operation, cluster, survey).await?;
-        Admission::read(ctx, cluster, Reads::Cached).await
+        check_schedule(ctx, operation, cluster, survey)?;
+        Admission::read(ctx, cluster, operation, Reads::Cached).await
     };
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,

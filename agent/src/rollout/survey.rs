@@ -40,6 +40,15 @@ pub enum Reads {
 #[derive(Default)]
 pub struct LastNodes(Option<(Duration, Nodes)>);
 
+impl LastNodes {
+    /// Records that a procedure has found `node` Ready, which makes a new list unnecessary.
+    pub(super) fn note_ready(&mut self, node: &str) {
+        if let Some((health, _)) = self.0.as_mut().and_then(|(_, nodes)| nodes.get_mut(node)) {
+            *health = Health::Available;
+        }
+    }
+}
+
 /// The machines of one cluster, by name.
 #[derive(Default)]
 pub struct Survey {
@@ -52,6 +61,8 @@ pub struct Survey {
     degraded: BTreeSet<String>,
     /// The Nodes that restart alone.
     alone: BTreeSet<String>,
+    /// The machines that the rollout is rebooting. No decision depends on their Nodes' health.
+    rebooting: BTreeSet<String>,
 }
 
 pub fn unreadable(error: &dyn std::error::Error) -> Blocked {
@@ -89,6 +100,14 @@ impl Survey {
         }
     }
 
+    /// Keeps the reboots of `operation` from invalidating the last list of Nodes.
+    pub fn expect_reboots(&mut self, operation: &TalosOperation) {
+        let rebooting = progress::names(progress::entries(operation), |entry| {
+            entry.phase == OperationPhase::Running && entry.boot_id.is_some()
+        });
+        self.rebooting = rebooting.into_iter().collect();
+    }
+
     /// Reads the Nodes, and returns the client of their cluster.
     pub async fn read_nodes(
         &mut self,
@@ -105,10 +124,11 @@ impl Survey {
         if let Some((at, nodes)) = &last.lock().await.0
             && reads == Reads::Cached
             && ctx.clock.now().saturating_sub(*at) < ctx.settings.observe_worker * 10
-            && self.machines().all(|m| {
+            && self.machines.iter().all(|(name, m)| {
                 let node = m.identity().node_name.and_then(|node| nodes.get(&node));
                 node.is_some_and(|(health, _)| *health == Health::Available)
                     == is_true(m, NODE_READY)
+                    || self.rebooting.contains(name)
             })
         {
             self.nodes = Some(nodes.clone());
@@ -265,9 +285,7 @@ impl Survey {
                 },
             ));
         }
-        let named = super::targets::is_named(operation);
-        if operation.spec.upgrade.is_some() && !named {
-            // A new version is no repair: it must not bypass the order, the window or the backup.
+        if !may_repair(operation) {
             for machine in machines
                 .iter_mut()
                 .filter(|m| m.health == Health::Unavailable)
@@ -278,7 +296,7 @@ impl Survey {
         Schedule {
             machines,
             limit: cluster.map_or(1, |cluster| self.limit(cluster)),
-            named,
+            named: super::targets::is_named(operation),
             hold: match requests::pause(operation, cluster) {
                 _ if operation.is_being_deleted() => Some(Hold::Canceled),
                 Some(Pause::AfterFailure) => Some(Hold::Failed),
@@ -297,12 +315,27 @@ impl Survey {
     }
 }
 
+/// Whether an unavailable machine starts as a repair. A new version is no repair: it must not bypass
+/// the order, the window or the backup.
+pub fn may_repair(operation: &TalosOperation) -> bool {
+    operation.spec.upgrade.is_none() || super::targets::is_named(operation)
+}
+
 /// Whether the machine's call got no response, and its outcome is still unknown.
 pub fn is_sending(entry: &OperationMachine) -> bool {
     entry.boot_id.is_none() && entry.reason == Reason::ComingBack.as_str()
 }
 
-/// Stored times are truncated to seconds, which must not shorten the delay.
+/// The rest of `delay`. Stored times are truncated to seconds, which must not shorten it.
+pub fn delay_left(healthy_for: Duration, delay: Duration) -> Duration {
+    if delay.is_zero() {
+        return Duration::ZERO;
+    }
+    delay
+        .saturating_add(Duration::from_secs(1))
+        .saturating_sub(healthy_for)
+}
+
 pub fn is_delaying(healthy_for: Duration, delay: Duration) -> bool {
-    healthy_for.saturating_sub(Duration::from_secs(1)) < delay
+    !delay_left(healthy_for, delay).is_zero()
 }

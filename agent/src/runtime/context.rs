@@ -223,13 +223,17 @@ impl Context {
             .get(&ObjectRef::new(name).within(namespace))
     }
 
+    /// One cluster as last watched.
+    pub fn watched_cluster(&self, namespace: &str, name: &str) -> Option<Arc<TalosCluster>> {
+        self.clusters
+            .get()?
+            .get(&ObjectRef::new(name).within(namespace))
+    }
+
     /// The cluster as last watched, if it was in `Observe` mode.
     pub fn observed_cluster(&self, namespace: &str, name: &str) -> Option<Arc<TalosCluster>> {
-        let cluster = self
-            .clusters
-            .get()?
-            .get(&ObjectRef::new(name).within(namespace));
-        cluster.filter(|cluster| cluster.is_observed())
+        self.watched_cluster(namespace, name)
+            .filter(|cluster| cluster.is_observed())
     }
 
     /// The cached patches of every cluster.
@@ -267,6 +271,7 @@ impl Context {
     pub fn wake_waiters(&self, namespace: &str, cluster: &str) {
         for waiter in self.waiters().to_wake(namespace, cluster) {
             if waiter.kind == "TalosOperation" {
+                self.operation_state(&waiter.uid).unlocked.notify_one();
                 let _ = self
                     .wake_operation
                     .send(ObjectRef::new(&waiter.name).within(namespace));
@@ -274,6 +279,17 @@ impl Context {
                 let _ = self
                     .wake
                     .send(ObjectRef::new(&waiter.name).within(namespace));
+            }
+        }
+    }
+
+    /// Requeues the unfinished operations of `cluster`, except backups.
+    pub fn wake_operations(&self, namespace: &str, cluster: &str) {
+        for operation in self.watched_operations(namespace, cluster) {
+            if !operation.phase().is_over() && operation.spec.etcd_snapshot.is_none() {
+                let _ = self
+                    .wake_operation
+                    .send(ObjectRef::from_obj(operation.as_ref()));
             }
         }
     }
@@ -308,13 +324,23 @@ impl Context {
             meta.generation, meta.annotations, meta.finalizers, meta.deletion_timestamp
         );
         let woken = locked(&self.woken).remove(&key);
+        let spacing = woken.then(|| {
+            let machines = self.watched_of(&key.0, &key.1);
+            // A removal is rare, and some of its steps wait for the cluster controller.
+            let size = if machines.iter().any(|m| m.is_being_deleted()) {
+                0
+            } else {
+                machines.iter().filter(|m| m.spec.approved).count()
+            };
+            wake_spacing(self.settings.observe, size)
+        });
         let now = self.clock.now();
         let mut looks = locked(&self.looks);
         let uid = meta.uid.clone().unwrap_or_default();
         let wait = looks
             .get(&uid)
             .filter(|look| look.as_what == as_what)
-            .and_then(|look| may_wait(look.at, now, self.settings.observe, woken));
+            .and_then(|look| may_wait(look.at, now, self.settings.observe, spacing));
         if wait.is_some() {
             if woken {
                 // Keep the wake-up pending.
@@ -326,7 +352,16 @@ impl Context {
         None
     }
 
-    /// Requeues `cluster` immediately.
+    /// Like [`Self::wake_cluster`], but without the minimum interval. Use it only if work is waiting.
+    pub fn wake_cluster_now(&self, namespace: &str, cluster: &str) {
+        let watched = self.watched_cluster(namespace, cluster);
+        if let Some(uid) = watched.as_ref().and_then(|c| c.metadata.uid.as_ref()) {
+            locked(&self.looks).remove(uid);
+        }
+        self.wake_cluster(namespace, cluster);
+    }
+
+    /// Requeues `cluster`. Requests that follow each other closely share one reconcile.
     pub fn wake_cluster(&self, namespace: &str, cluster: &str) {
         locked(&self.woken).insert((namespace.to_owned(), cluster.to_owned()));
         let _ = self
@@ -340,10 +375,7 @@ impl Context {
         others.retain(|other| {
             unique::is_of_one_cluster(other, machine) && unique::older(other, machine)
         });
-        others
-            .iter()
-            .find_map(|other| unique::clash(std::slice::from_ref(other.as_ref()), machine))
-            .map(|clash| clash.with)
+        unique::clash(others.iter().map(AsRef::as_ref), machine).map(|clash| clash.with)
     }
 
     /// The Lease that is the lock of `cluster`.
@@ -361,11 +393,27 @@ impl Context {
 /// s). User changes are not delayed.
 const LOOKS_APART: u32 = 6;
 
-/// How long to defer reconciling an unchanged cluster; `None` means reconcile now. A removal takes
-/// the lock, changes etcd and releases the lock within seconds, and one reconcile covers all three.
-fn may_wait(last: Duration, now: Duration, observe: Duration, woken: bool) -> Option<Duration> {
-    let (due, early) = if woken {
-        (last + observe / LOOKS_APART, Duration::ZERO)
+/// How many machines add one step to the minimum time between reconciles of their cluster.
+const MACHINES_PER_STEP: usize = 32;
+
+/// The minimum time between reconciles of a woken cluster. Each reconcile lists all machines, and a
+/// rollout wakes the cluster for each machine, so a constant interval would make the cost quadratic.
+fn wake_spacing(observe: Duration, machines: usize) -> Duration {
+    let steps = u32::try_from(machines.div_ceil(MACHINES_PER_STEP)).unwrap_or(u32::MAX);
+    observe / LOOKS_APART * steps.clamp(1, LOOKS_APART)
+}
+
+/// How long to defer reconciling an unchanged cluster; `None` means reconcile now. `spacing` is set
+/// if the cluster was woken. A removal takes the lock, changes etcd and releases the lock within
+/// seconds, and one reconcile covers all three.
+fn may_wait(
+    last: Duration,
+    now: Duration,
+    observe: Duration,
+    spacing: Option<Duration>,
+) -> Option<Duration> {
+    let (due, early) = if let Some(spacing) = spacing {
+        (last + spacing, Duration::ZERO)
     } else {
         // A requeue can fire slightly early or late.
         (last + observe, observe / 20)
@@ -392,12 +440,19 @@ mod tests {
     #[test]
     fn woken_cluster_is_reconciled_after_a_sixth_of_the_interval() {
         let s = Duration::from_secs;
-        let at = |now, woken| may_wait(s(100), s(now), s(30), woken);
+        let spacing = wake_spacing(s(30), 6);
+        let at = |now, woken: bool| may_wait(s(100), s(now), s(30), woken.then_some(spacing));
         assert_eq!(at(101, true), Some(s(4)));
         assert_eq!(at(105, true), None);
         assert_eq!(at(101, false), Some(s(29)));
         // The periodic requeue fires a second early.
         assert_eq!(at(129, false), None);
         assert_eq!(at(130, false), None);
+    }
+
+    #[test]
+    fn larger_cluster_is_woken_less_often() {
+        let spacing = |machines| wake_spacing(Duration::from_secs(30), machines).as_secs();
+        assert_eq!([0, 32, 33, 100, 1000].map(spacing), [5, 5, 10, 20, 30]);
     }
 }

@@ -94,7 +94,10 @@ impl UpgradeComponents<'_> {
                 run.release(ctx).await;
                 return Ok(Outcome::After(ctx.settings.retry / 3));
             }
-            Step::Block(why) => Report::Blocked(why),
+            Step::Block(why) => {
+                outcome = run.await_recovery(ctx, why.reason).unwrap_or(outcome);
+                Report::Blocked(why)
+            }
             Step::Pause(why) => Report::Paused(why),
             Step::GiveUp(why) => {
                 let (limit, talosctl) =

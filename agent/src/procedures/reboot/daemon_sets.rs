@@ -18,7 +18,9 @@ use super::decide::DaemonSetFact;
 use super::observe::Observed;
 use super::state::State;
 use crate::drain::{self, DrainError};
+use crate::engine;
 use crate::engine::drain::limits;
+use crate::engine::steps::next_probe;
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, minutes};
@@ -78,6 +80,24 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
         Err(error) => (wait.unreadable(&error), entry.daemon_sets.clone()),
     };
     (observed.snapshot.daemon_sets, observed.lost) = (fact, lost);
+}
+
+/// Reads only the Node's pods until the state of the DaemonSets changes, or a full pass is due.
+pub(super) async fn poll(
+    ctx: &Context,
+    state: &mut State,
+    observed: &mut Observed,
+) -> engine::Outcome {
+    let before = observed.snapshot.daemon_sets.clone();
+    // The first pass returns to the runner, which then releases its share of the lock.
+    if !observed.snapshot.recovered || !matches!(before, DaemonSetFact::Starting(_)) {
+        return engine::Outcome::After(ctx.settings.wipe_poll * 2);
+    }
+    let began = ctx.clock.now();
+    while observed.snapshot.daemon_sets == before && next_probe(ctx, began).await {
+        Box::pin(observe(ctx, state, observed)).await;
+    }
+    engine::Outcome::Again
 }
 
 async fn pods(ctx: &Context, observed: &Observed) -> Result<Vec<Pod>, DrainError> {

@@ -20,7 +20,7 @@ use crate::cluster::facts::{Answer, TargetFact};
 use crate::cluster::probe::{look, node_fact};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
-use crate::engine::rollout::{Progress, Rollout};
+use crate::engine::rollout::{BootOutcome, Progress, Rollout};
 use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
 use crate::runtime::context::Context;
@@ -126,7 +126,8 @@ async fn execute(
             .await
         }
         Step::Blocked { reason, message } => {
-            block(ctx, run, observed, Pending, reason.into(), &message).await
+            let outcome = block(ctx, run, observed, Pending, reason.into(), &message).await?;
+            Ok(run.await_recovery(ctx, reason.into()).unwrap_or(outcome))
         }
         Step::Pause { reason, message } => {
             block(ctx, run, observed, Paused, reason.into(), &message).await
@@ -256,10 +257,7 @@ async fn execute(
                 None,
             );
             run.wait(ctx, status, WhileWaiting::Release).await?;
-            let pause = observed.snapshot.away / 50;
-            Ok(Outcome::After(
-                pause.max(ctx.settings.wipe_poll * 2).min(retry),
-            ))
+            Ok(Box::pin(daemon_sets::poll(ctx, &mut run.state, observed)).await)
         }
         Step::UncordonWhilePaused => {
             undo_cordon(observed).await?;
@@ -408,9 +406,12 @@ async fn await_boot(ctx: &Context, observed: &Observed, left: &str) -> Outcome {
     if matches!(&snapshot.seen, Seen::Machine(answer) if runs(answer))
         && snapshot.node_ready == Some(true)
     {
-        // Only a full pass checks the etcd member.
-        let pause = snapshot.away / 10;
-        let pause = pause.clamp(ctx.settings.wipe_poll, Duration::from_secs(5));
+        // Only a full pass checks the etcd member and the static pods.
+        let pause = match snapshot.boot {
+            // Each pass also reconciles the machine.
+            BootOutcome::Verifying(_) => ctx.settings.wipe_poll * 2,
+            _ => ctx.settings.wipe_poll,
+        };
         tokio::time::sleep(pause).await;
         return Outcome::Again;
     }

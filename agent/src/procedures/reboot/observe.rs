@@ -108,17 +108,22 @@ pub(super) async fn observe(
     let operation = operation
         .filter(|found| found.metadata.uid.as_ref() == Some(&run.operation.uid))
         .ok_or(PassError::Gone)?;
-    let machines = machines::for_reboot(ctx, namespace, cluster_name, name).await?;
-    let machine = machines
-        .iter()
-        .find(|m| m.metadata.name.as_deref() == Some(name))
-        .cloned();
     let entry = operation
         .status
         .as_ref()
         .and_then(|s| s.machines.iter().find(|m| m.name == name));
     let left_boot = entry.and_then(|m| m.boot_id.clone());
     let recovered = entry.is_some_and(|m| m.recovered_at.is_some());
+    // Only the checks before the call can depend on other workers.
+    let machines = if left_boot.is_some() {
+        machines::related(ctx, namespace, cluster_name, name).await?
+    } else {
+        machines::for_reboot(ctx, namespace, cluster_name, name).await?
+    };
+    let machine = machines
+        .iter()
+        .find(|m| m.metadata.name.as_deref() == Some(name))
+        .cloned();
 
     // The final check before a call also appears to have no lock.
     let asks = left_boot.is_none() && (!run.lock.is_held() || run.state.contested);

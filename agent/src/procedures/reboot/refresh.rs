@@ -16,23 +16,30 @@ pub(super) async fn statuses(ctx: &Context, observed: &Observed) {
     let (Some(machine), Some(cluster)) = (&observed.machine, &observed.cluster) else {
         return;
     };
-    if is_reported(machine, cluster) {
-        return;
-    }
+    let mut stale = Stale::of(machine, cluster);
     let namespace = cluster.namespace().unwrap_or_default();
     let (machine_name, cluster_name) = (machine.name_any(), cluster.name_any());
     let catch_up = async {
-        loop {
-            ctx.wake(machine);
-            ctx.wake_cluster(&namespace, &cluster_name);
-            tokio::time::sleep(ctx.settings.wipe_poll).await;
-            let read = tokio::try_join!(
-                ctx.reader.get(&namespace, &machine_name),
-                ctx.reader.get(&namespace, &cluster_name)
-            );
-            if matches!(read, Ok((Some(machine), Some(cluster))) if is_reported(&machine, &cluster))
-            {
-                return;
+        while stale.any() {
+            if stale.machine {
+                ctx.wake(machine);
+            }
+            if stale.cluster {
+                ctx.wake_cluster_now(&namespace, &cluster_name);
+            }
+            // The next machine waits for this, and a reconcile usually takes a fraction of a second.
+            for divisor in [8, 8, 4, 2] {
+                tokio::time::sleep(ctx.settings.wipe_poll / divisor).await;
+                let read = tokio::try_join!(
+                    ctx.reader.get(&namespace, &machine_name),
+                    ctx.reader.get(&namespace, &cluster_name)
+                );
+                if let Ok((Some(machine), Some(cluster))) = read {
+                    stale = Stale::of(&machine, &cluster);
+                }
+                if !stale.any() {
+                    break;
+                }
             }
         }
     };
@@ -40,10 +47,23 @@ pub(super) async fn statuses(ctx: &Context, observed: &Observed) {
     ctx.stopping.run_until_cancelled(bounded).await;
 }
 
-fn is_reported(machine: &TalosMachine, cluster: &TalosCluster) -> bool {
-    let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
-    let mut members = etcd.iter().flat_map(|etcd| &etcd.members);
-    is_true(machine, READY)
-        && machine.unready_control_plane().is_none()
-        && members.all(|member| member.healthy || member.machine != machine.metadata.name)
+/// Which statuses still report the machine as unhealthy.
+struct Stale {
+    machine: bool,
+    cluster: bool,
+}
+
+impl Stale {
+    fn of(machine: &TalosMachine, cluster: &TalosCluster) -> Self {
+        let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
+        let mut members = etcd.iter().flat_map(|etcd| &etcd.members);
+        Self {
+            machine: !is_true(machine, READY) || machine.unready_control_plane().is_some(),
+            cluster: members.any(|m| !m.healthy && m.machine == machine.metadata.name),
+        }
+    }
+
+    fn any(&self) -> bool {
+        self.machine || self.cluster
+    }
 }

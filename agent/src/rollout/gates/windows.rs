@@ -38,6 +38,14 @@ pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Blocked> {
     Err(Blocked::new(WindowClosed, message))
 }
 
+/// The next time at which a window opens that is closed at `now`.
+pub fn next_opening(cluster: &TalosCluster, now: Timestamp) -> Option<Timestamp> {
+    let rollout = cluster.rollout();
+    let windows = rollout.windows.iter();
+    let openings = windows.filter_map(|window| closed_until(window, now).ok()?);
+    openings.map(|opening| opening.timestamp()).min()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -14,6 +14,7 @@ use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pendi
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::rollout::natural_order;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_k8s::reader::ReadError;
 use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -24,6 +25,7 @@ use crate::cluster::mode::{self, Admitted, Work};
 use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
+use crate::engine::steps::next_probe;
 use crate::procedures::kubernetes::components;
 use crate::rollout::progress::{self, describe, entry};
 use crate::rollout::{gates, requests};
@@ -50,6 +52,8 @@ struct Upgrade<'a> {
 enum Stop {
     #[error("{}", .0.message)]
     Blocked(Blocked),
+    #[error(transparent)]
+    Read(#[from] ReadError),
     #[error(transparent)]
     Write(#[from] kube::Error),
 }
@@ -81,30 +85,13 @@ pub async fn advance(
             "the upgrade ended early, because it is held or its target has changed".to_owned(),
         ),
         (Some(cluster), Ok(version)) => {
-            let all = ctx
-                .reader
-                .machines_of(
-                    &cluster.namespace().unwrap_or_default(),
-                    &cluster.name_any(),
-                )
-                .await?;
-            let mut machines: Vec<_> = all.iter().filter(|m| may_be_member(m)).cloned().collect();
-            machines.sort_by(|a, b| {
-                b.is_control_plane()
-                    .cmp(&a.is_control_plane())
-                    .then_with(|| natural_order(&a.name_any(), &b.name_any()))
-            });
             let mut upgrade = Upgrade {
                 ctx,
                 operation: operation.clone(),
                 cluster,
                 version,
-                machines,
-                removed: all
-                    .iter()
-                    .filter(|m| m.is_being_deleted())
-                    .cloned()
-                    .collect(),
+                machines: Vec::new(),
+                removed: Vec::new(),
             };
             return match ctx
                 .stopping
@@ -112,6 +99,7 @@ pub async fn advance(
                 .await
             {
                 Some(Ok(outcome)) => Ok(outcome),
+                Some(Err(Stop::Read(error))) => Err(error.into()),
                 Some(Err(Stop::Write(error))) => Err(error.into()),
                 Some(Err(Stop::Blocked(why))) => {
                     Ok(upgrade.report(Pending, why.reason, &why.message).await?)
@@ -169,6 +157,12 @@ impl Upgrade<'_> {
             return Ok(self.report(Paused, Reason::Held, &message).await?);
         }
         let step = operation.kubernetes_step();
+        if step == Preflight {
+            // The wait for a maintenance window needs no list of machines.
+            self.check_schedule()?;
+        }
+        self.read_machines().await?;
+        let operation = &self.operation;
         let mut from = status.kubernetes.unwrap_or_default().from;
         // Machines may have joined since the step began, or a user may have withdrawn a skip.
         let mut names = self.names(step);
@@ -184,7 +178,7 @@ impl Upgrade<'_> {
             ApiServer => Controllers,
             Controllers => Kubelet,
             Kubelet => Manifests,
-            Manifests => return Box::pin(self.apply_manifests()).await,
+            Manifests => return Box::pin(self.await_manifests()).await,
         };
         if next != step {
             if step <= ApiServer {
@@ -208,6 +202,37 @@ impl Upgrade<'_> {
         .await?;
         failpoint::hit("kubernetes-after-step");
         Ok(Outcome::Again)
+    }
+
+    async fn read_machines(&mut self) -> Result<(), ReadError> {
+        let (namespace, name) = (
+            self.cluster.namespace().unwrap_or_default(),
+            self.cluster.name_any(),
+        );
+        let all = self.ctx.reader.machines_of(&namespace, &name).await?;
+        self.machines = all.iter().filter(|m| may_be_member(m)).cloned().collect();
+        self.machines.sort_by(|a, b| {
+            b.is_control_plane()
+                .cmp(&a.is_control_plane())
+                .then_with(|| natural_order(&a.name_any(), &b.name_any()))
+        });
+        self.removed = all
+            .iter()
+            .filter(|m| m.is_being_deleted())
+            .cloned()
+            .collect();
+        Ok(())
+    }
+
+    /// Polls the workloads here, because each new pass would list all machines.
+    async fn await_manifests(&mut self) -> Result<Outcome, Stop> {
+        let began = self.ctx.clock.now();
+        loop {
+            let outcome = Box::pin(self.apply_manifests()).await?;
+            if outcome != Outcome::Again || !next_probe(self.ctx, began).await {
+                return Ok(outcome);
+            }
+        }
     }
 
     /// The machines that `step` changes.
@@ -267,11 +292,16 @@ impl Upgrade<'_> {
         })
     }
 
-    /// The gates of the steps that start no machine.
-    async fn pass_gates(&self) -> Result<Admitted, Blocked> {
+    fn check_schedule(&self) -> Result<(), Blocked> {
         if requests::obeys_schedule(&self.operation) {
             gates::schedule(self.cluster, time::now())?;
         }
+        Ok(())
+    }
+
+    /// The gates of the steps that start no machine.
+    async fn pass_gates(&self) -> Result<Admitted, Blocked> {
+        self.check_schedule()?;
         let namespace = self.cluster.namespace().unwrap_or_default();
         let admitted =
             mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;

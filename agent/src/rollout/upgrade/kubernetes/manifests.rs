@@ -34,6 +34,7 @@ fn failed(error: ManifestError) -> Blocked {
 }
 
 impl Upgrade<'_> {
+    /// Returns `Outcome::Again` while a workload is being updated.
     pub(super) async fn apply_manifests(&mut self) -> Result<Outcome, Stop> {
         let settings = &self.ctx.settings;
         let uid = self.operation.uid().unwrap_or_default();
@@ -57,7 +58,7 @@ impl Upgrade<'_> {
                 &format!("waiting for {workload}"),
             )
             .await?;
-            return Ok(Outcome::After(settings.wipe_poll * 2));
+            return Ok(Outcome::Again);
         }
         let problem = format!(
             "{workload} has made no progress for {}",

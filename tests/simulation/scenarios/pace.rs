@@ -1,0 +1,155 @@
+//! How soon a rollout continues with the default durations, and what it reads while it waits.
+
+use std::time::Duration;
+
+use ichor_agent::Settings;
+use serde_json::{Value, json};
+
+use super::{closed_window, scenario, scenario_with};
+use crate::api::resources::{DAEMON_SET, MACHINE, NODE, OPERATION, POD};
+use crate::api::{items, text};
+use crate::clock;
+use crate::world::Topology::{self, Dedicated, Single};
+use crate::world::{World, workload};
+
+/// The longest time between a condition and the step that waits for it.
+const PROMPT: Duration = Duration::from_secs(3);
+
+/// Unlike [`scenario`], keeps the default polling interval.
+fn with_defaults(topology: Topology, test: impl AsyncFnOnce(&World) + Send) {
+    scenario_with(
+        topology,
+        |_, settings| *settings = Settings::default(),
+        test,
+    );
+}
+
+/// Waits for `holds`, and returns how long that took.
+async fn time_until(holds: impl Fn() -> bool) -> Duration {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let began = tokio::time::Instant::now();
+    let limit = Duration::from_mins(2);
+    tokio::time::timeout(limit, wait).await.unwrap();
+    began.elapsed()
+}
+
+async fn assert_within(limit: Duration, holds: impl Fn() -> bool) {
+    let gap = time_until(holds).await;
+    assert!(gap <= limit, "the next step began after {gap:?}");
+}
+
+fn upgrades() -> [Value; 2] {
+    [
+        json!({"talos": {"version": "v1.14.2"}}),
+        json!({"kubernetes": {"version": "v1.36.4"}}),
+    ]
+}
+
+fn has_left_the_window_gate(world: &World, name: &str) -> bool {
+    world.object(OPERATION, name).unwrap().reason("Progressing") != "WindowClosed"
+}
+
+#[test]
+fn upgrade_continues_when_its_window_opens() {
+    for (topology, upgrade) in [Single, Dedicated].into_iter().zip(upgrades()) {
+        with_defaults(topology, async |world| {
+            // The simulation begins at midnight.
+            let window = json!({"schedule": "10 0 * * *", "duration": "1h"});
+            world.edit_cluster(json!({"rollout": {"windows": [window]}}));
+            world.edit_cluster(upgrade);
+            let waiting = world.operation_with("WindowClosed").await;
+            tokio::time::sleep(Duration::from_mins(10).saturating_sub(clock::elapsed())).await;
+            assert_within(PROMPT, || has_left_the_window_gate(world, waiting.name())).await;
+        });
+    }
+}
+
+#[test]
+fn upgrade_continues_when_its_window_is_removed() {
+    with_defaults(Dedicated, async |world| {
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        let waiting = world.operation_with("WindowClosed").await;
+        clock::seconds(10).await;
+        world.edit_cluster(json!({"rollout": {"windows": null}}));
+        assert_within(PROMPT, || has_left_the_window_gate(world, waiting.name())).await;
+    });
+}
+
+#[test]
+fn next_control_plane_starts_when_the_static_pods_are_ready() {
+    with_defaults(Dedicated, async |world| {
+        world.machine("cp-1").hold_static_pods(true);
+        let target = json!({"machines": ["cp-1", "cp-2"]});
+        world.create(OPERATION, "roll", json!({"reboot": {"target": target}}));
+        world.reach("call-Reboot", "cp-1").await;
+        // Longer than the engine's limit on consecutive passes.
+        clock::seconds(105).await;
+        let is_cordoned = || world.object(NODE, "cp-2").unwrap()["spec"]["unschedulable"] == true;
+        assert!(!is_cordoned());
+
+        world.machine("cp-1").hold_static_pods(false);
+        let mirror = || world.api.get(POD, "kube-system", "kube-apiserver-cp-1");
+        time_until(|| mirror().is_some_and(|pod| pod.is_ready())).await;
+        assert_within(PROMPT, is_cordoned).await;
+    });
+}
+
+#[test]
+fn machine_finishes_when_its_slow_daemon_set_is_steady() {
+    for topology in [Single, Dedicated] {
+        with_defaults(topology, async |world| {
+            let mut driver = workload("driver", None);
+            driver["spec"]["template"]["metadata"]["annotations"] = json!({"broken-on": "v1.14.2"});
+            world.api.create(DAEMON_SET, "default", driver);
+            clock::seconds(10).await;
+            world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+            let operation = world.operation_with("AwaitingDaemonSets").await;
+            let first = text(&operation["status"]["machines"][0]["name"]);
+            clock::minutes(10).await;
+
+            for pod in world.pods_on(first) {
+                let repair = json!({"metadata": {"annotations": {"broken-on": "none"}}});
+                world.api.patch(POD, &pod, &repair);
+            }
+            time_until(|| world.pods_on(first).iter().all(|pod| pod.is_ready())).await;
+            let limit = Settings::default().daemon_set_steady + PROMPT;
+            assert_within(limit, || {
+                let operation = world.object(OPERATION, operation.name()).unwrap();
+                items(&operation["status"]["machines"])[0]["phase"] == "Complete"
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+fn waiting_for_a_window_lists_no_more_than_an_idle_cluster() {
+    for upgrade in upgrades() {
+        scenario(Dedicated, async |world| {
+            let count_lists = async || {
+                clock::minutes(1).await;
+                let before = [NODE, MACHINE].map(|kind| world.api.lists(kind));
+                clock::minutes(15).await;
+                (
+                    world.api.lists(NODE) - before[0],
+                    world.api.lists(MACHINE) - before[1],
+                )
+            };
+            world.edit_cluster(json!({"rollout": closed_window()}));
+            let (idle_nodes, idle_machines) = count_lists().await;
+            world.edit_cluster(upgrade);
+            world.operation_with("WindowClosed").await;
+            let (nodes, machines) = count_lists().await;
+            assert_eq!(nodes, idle_nodes);
+            // A periodic health check can fall just inside or outside either period.
+            assert!(
+                machines <= idle_machines + 10,
+                "{machines}, {idle_machines}"
+            );
+        });
+    }
+}
