@@ -42,6 +42,7 @@ pub use self::plan::{
     plan, without_staged,
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
+pub use self::record::index::RecordIndex;
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
 pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
 pub use self::wanted::{

@@ -145,8 +145,17 @@ impl Plan {
     /// Keeps the unverified entries of `recorded` open. A plan marks every entry that has arrived
     /// as applied, which is only true if the machine passes its health check first.
     pub fn keep_unverified(&mut self, recorded: &[ConfigurationEntry]) {
-        for old in recorded.iter().filter(|old| old.is_open()) {
-            match self.entries.iter_mut().find(|new| new.is_of(old)) {
+        let mut positions = BTreeMap::new();
+        for (position, new) in self.entries.iter().enumerate().rev() {
+            positions.insert((&new.map, &new.key), position);
+        }
+        let open: Vec<_> = recorded
+            .iter()
+            .filter(|old| old.is_open())
+            .map(|old| (old, positions.get(&(&old.map, &old.key)).copied()))
+            .collect();
+        for (old, position) in open {
+            match position.and_then(|position| self.entries.get_mut(position)) {
                 Some(new) if new.state == EntryState::Applied => {
                     new.state = EntryState::Sending;
                     new.replaces.clone_from(&old.replaces);

@@ -1,6 +1,7 @@
 //! A machine's record, `status.configuration`.
 
 pub(crate) mod codec;
+pub(crate) mod index;
 pub(crate) mod migrate;
 pub(crate) mod regroup;
 pub(crate) mod slot;

@@ -4,6 +4,9 @@
 mod reference;
 pub(crate) mod table;
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use ichor_api::machine::ConfigurationEntry;
 use serde_json::Value;
 
@@ -131,13 +134,15 @@ pub(crate) fn of_paths(paths: &[String], talos_version: Option<&str>) -> Risk {
     each.max().unwrap_or(table::DEFAULT)
 }
 
+/// The row for the longest listed prefix of `path`.
 fn listed(path: &str) -> Option<Risk> {
-    let rows = table::RISKS
-        .iter()
-        .flat_map(|(risk, paths)| paths.split(' ').map(move |prefix| (prefix, *risk)));
-    rows.filter(|(prefix, _)| is_within(path, prefix))
-        .max_by_key(|(prefix, _)| prefix.len())
-        .map(|(_, risk)| risk)
+    static ROWS: LazyLock<HashMap<&str, Risk>> = LazyLock::new(|| {
+        let rows = table::RISKS.iter();
+        rows.flat_map(|(risk, paths)| paths.split(' ').map(move |prefix| (prefix, *risk)))
+            .collect()
+    });
+    let mut prefixes = std::iter::successors(Some(path), |path| Some(path.rsplit_once('.')?.0));
+    prefixes.find_map(|prefix| ROWS.get(prefix).copied())
 }
 
 /// An unknown version counts as old, because its rules are stricter.

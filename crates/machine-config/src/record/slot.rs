@@ -1,7 +1,7 @@
 //! Converts between an entry's recorded texts and its values on a machine.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use ichor_api::machine::{ConfigurationEntry, PreviousValue};
 use serde_json::Value;
@@ -47,6 +47,7 @@ pub(crate) struct Store<'a> {
     pub context: &'a Context<'a>,
     /// The patches that reach the machine, in merge order.
     pub patches: Vec<&'a Said>,
+    by_name: HashMap<&'a str, &'a Said>,
     long: RefCell<LongStrings>,
 }
 
@@ -71,16 +72,18 @@ impl<'a> Store<'a> {
         }
         Self {
             context,
+            by_name: patches
+                .iter()
+                .rev()
+                .map(|&said| (said.name(), said))
+                .collect(),
             patches,
             long: long.into(),
         }
     }
 
     pub fn patch(&self, name: &str) -> Option<&'a Said> {
-        self.patches
-            .iter()
-            .copied()
-            .find(|said| said.name() == name)
+        self.by_name.get(name).copied()
     }
 
     pub fn slot<'s>(&'s self, entry: &'s Entry, recorded: Option<&ConfigurationEntry>) -> Slot<'s> {
