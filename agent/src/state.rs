@@ -15,6 +15,7 @@ use crate::engine::lock::LockState;
 use crate::engine::pull::Pull;
 use crate::engine::{Backoff, Pool};
 use crate::procedures::{configure, join, kubernetes, reboot, remove};
+use crate::rollout::configuration::LastMatch;
 use crate::rollout::{AppliedManifests, LastNodes};
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
@@ -58,6 +59,7 @@ pub struct MachineState {
     pub engine: EngineState,
     pub join: Slot<join::State>,
     pub configuration: Slot<configure::State>,
+    pub last_match: LastMatch,
     pub removal: Slot<remove::State>,
 }
 
@@ -179,6 +181,7 @@ impl Context {
             engine: EngineState::new(&self.settings),
             join: slot(join::State::new(&self.settings)),
             configuration: slot(configure::State::new(&self.settings)),
+            last_match: LastMatch::default(),
             removal: slot(remove::State::new(&self.settings)),
         })
     }

@@ -1,12 +1,13 @@
 //! Queues machines for configuration. The queue reads only caches, so waiting machines cost no reads.
 
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{PlanError, Said, due, is_newer, on_record, wanted};
+use ichor_machine_config::{Change, PlanError, Said, changes, due, is_newer, on_record, wanted};
 use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 
@@ -39,6 +40,10 @@ enum Due {
     /// The same, but no patch concerns the machine.
     Unpatched,
 }
+
+/// The patches, and the version of a machine, with which its record last matched its patches.
+#[derive(Default)]
+pub struct LastMatch(Mutex<(Weak<Vec<Said>>, Option<String>)>);
 
 /// Configures the machine if its turn has come. Returns when to continue, if at all.
 pub async fn run(
@@ -125,7 +130,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     let mut all = ctx.watched();
     all.retain(|other| is_of_one_cluster(other, machine));
     let others: Vec<&TalosMachine> = all.iter().map(AsRef::as_ref).collect();
-    let changes = outstanding(&due(&patches, machine, &others), recorded, machine);
+    let changes = pending_changes(ctx, &patches, machine, &others);
     if !changes.is_empty() && observed.is_some() {
         // Nothing queues. Each machine compares itself with its patches, which may go on for months.
         let is_reported = reported_reason(machine) == Some(ConfigurationReason::ObserveMode);
@@ -157,6 +162,40 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     if is_due { Due::Now } else { Due::No }
 }
 
+/// The outstanding changes of `machine`. An idle machine's patches are merged only after they or the
+/// machine have changed.
+fn pending_changes(
+    ctx: &Context,
+    patches: &Arc<Vec<Said>>,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+) -> Vec<Change> {
+    let recorded = on_record(machine);
+    // Of the other machines' states, only a failed boot can change a record that matches.
+    if !recorded.is_empty()
+        && reported_reason(machine) == Some(ConfigurationReason::Applied)
+        && all.iter().all(|other| other.boot_failure().is_none())
+    {
+        let state = ctx.machine_state(machine.metadata.uid.as_deref().unwrap_or_default());
+        let mut last = state
+            .last_match
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let now = (
+            Arc::downgrade(patches),
+            machine.metadata.resource_version.clone(),
+        );
+        if (last.0.ptr_eq(&now.0) && last.1 == now.1)
+            || changes(&wanted(patches, machine), recorded).is_empty()
+        {
+            *last = now;
+            return Vec::new();
+        }
+    }
+    outstanding(&due(patches, machine, all), recorded, machine)
+}
+
 /// Wakes the machines of `cluster` that have waited longest and may start now.
 pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
     let mut queue = Vec::new();
@@ -168,7 +207,10 @@ pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
             && applied.reason == ConfigurationReason::Waiting.as_str()
         {
             let is_idle = !on_record(&machine).iter().any(ConfigurationEntry::is_open);
-            queue.push(((is_idle, applied.last_transition_time.0), machine));
+            // New changes need the lock, and its release wakes the queue again.
+            if !is_idle || ctx.locks.live(&lock_of(&machine)).is_none() {
+                queue.push(((is_idle, applied.last_transition_time.0), machine));
+            }
         }
     }
     // Running trials come first, because they must be confirmed before they time out.

@@ -1,9 +1,11 @@
 //! Orders machines so that a change that breaks the first one does not reach a second.
 
+use std::collections::BTreeSet;
+
 use ichor_api::conditions::{ConfigurationReason as Reason, JOINING};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::{Change, Said, is_newer, is_of, on_record as entries};
+use ichor_machine_config::{Change, RecordIndex, Said, is_newer, is_of, on_record as entries};
 
 use crate::cluster::error::PassError;
 use crate::procedures::configure::{Order, reported_reason, reports_held_change};
@@ -12,8 +14,24 @@ use crate::runtime::context::Context;
 /// How many workers receive a change at the same time once another machine runs with it.
 const AT_ONCE: usize = 5;
 
-fn is_in_effect(entry: &ConfigurationEntry) -> bool {
-    entry.state == EntryState::Applied
+/// Whether each of `values` is in effect on one of `machines`. `has` looks for a value among the
+/// applied entries of one machine.
+fn are_proven<'m, V>(
+    mut values: Vec<V>,
+    machines: impl Iterator<Item = &'m TalosMachine>,
+    has: impl Fn(&RecordIndex<'_>, &V) -> bool,
+) -> bool {
+    for machine in machines {
+        if values.is_empty() {
+            break;
+        }
+        let applied = entries(machine)
+            .iter()
+            .filter(|own| own.state == EntryState::Applied);
+        let applied = RecordIndex::new(applied);
+        values.retain(|value| !has(&applied, value));
+    }
+    values.is_empty()
 }
 
 pub(super) struct CanaryFirst;
@@ -35,23 +53,33 @@ impl Order for CanaryFirst {
                 && other.condition(JOINING).is_none()
                 && other.metadata.uid != machine.metadata.uid
         });
+        let own_open = RecordIndex::new(own.iter().filter(|own| own.is_open()));
+        let changed: BTreeSet<_> = changes
+            .iter()
+            .map(|(entry, _)| (&entry.map, &entry.key))
+            .collect();
+        let is_changed = |theirs: &ConfigurationEntry| match theirs.version {
+            Some(_) => changed.contains(&(&theirs.map, &theirs.key)),
+            None => changes.iter().any(|(entry, _)| is_of(theirs, entry)),
+        };
         let is_open = |other: &TalosMachine| {
             entries(other).iter().any(|theirs| {
-                // If both have the entry, they are repaired in the order of their names.
-                let both = own.iter().any(|own| own.is_open() && own.is_of(theirs));
                 theirs.is_open()
-                    && (!both || other.metadata.name < machine.metadata.name)
-                    && ((begins && other.is_control_plane())
-                        || changes.iter().any(|(entry, _)| is_of(theirs, entry)))
+                    && ((begins && other.is_control_plane()) || is_changed(theirs))
+                    // If both have the entry, they are repaired in the order of their names.
+                    && (other.metadata.name < machine.metadata.name
+                        || own_open.matching(theirs).is_empty())
             })
         };
-        let is_known = |(entry, value): &Change| {
-            let has = |theirs: &ConfigurationEntry| {
-                is_in_effect(theirs)
-                    && is_of(theirs, entry)
-                    && Some(&theirs.value) == value.as_ref()
-            };
-            value.is_none() || others.clone().any(|other| entries(other).iter().any(has))
+        let are_known = || {
+            let values = changes
+                .iter()
+                .filter_map(|(entry, value)| Some((entry, value.as_ref()?)));
+            are_proven(
+                values.collect(),
+                others.clone(),
+                |applied, (entry, value)| applied.of(entry).any(|theirs| theirs.value == **value),
+            )
         };
         let refuses = |other: &&TalosMachine| {
             let shares = || {
@@ -74,7 +102,7 @@ impl Order for CanaryFirst {
         let ill = open
             .iter()
             .find(|other| reported_reason(other) == Some(Reason::NotWell));
-        let several = !machine.is_control_plane() && changes.iter().all(is_known);
+        let several = !open.is_empty() && !machine.is_control_plane() && are_known();
         let most = if several { AT_ONCE } else { 1 };
         let full = open.get(most - 1);
         ill.or(full)
@@ -85,16 +113,19 @@ impl Order for CanaryFirst {
     fn is_canary(
         &self,
         machine: &TalosMachine,
-        entry: &ConfigurationEntry,
+        entries: &[&ConfigurationEntry],
         all: &[&TalosMachine],
     ) -> bool {
-        let has = |theirs: &ConfigurationEntry| {
-            is_in_effect(theirs) && theirs.is_of(entry) && theirs.value == entry.value
-        };
-        let mut others = all
+        let others = all
             .iter()
+            .copied()
             .filter(|m| m.metadata.uid != machine.metadata.uid);
-        !others.any(|other| entries(other).iter().any(has))
+        !are_proven(entries.to_vec(), others, |applied, entry| {
+            applied
+                .matching(entry)
+                .iter()
+                .any(|theirs| theirs.value == entry.value)
+        })
     }
 
     async fn holds_restart(

@@ -7,7 +7,9 @@ use ichor_api::conditions::{ConfigurationReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::is_disruptive;
-use ichor_machine_config::{Change, Effect, Plan, Said, Trial, Wanted, boot, on_record};
+use ichor_machine_config::{
+    Change, Effect, Plan, RecordIndex, Said, Trial, Wanted, boot, on_record,
+};
 use ichor_talos::TalosClient;
 
 use super::contract::Order;
@@ -177,12 +179,10 @@ pub(super) fn assess(
         }
         repairs =
             may_repair(plan, &recorded, &health) && !(awaits_trial && plan.effect == Effect::Tried);
-        let is_replaced = |own: &ConfigurationEntry| {
-            plan.entries
-                .iter()
-                .any(|new| new.is_open() && new.is_of(own))
-        };
-        replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
+        let replacing = RecordIndex::new(plan.entries.iter().filter(|new| new.is_open()));
+        replaces_unverified = recorded
+            .iter()
+            .any(|own| own.is_open() && !replacing.matching(own).is_empty());
         // These plans are carried out without a health check, because they may be the repair.
         let is_gated = read.halt.is_some()
             || (health.is_ok() && begins_restart(plan, &recorded, awaits_trial));
@@ -219,13 +219,12 @@ pub(super) fn assess(
     let refused = refused.map(|(.., why)| why.clone());
 
     // Staging has no effect to monitor. The components of two control planes never restart together.
-    let mut open = recorded
+    let open: Vec<_> = recorded
         .iter()
-        .filter(|own| own.is_open() && own.boot_id.is_none());
-    let is_monitored = open.any(|own| {
-        (machine.is_control_plane() && restarts_one(own))
-            || order.is_canary(&machine, own, read.all)
-    });
+        .filter(|own| own.is_open() && own.boot_id.is_none())
+        .collect();
+    let is_monitored = (machine.is_control_plane() && open.iter().any(|own| restarts_one(own)))
+        || order.is_canary(&machine, &open, read.all);
     let waited = state
         .timers
         .note(&Timer::Unhealthy, given && health.is_err(), now);
@@ -328,8 +327,8 @@ fn may_repair(
     health: &Result<(), Unhealthy>,
 ) -> bool {
     let is_own_fault = matches!(health, Err(Unhealthy::Machine(_) | Unhealthy::Unknown(_)));
+    let recorded = RecordIndex::new(recorded);
     plan.entries.iter().filter(|new| new.is_open()).all(|new| {
-        recorded.iter().any(|own| own.is_of(new))
-            && (is_own_fault || new.state == EntryState::TakenBack)
+        !recorded.matching(new).is_empty() && (is_own_fault || new.state == EntryState::TakenBack)
     })
 }

@@ -18,11 +18,11 @@ pub trait Order: Sync {
         all: &[&'m TalosMachine],
     ) -> Option<&'m TalosMachine>;
 
-    /// Whether `machine` is the first to run with `entry`.
+    /// Whether `machine` is the first to run with one of `entries`.
     fn is_canary(
         &self,
         machine: &TalosMachine,
-        entry: &ConfigurationEntry,
+        entries: &[&ConfigurationEntry],
         all: &[&TalosMachine],
     ) -> bool;
 

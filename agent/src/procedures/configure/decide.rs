@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_machine_config::{Effect, Plan, Trial, title};
+use ichor_machine_config::{Effect, Plan, RecordIndex, Trial, title};
 use ichor_rules::deletion::list;
 
 use super::health::Unhealthy;
@@ -185,12 +185,16 @@ pub(super) fn next(s: &Snapshot) -> Step {
             };
         }
     }
+    let planned = RecordIndex::new(&plan.entries);
     let in_plan = |own: &ConfigurationEntry, is_so: fn(&ConfigurationEntry) -> bool| {
         // An entry that is being reverted keeps its value.
         let is_same = |new: &ConfigurationEntry| {
-            new.is_of(own) && new.value == own.value && new.patch.is_empty() == own.patch.is_empty()
+            new.value == own.value && new.patch.is_empty() == own.patch.is_empty()
         };
-        plan.entries.iter().any(|new| is_same(new) && is_so(new))
+        planned
+            .matching(own)
+            .iter()
+            .any(|new| is_same(new) && is_so(new))
     };
     let went_back = |own: &ConfigurationEntry| {
         own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
@@ -295,14 +299,14 @@ fn settling(s: &Snapshot) -> Step {
 
 /// The record with the earlier changes that `plan` found in effect, and without its new ones.
 fn confirmed(recorded: &[ConfigurationEntry], plan: &Plan) -> Vec<ConfigurationEntry> {
-    let entries =
-        recorded
-            .iter()
-            .filter_map(|own| match plan.entries.iter().find(|new| new.is_of(own)) {
-                Some(new) if own.is_open() && !new.is_open() => Some(new),
-                None if own.is_open() => None,
-                _ => Some(own),
-            });
+    let planned = RecordIndex::new(&plan.entries);
+    let entries = recorded
+        .iter()
+        .filter_map(|own| match planned.matching(own).first().copied() {
+            Some(new) if own.is_open() && !new.is_open() => Some(new),
+            None if own.is_open() => None,
+            _ => Some(own),
+        });
     entries.cloned().collect()
 }
 

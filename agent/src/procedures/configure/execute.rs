@@ -37,7 +37,7 @@ impl Procedure for Configure<'_> {
     type Step = Step;
 
     async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
-        // A thousand machines may need the same change, and each pass lists them all.
+        // A thousand machines may need the same change, and each pass holds its configuration.
         let _permit = if run.lock.is_held() {
             None
         } else {

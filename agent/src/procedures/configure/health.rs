@@ -3,7 +3,7 @@
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::patch_text::documents;
-use ichor_machine_config::{Class, Plan, Trial, boot, on_record, risk};
+use ichor_machine_config::{Class, Plan, RecordIndex, Trial, boot, on_record, risk};
 use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_talos::TalosClient;
 use ichor_talos::proto::specs::VolumePhase;
@@ -111,14 +111,13 @@ pub(super) async fn check_entries(
         check_components(talos, plan).await?;
     }
     check_network(talos, planned, state).await?;
-    let has_arrived = |own: &&ConfigurationEntry| {
-        plan.arrived
-            || plan
-                .entries
-                .iter()
-                .any(|new| new.is_of(own) && new.state == EntryState::Applied)
-    };
-    let arrived: Vec<_> = recorded.iter().filter(has_arrived).cloned().collect();
+    let applied = RecordIndex::new(
+        plan.entries
+            .iter()
+            .filter(|new| new.state == EntryState::Applied),
+    );
+    let has_arrived = |own: &&ConfigurationEntry| plan.arrived || !applied.matching(own).is_empty();
+    let arrived: Vec<_> = recorded.iter().filter(has_arrived).collect();
     check_volumes(talos, &arrived).await
 }
 
@@ -229,7 +228,10 @@ fn time_servers(configuration: &str) -> Vec<String> {
 }
 
 /// Checks that the newly configured volumes are ready.
-async fn check_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Result<(), Unhealthy> {
+async fn check_volumes(
+    talos: &TalosClient,
+    given: &[&ConfigurationEntry],
+) -> Result<(), Unhealthy> {
     let given = given
         .iter()
         .filter(|own| own.is_open() && !own.patch.is_empty());

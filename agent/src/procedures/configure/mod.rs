@@ -5,6 +5,7 @@ mod contract;
 mod decide;
 mod execute;
 mod health;
+mod machines;
 mod node;
 mod observe;
 mod planning;

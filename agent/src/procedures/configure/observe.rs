@@ -1,20 +1,21 @@
 //! Reads the state of one machine, its cluster and its patches for one configuration step.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::only_boot_changes;
-use ichor_machine_config::{Said, on_record};
+use ichor_machine_config::{Said, Wanted, on_record};
 use ichor_rules::taken_back::with_taken_back;
-use kube::core::PartialObjectMeta;
 
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
+use super::machines;
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::{Record, outstanding};
 use super::state::State;
@@ -23,6 +24,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, History};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::key::Key;
+use crate::cluster::machines::related;
 use crate::cluster::probe::{look, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::cluster::{overwrite, peers};
@@ -30,7 +32,6 @@ use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 use ichor_api::TalosCluster;
-use ichor_k8s::reader::FreshMachines;
 use ichor_rules::disruption::Disruption;
 use kube::ResourceExt as _;
 
@@ -45,9 +46,10 @@ pub(super) async fn observe(
     run: &mut Run<State>,
     is_sending_restart: bool,
 ) -> Result<Observed, PassError> {
-    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    let machine: Option<TalosMachine> = ctx.reader.get(&key.namespace, &key.name).await?;
     let cluster = key.read_cluster(ctx).await?;
-    let machine = key.find(&machines).filter(|m| !m.is_being_deleted());
+    let machine =
+        machine.filter(|m| m.metadata.uid.as_ref() == Some(&key.uid) && !m.is_being_deleted());
     let machine = machine.ok_or(PassError::Gone)?;
     let cluster = cluster.filter(|cluster| !cluster.is_being_deleted());
     let cluster = cluster.ok_or(PassError::Gone)?;
@@ -61,8 +63,26 @@ pub(super) async fn observe(
     }
     kind?;
     let patches = ctx.patches().ok_or(PassError::Gone)?;
-    let others: Vec<&TalosMachine> = machines.iter().collect();
-    let due = ichor_machine_config::due(&patches, &machine, &others);
+    let settle = settle_time(&ctx.settings, key, &cluster, &patches);
+    // After a withdrawn request, the earlier passes repeat the reads of the final check.
+    let reads_directly = run.reads_directly() || run.state.was_withdrawn;
+    let uses_cache = !reads_directly && !run.lock.is_held();
+    let mut rest = machines::cached(ctx, key);
+    let cached = uses_cache
+        .then(|| ichor_machine_config::due(&patches, &machine, &machines::sorted(&machine, &rest)))
+        .filter(|due| {
+            !may_begin(
+                &machine,
+                due,
+                unchanged_for(&mut run.state, due, ctx.clock.now()),
+                settle,
+            )
+        });
+    if cached.is_none() {
+        rest = machines::current(ctx, key).await?;
+    }
+    let others = machines::sorted(&machine, &rest);
+    let due = cached.unwrap_or_else(|| ichor_machine_config::due(&patches, &machine, &others));
     let wanted = if order.stages_first(ctx, &cluster, &machine) {
         Cow::Owned(only_boot_changes(&due, &machine))
     } else {
@@ -74,7 +94,6 @@ pub(super) async fn observe(
     let is_reverting = boot::is_reverting(&machine);
 
     let state = &mut *run.state;
-    let settle = settle_time(&ctx.settings, key, &cluster, &patches);
     let settles_in = settle.saturating_sub(unchanged_for(state, &due, ctx.clock.now()));
     // Pending and staged changes had settled when they were recorded.
     let settled =
@@ -90,14 +109,16 @@ pub(super) async fn observe(
     };
     reboots.upgrade_due = cluster.upgrade_is_due();
 
+    let control_planes = if machine.is_control_plane() {
+        Some(related(ctx, &key.namespace, &key.cluster, &key.name).await?)
+    } else {
+        None
+    };
     let config = ctx.credentials.talos(&cluster).await;
     let ((target, talos), observation) =
         tokio::join!(look(ctx, &machine, config.as_deref(), false), async {
-            let config = config
-                .as_ref()
-                .ok()
-                .filter(|_| machine.is_control_plane())?;
-            let known = with_taken_back(&cluster, &machines);
+            let config = config.as_ref().ok()?;
+            let known = with_taken_back(&cluster, control_planes.as_ref()?);
             Some(etcd::observe(ctx, config, &known, History::of(Some(&cluster)), None).await)
         });
     let kubernetes = ctx.credentials.kubernetes(&cluster).await;
@@ -162,7 +183,7 @@ pub(super) async fn observe(
         halt: is_halted.then(|| ichor_rules::mode::cause(&cluster)),
         is_new_boot,
         order,
-        machine,
+        machine: machine.clone(),
         all: &others,
         patches: &patches,
         wanted: due,
@@ -191,7 +212,10 @@ pub(super) async fn observe(
     }
     let is_starting = is_starting && observed.halt.is_none();
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
-    if is_starting && !are_current(ctx, machine, &patches, manages_kubernetes).await? {
+    if is_starting
+        && reads_directly
+        && !are_current(ctx, machine, &patches, manages_kubernetes).await?
+    {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
     }
     let begins_restart = is_starting && snapshot.begins_restart();
@@ -199,7 +223,7 @@ pub(super) async fn observe(
         snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
     }
     if is_sending_restart || (begins_restart && snapshot.gate.is_none()) {
-        let check = check_safeguards(ctx, &cluster, machine, &machines, run.reads_directly());
+        let check = check_safeguards(ctx, key, &cluster, machine, run.reads_directly());
         let checked = Box::pin(check).await?;
         snapshot.gate = snapshot
             .gate
@@ -215,14 +239,24 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
+/// Whether a pass may begin a change, which depends on the current state of the other machines.
+fn may_begin(machine: &TalosMachine, due: &Wanted, unchanged: Duration, settle: Duration) -> bool {
+    machine.waits_for_boot()
+        || machine.awaits_trial()
+        || machine.boot_failure().is_some()
+        || (unchanged >= settle
+            && !ichor_machine_config::changes(due, on_record(machine)).is_empty())
+}
+
 /// Checks whether the healthy `machine` may restart its components now.
 async fn check_safeguards(
     ctx: &Context,
+    key: &Key,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-    machines: &FreshMachines,
     reads_directly: bool,
 ) -> Result<Checked, PassError> {
+    let machines = &related(ctx, &key.namespace, &key.cluster, &key.name).await?;
     let mut leaving = Vec::new();
     if machine.is_control_plane()
         && let (Ok(client), Ok(config)) = (
@@ -264,20 +298,28 @@ async fn are_current(
         return Ok(false);
     }
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
-    let of = format!("spec.clusterRef.name={}", machine.spec.cluster_ref.name);
-    let there: Vec<PartialObjectMeta<TalosConfigPatch>> =
-        ctx.reader.list(namespace, Some(&of)).await?;
-    let ids = there.iter().map(|patch| patch.metadata.uid.as_ref());
-    let known = watched.iter().map(|said| said.patch.metadata.uid.as_ref());
-    let is_read = ids.collect::<BTreeSet<_>>().is_subset(&known.collect());
+    let cluster = &machine.spec.cluster_ref.name;
+    let stored = ctx
+        .reader
+        .versions::<TalosConfigPatch>(namespace, cluster)
+        .await?;
+    let stored: HashMap<_, _> = stored
+        .iter()
+        .map(|patch| (&patch.uid, patch.generation))
+        .collect();
+    let known: BTreeSet<_> = watched
+        .iter()
+        .map(|said| &said.patch.metadata.uid)
+        .collect();
+    let is_read = stored.keys().all(|uid| known.contains(uid));
+    let given: BTreeSet<_> = on_record(machine).iter().map(|own| &own.patch).collect();
     let is_same = |said: &Said| {
-        let (old, name) = (&said.patch.metadata, said.patch.metadata.name.as_ref());
-        let mut given = on_record(machine).iter();
+        let old = &said.patch.metadata;
         let is_of = old.namespace == machine.metadata.namespace
             && said.patch.spec.cluster_ref == machine.spec.cluster_ref
-            && (said.reaches(machine) || given.any(|own| Some(&own.patch) == name));
-        let mut there = there.iter().map(|patch| &patch.metadata);
-        !is_of || there.any(|new| new.uid == old.uid && new.generation == old.generation)
+            && (said.reaches(machine)
+                || old.name.as_ref().is_some_and(|name| given.contains(name)));
+        !is_of || stored.get(&old.uid) == Some(&old.generation)
     };
     Ok(is_read && watched.iter().all(is_same))
 }

@@ -177,6 +177,9 @@ pub fn reports_held_change(machine: &TalosMachine) -> bool {
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
 pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Reason, String)> {
+    if !matches!(entry.state, EntryState::Failed | EntryState::Conflict) {
+        return None;
+    }
     let (title, patch) = (title(&entry.map, &entry.key), &entry.patch);
     match entry.state {
         EntryState::Failed if patch.is_empty() => Some((
