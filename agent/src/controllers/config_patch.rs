@@ -1,23 +1,25 @@
 //! The TalosConfigPatch controller: caches parsed patches, triggers the machines that a change affects,
 //! and reports each patch's rollout in its status.
 
+mod change;
 pub(super) mod parser;
 mod removal;
+mod reporter;
 mod status;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
 
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
-use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::{Said, Wanted, boot, depends_on_status, wanted};
+use futures::StreamExt;
+use ichor_api::TalosConfigPatch;
+use ichor_machine_config::{Said, depends_on_status};
 use kube::api::Api;
 use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
 use tokio::time::MissedTickBehavior;
 
 use self::parser::Parser;
+use self::reporter::Reporter;
 use super::readable;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
@@ -35,7 +37,8 @@ pub async fn run(ctx: &Context) {
     let mut listed = HashMap::new();
     // The UIDs of the patches that were last parsed with their status.
     let mut with_status: BTreeSet<String> = BTreeSet::new();
-    let mut told = None;
+    let mut reporter = Reporter::default();
+    let mut wakes = Wakes::default();
     let mut parser = Parser::default();
     let mut look = tokio::time::interval(ctx.settings.observe / 6);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -48,18 +51,21 @@ pub async fn run(ctx: &Context) {
             () = ctx.stopping.cancelled() => return,
             events = events.next() => events,
             _ = again.tick() => {
-                read_again(ctx, &mut parser).await;
-                told = None;
-                tell_all(ctx, &parser, &mut found, &mut told, true).await;
+                if let Some(changed) = read_again(ctx, &mut parser).await {
+                    wakes.request(ctx, changed);
+                    reporter.invalidate();
+                }
+                reporter.refresh_waits();
+                reporter.report(ctx, &parser, &mut found).await;
                 continue;
             }
             _ = look.tick() => {
-                tell_all(ctx, &parser, &mut found, &mut told, false).await;
+                wakes.flush(ctx);
+                reporter.report(ctx, &parser, &mut found).await;
                 continue;
             }
         };
         let Some(events) = events else { return };
-        told = None;
         let mut changed: Option<BTreeSet<_>> = None;
         for event in events {
             let event = match event {
@@ -84,21 +90,27 @@ pub async fn run(ctx: &Context) {
                     listed.insert(uid(&patch), patch);
                 }
                 Some(watcher::Event::InitDone) => {
+                    reporter.reset();
                     let before = std::mem::replace(&mut found, std::mem::take(&mut listed));
                     let both = before.values().chain(found.values());
                     changed.get_or_insert_default().extend(both.map(cluster));
                 }
                 Some(watcher::Event::Apply(mut patch)) => {
                     patch.metadata.managed_fields = None;
-                    let (generation, of) = (patch.metadata.generation, cluster(&patch));
-                    let reads_differently =
-                        depends_on_status(&patch) != with_status.contains(&uid(&patch));
-                    let before = found.insert(uid(&patch), patch);
+                    let id = uid(&patch);
+                    let mut is_new = false;
+                    if !reporter.take_own_write(&patch) {
+                        reporter.invalidate();
+                        let generation = patch.metadata.generation;
+                        let before = found.insert(id.clone(), patch);
+                        is_new =
+                            before.is_none_or(|before| before.metadata.generation != generation);
+                    }
                     // Any other change of its status needs no new parse.
-                    if reads_differently
-                        || before.is_none_or(|before| before.metadata.generation != generation)
+                    if let Some(patch) = found.get(&id)
+                        && (is_new || depends_on_status(patch) != with_status.contains(&id))
                     {
-                        changed.get_or_insert_default().insert(of);
+                        changed.get_or_insert_default().insert(cluster(patch));
                     }
                 }
                 Some(watcher::Event::Delete(patch)) => {
@@ -110,16 +122,48 @@ pub async fn run(ctx: &Context) {
         }
         if let Some(changed) = changed {
             with_status.clear();
-            let all = found.values().cloned().map(|mut patch| {
-                if depends_on_status(&patch) {
-                    with_status.insert(uid(&patch));
-                } else {
-                    patch.status = None;
+            let all = found.values().map(|patch| {
+                let needs_status = depends_on_status(patch);
+                with_status.extend(needs_status.then(|| uid(patch)));
+                TalosConfigPatch {
+                    metadata: patch.metadata.clone(),
+                    spec: patch.spec.clone(),
+                    status: needs_status.then(|| patch.status.clone()).flatten(),
                 }
-                patch
             });
-            keep(ctx, parser.parse(ctx, all.collect()).await, changed);
+            keep(ctx, parser.parse(ctx, all.collect()).await);
+            wakes.request(ctx, changed);
+            reporter.invalidate();
         }
+    }
+}
+
+/// The namespaces and names of clusters.
+type Clusters = BTreeSet<(String, String)>;
+
+/// Requeues the machines of a cluster at once after the first change of its patches. Further changes
+/// wait for the next flush, so that applying many patches does not probe every machine for each.
+#[derive(Default)]
+struct Wakes {
+    recent: Clusters,
+    postponed: Clusters,
+}
+
+impl Wakes {
+    fn request(&mut self, ctx: &Context, clusters: Clusters) {
+        for cluster in clusters {
+            if self.recent.contains(&cluster) {
+                self.postponed.insert(cluster);
+            } else {
+                ctx.wake_machines(&cluster.0, &cluster.1);
+                self.recent.insert(cluster);
+            }
+        }
+    }
+
+    fn flush(&mut self, ctx: &Context) {
+        let postponed = std::mem::take(self).postponed;
+        self.request(ctx, postponed);
     }
 }
 
@@ -132,93 +176,26 @@ fn uid(patch: &TalosConfigPatch) -> String {
     patch.metadata.uid.clone().unwrap_or_default()
 }
 
-/// Caches the parsed patches and requeues the machines of `clusters`.
-fn keep(ctx: &Context, all: Vec<Said>, clusters: BTreeSet<(String, String)>) {
-    let mut patches = ctx.patches.write().unwrap_or_else(PoisonError::into_inner);
-    *patches = Some(Arc::new(all));
-    drop(patches);
-    for (namespace, cluster) in clusters {
-        ctx.wake_machines(&namespace, &cluster);
-    }
+fn keep(ctx: &Context, all: Vec<Said>) {
+    *ctx.patches.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(all));
 }
 
 /// Parses the patches again if they depend on Secrets or TalosClusters, which are not watched here.
-async fn read_again(ctx: &Context, parser: &mut Parser) {
+/// If that changes the cache, returns the clusters whose patches have other entries.
+async fn read_again(ctx: &Context, parser: &mut Parser) -> Option<Clusters> {
     let patches = ctx.patches().unwrap_or_default();
     let is_secret = |said: &Said| said.patch.spec.patch_from.is_some();
     if !patches.iter().any(is_secret) && !parser.has_images() {
-        return;
+        return None;
     }
     let all = patches.iter().map(|said| said.patch.clone()).collect();
     let all = parser.parse(ctx, all).await;
     let both = all.iter().zip(patches.iter());
     let changed = both.filter(|(new, old)| new.entries != old.entries);
-    let changed = changed.map(|(new, _)| cluster(&new.patch)).collect();
-    keep(ctx, all, changed);
-}
-
-/// Updates each patch's status from the cached machines, unless their versions still match `told`.
-/// A change to only the reason for waiting is written only if `tells_more` is set.
-async fn tell_all(
-    ctx: &Context,
-    parser: &Parser,
-    found: &mut HashMap<String, TalosConfigPatch>,
-    told: &mut Option<Vec<Option<String>>>,
-    tells_more: bool,
-) {
-    let Some(patches) = ctx.patches() else {
-        return;
-    };
-    // Until the machines are listed, every patch would appear to match none.
-    let listed = ctx.machines.get();
-    if listed
-        .and_then(|all| all.wait_until_ready().now_or_never())
-        .is_none()
-    {
-        return;
+    let changed: Clusters = changed.map(|(new, _)| cluster(&new.patch)).collect();
+    if changed.is_empty() && !parser.has_new_text {
+        return None;
     }
-    let mut machines = ctx.watched();
-    machines.retain(|machine| machine.has_finalizer() && !machine.is_being_deleted());
-    let versions = machines
-        .iter()
-        .map(|machine| machine.metadata.resource_version.clone());
-    let versions = versions.collect();
-    if told.as_ref() == Some(&versions) {
-        return;
-    }
-    let machines: Vec<(Arc<TalosMachine>, Wanted)> = machines
-        .into_iter()
-        .map(|machine| {
-            let wanted = wanted(&patches, &machine);
-            (machine, wanted)
-        })
-        .collect();
-    let failed: Vec<&TalosMachine> = machines
-        .iter()
-        .map(|(machine, _)| machine.as_ref())
-        .filter(|machine| boot::active_failure(&patches, machine).is_some())
-        .collect();
-    let each = patches.iter().filter_map(|said| {
-        let patch = found.get(&uid(&said.patch))?;
-        Some(
-            status::update(
-                ctx,
-                patch,
-                said,
-                &machines,
-                parser.ignored_images(patch),
-                &failed,
-                tells_more,
-            )
-            .boxed(),
-        )
-    });
-    let each: Vec<BoxFuture<'_, _>> = each.collect();
-    let written = futures::stream::iter(each).buffer_unordered(16);
-    let written: Vec<Option<TalosConfigPatch>> = written.collect().await;
-    *told = written.iter().all(Option::is_some).then_some(versions);
-    for mut patch in written.into_iter().flatten() {
-        patch.metadata.managed_fields = None;
-        found.insert(uid(&patch), patch);
-    }
+    keep(ctx, all);
+    Some(changed)
 }

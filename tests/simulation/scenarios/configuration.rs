@@ -7,6 +7,7 @@ mod forms;
 mod ownership;
 mod reverts;
 mod risks;
+mod scale;
 
 use base64::Engine as _;
 use ichor_api::TalosMachine;

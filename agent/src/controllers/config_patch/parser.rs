@@ -18,6 +18,8 @@ pub(crate) struct Parser {
     parsed: HashMap<(Vec<u8>, bool, DocumentRules), Result<Entries, PatchError>>,
     /// The ignored paths of each patch that sets component images, by its UID.
     images: HashMap<Option<String>, Vec<String>>,
+    /// Whether a text was parsed that the run before did not have.
+    pub has_new_text: bool,
 }
 
 impl Parser {
@@ -67,6 +69,7 @@ impl Parser {
         let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
         } else {
+            self.has_new_text = true;
             let ctx = ctx.clone();
             let task = tokio::task::spawn_blocking(move || {
                 let key = ctx.key.get().filter(|_| is_secret);

@@ -1,7 +1,6 @@
 //! Summarizes the machines' records in the status of a TalosConfigPatch.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
 
 use ichor_api::common::set_condition;
 use ichor_api::conditions::{
@@ -9,12 +8,12 @@ use ichor_api::conditions::{
 };
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::config_record::{HeldChange, HeldReason};
-use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_api::machine::EntryState;
+use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    DocumentRules, Entries, Entry, REJECTED_EARLIER, Said, Wanted, boot, document_rules, is_of,
-    on_record, retries, risk,
+    DocumentRules, Entries, Entry, REJECTED_EARLIER, RecordIndex, Said, Wanted, boot,
+    document_rules, on_record, retries, risk,
 };
 use ichor_rules::deletion::list;
 use ichor_rules::unique::is_of_one_cluster;
@@ -22,38 +21,76 @@ use ichor_text as text;
 use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::removal;
-use crate::cluster::status::write;
+use super::removal::{self, Candidates};
 use crate::procedures::configure::{
     held_changes, held_reason, refusal, reports_held_change, reverted,
 };
-use crate::runtime::context::Context;
-use crate::runtime::errors;
 use crate::runtime::time;
 
 /// The most machines that a status lists. Those without the patch come first.
 const LISTED: usize = 200;
 
-/// Writes the status, and returns the stored patch. Unless `is_periodic`, it skips a write that only
-/// changes what machines wait for.
-pub(super) async fn update(
-    ctx: &Context,
+/// The facts about a machine that all its patches share.
+pub(super) struct MachineView<'m> {
+    machine: &'m TalosMachine,
+    wanted: Wanted,
+    record: RecordIndex<'m>,
+    removals: Candidates<'m>,
+    /// Whether the failed entries are tried again.
+    is_retried: bool,
+    /// `ConfigApplied`, unless it describes a single entry or an earlier trial.
+    condition: Option<&'m Condition>,
+}
+
+impl<'m> MachineView<'m> {
+    pub fn new(patches: &[Said], machine: &'m TalosMachine) -> Self {
+        let (wanted, recorded) = (
+            ichor_machine_config::wanted(patches, machine),
+            on_record(machine),
+        );
+        let condition = machine.condition(CONFIG_APPLIED).filter(|condition| {
+            let mut refusals = recorded.iter().filter_map(|own| refusal(own, machine));
+            !refusals.any(|(_, message)| message == condition.message)
+                && !reports_held_change(machine)
+                && condition.reason != ConfigurationReason::Reverted.as_str()
+        });
+        Self {
+            machine,
+            record: RecordIndex::new(recorded),
+            removals: Candidates::of(machine),
+            is_retried: retries(&wanted, recorded),
+            wanted,
+            condition,
+        }
+    }
+}
+
+/// The status that `patch` should have. `failed` are the machines with an active boot failure.
+pub(super) fn of(
     patch: &TalosConfigPatch,
     said: &Said,
-    machines: &[(Arc<TalosMachine>, Wanted)],
+    machines: &[MachineView<'_>],
     ignored_images: &[String],
     failed: &[&TalosMachine],
-    is_periodic: bool,
-) -> Option<TalosConfigPatch> {
+) -> TalosConfigPatchStatus {
+    let stored = patch.status.iter().flat_map(|status| &status.machines);
+    let stored: HashMap<&str, _> = stored.map(|m| (m.name.as_str(), m)).collect();
     let mut told: Vec<PatchedMachine> = machines
         .iter()
-        .filter_map(|(machine, wanted)| {
-            let is_target = said.reaches(machine) && contributions(said, wanted).next().is_some();
-            let progress = is_target.then(|| progress(said, machine, wanted, failed));
-            removal::add(progress, patch, said, machine)
+        .filter_map(|view| {
+            let machine = view.machine;
+            let before = stored.get(machine.metadata.name.as_deref()?).copied();
+            let progress = progress(said, view, failed);
+            let mut item = removal::add(progress, before, said, machine, &view.removals)?;
+            // Keep `since` while a machine's state is unchanged.
+            let before = before.filter(|before| before.state == item.state);
+            item.since = before.and_then(|before| before.since.clone());
+            item.since.get_or_insert_with(|| Time(time::now()));
+            Some(item)
         })
         .collect();
-    told.sort_by_key(|machine| (machine.state == PatchState::Applied, machine.name.clone()));
+    let is_applied = |machine: &PatchedMachine| machine.state == PatchState::Applied;
+    told.sort_by(|a, b| (is_applied(a), &a.name).cmp(&(is_applied(b), &b.name)));
     let count = |state| {
         let count = told.iter().filter(|m| m.state == state).count();
         i32::try_from(count).unwrap_or(i32::MAX)
@@ -104,7 +141,7 @@ pub(super) async fn update(
         }
         Ok(_) if refused > 0 => (PatchReason::Refused, first(PatchState::Refused)),
         Ok(_) if rebooting > 0 && applied + rebooting == meant => {
-            let all: Vec<_> = machines.iter().map(|(m, _)| m.as_ref()).collect();
+            let all: Vec<_> = machines.iter().map(|view| view.machine).collect();
             let command = boot::reboot_command(&all, |machine| {
                 let mut pending = told.iter().filter(needs_reboot);
                 said.reaches(machine)
@@ -145,46 +182,41 @@ pub(super) async fn update(
     };
     told.truncate(LISTED);
     let generation = patch.metadata.generation;
-    let written = write(&ctx.client, patch, |status: &mut TalosConfigPatchStatus| {
-        let before = status.clone();
-        // Keep `since` while a machine's state is unchanged.
-        for machine in &mut told {
-            let before = status.machines.iter().find(|m| m.name == machine.name);
-            let before = before.filter(|before| before.state == machine.state);
-            machine.since = before.and_then(|before| before.since.clone());
-            machine.since.get_or_insert_with(|| Time(time::now()));
-        }
-        let so = (reason == PatchReason::Applied).into();
-        let (all, now) = (&mut status.conditions, time::now());
-        set_condition(all, READY, so, reason.as_str(), &message, generation, now);
-        if let Some((reason, message)) = &legacy {
-            let so = (*reason != LegacyRulesReason::TalosRules).into();
-            set_condition(
-                all,
-                LEGACY_RULES,
-                so,
-                reason.as_str(),
-                message,
-                generation,
-                now,
-            );
-        }
-        status.applied = Some(applied);
-        status.staged = Some(staged);
-        status.refused = Some(refused);
-        status.machines = told;
-        if !is_periodic && without_waits(&before) == without_waits(status) {
-            *status = before;
-        }
-    });
-    let written = written.await;
-    if let Err(error) = &written
-        && !errors::is_conflict(error)
-        && !errors::is_not_found(error)
-    {
-        tracing::warn!(patch = patch.metadata.name, %error, "failed to update the TalosConfigPatch status");
+    let stored = patch.status.as_ref();
+    let mut conditions = stored
+        .map(|status| status.conditions.clone())
+        .unwrap_or_default();
+    let (all, now) = (&mut conditions, time::now());
+    let is_ready = (reason == PatchReason::Applied).into();
+    set_condition(
+        all,
+        READY,
+        is_ready,
+        reason.as_str(),
+        &message,
+        generation,
+        now,
+    );
+    if let Some((reason, message)) = &legacy {
+        let is_legacy = (*reason != LegacyRulesReason::TalosRules).into();
+        set_condition(
+            all,
+            LEGACY_RULES,
+            is_legacy,
+            reason.as_str(),
+            message,
+            generation,
+            now,
+        );
     }
-    written.ok()
+    TalosConfigPatchStatus {
+        conditions,
+        observed_generation: stored.and_then(|status| status.observed_generation),
+        applied: Some(applied),
+        staged: Some(staged),
+        refused: Some(refused),
+        machines: told,
+    }
 }
 
 /// The condition that `document_rules` reads back. `None` while an earlier release's patch cannot be read.
@@ -238,23 +270,6 @@ fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String)
     }
 }
 
-/// Clears the reasons for waiting, which change often and appear in every patch of a machine.
-fn without_waits(status: &TalosConfigPatchStatus) -> TalosConfigPatchStatus {
-    let mut status = status.clone();
-    let waits = |machine: &&mut PatchedMachine| machine.state == PatchState::Pending;
-    for machine in status.machines.iter_mut().filter(waits) {
-        machine.reason.clear();
-        machine.message.clear();
-    }
-    let pending = PatchReason::Pending.as_str();
-    for condition in &mut status.conditions {
-        if condition.reason == pending {
-            condition.message.clear();
-        }
-    }
-    status
-}
-
 /// An item of [`Wanted`].
 type Contribution<'w> = (&'w Entry, &'w (String, String));
 
@@ -266,21 +281,17 @@ fn contributions<'w>(said: &Said, wanted: &'w Wanted) -> impl Iterator<Item = Co
 }
 
 /// What an administrator could wrongly conclude from "applied".
-fn caveats(said: &Said, machines: &[(Arc<TalosMachine>, Wanted)]) -> Vec<String> {
-    let reached = machines.iter().filter(|(machine, _)| said.reaches(machine));
+fn caveats(said: &Said, machines: &[MachineView<'_>]) -> Vec<String> {
+    let reached = machines.iter().filter(|view| said.reaches(view.machine));
     let mut notes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for entry in said.entries.iter().flat_map(Entries::keys) {
         let risk = risk(&entry.map, &entry.key, None);
-        if !risk.note.is_empty()
-            && reached
-                .clone()
-                .any(|(_, wanted)| wanted.contains_key(entry))
-        {
+        if !risk.note.is_empty() && reached.clone().any(|view| view.wanted.contains_key(entry)) {
             notes.entry(risk.note).or_default().push(entry.title());
         }
     }
     let name = said.patch.metadata.name.as_ref();
-    let mut recorded = reached.flat_map(|(machine, _)| on_record(machine));
+    let mut recorded = reached.flat_map(|view| on_record(view.machine));
     let has_adopted = said.patch.spec.adopt
         && recorded.any(|own| own.adopted_by.iter().any(|by| Some(by) == name));
     let adopted = has_adopted.then(|| {
@@ -296,14 +307,20 @@ fn caveats(said: &Said, machines: &[(Arc<TalosMachine>, Wanted)]) -> Vec<String>
         .collect()
 }
 
-/// The state of the patch on `machine`.
+/// The state of the patch on a machine, if it sets anything there.
 fn progress(
     said: &Said,
-    machine: &TalosMachine,
-    wanted: &Wanted,
+    view: &MachineView<'_>,
     failed: &[&TalosMachine],
-) -> PatchedMachine {
-    let mut own: Vec<_> = contributions(said, wanted).collect();
+) -> Option<PatchedMachine> {
+    let machine = view.machine;
+    if !said.reaches(machine) {
+        return None;
+    }
+    let mut own: Vec<_> = contributions(said, &view.wanted).collect();
+    if own.is_empty() {
+        return None;
+    }
     let is_change_of = |change: &HeldChange, (entry, (value, _)): &Contribution<'_>| {
         entry.map == change.map && entry.key == change.key && change.value.as_ref() == Some(value)
     };
@@ -315,12 +332,12 @@ fn progress(
         })
         .partition(|change| change.reason == HeldReason::NeedsFile);
     if let Some(change) = others.first() {
-        return held(machine, change, held_reason(change));
+        return Some(held(machine, change, held_reason(change)));
     }
     // The file is often in the same patch, and then its state is the cause to report.
     own.retain(|own| !need_file.iter().any(|change| is_change_of(change, own)));
-    let rest = progress_of(&own, machine, wanted, failed);
-    match need_file.first() {
+    let rest = progress_of(&own, view, failed);
+    Some(match need_file.first() {
         Some(change) if rest.state == PatchState::Applied && machine.waits_for_boot() => {
             held(machine, change, ConfigurationReason::RebootPending)
         }
@@ -328,7 +345,7 @@ fn progress(
             held(machine, change, held_reason(change))
         }
         _ => rest,
-    }
+    })
 }
 
 fn held(
@@ -350,26 +367,23 @@ fn held(
     }
 }
 
-/// The state of the entries `own` on `machine`, none of which is held.
+/// The state of the entries `own` on a machine, none of which is held.
 fn progress_of(
     own: &[Contribution<'_>],
-    machine: &TalosMachine,
-    wanted: &Wanted,
+    view: &MachineView<'_>,
     failed: &[&TalosMachine],
 ) -> PatchedMachine {
+    let (machine, condition) = (view.machine, view.condition);
     let name = machine.metadata.name.clone().unwrap_or_default();
-    let (recorded, own) = (on_record(machine), own.iter().copied());
-    let is_recorded = |entry, value: &String| {
-        recorded
-            .iter()
-            .any(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
-    };
-    let missing = own
-        .clone()
-        .filter(|(entry, (value, _))| !is_recorded(*entry, value));
-    let missing: Vec<_> = missing
-        .map(|(entry, (value, _))| (entry.clone(), Some(value.clone())))
-        .collect();
+    let (mut recorded, mut missing) = (Vec::new(), Vec::new());
+    for &(entry, (value, _)) in own {
+        let mut candidates = view.record.of(entry);
+        let found = candidates.find(|r| r.value == *value && !r.patch.is_empty());
+        if found.is_none() {
+            missing.push((entry.clone(), Some(value.clone())));
+        }
+        recorded.push(found.filter(|r| !(view.is_retried && r.state == EntryState::Failed)));
+    }
     let rejects = |other: &&TalosMachine| {
         is_of_one_cluster(other, machine)
             && other.boot_failure().is_some_and(|failure| {
@@ -388,15 +402,11 @@ fn progress_of(
             since: None,
         };
     }
-    let is_retried = retries(wanted, recorded);
-    let own = own.map(|(entry, (value, _))| {
-        let mut recorded = recorded.iter();
-        recorded
-            .find(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
-            .filter(|r| !(is_retried && r.state == EntryState::Failed))
-    });
-    let own: Vec<Option<&ConfigurationEntry>> = own.collect();
-    if let Some((reason, message)) = own.iter().flatten().find_map(|own| refusal(own, machine)) {
+    if let Some((reason, message)) = recorded
+        .iter()
+        .flatten()
+        .find_map(|own| refusal(own, machine))
+    {
         return PatchedMachine {
             name,
             state: PatchState::Refused,
@@ -406,22 +416,10 @@ fn progress_of(
             since: None,
         };
     }
-    let states: Vec<EntryState> = own
+    let states: Vec<EntryState> = recorded
         .iter()
         .map(|own| own.map_or(EntryState::Sending, |own| own.state))
         .collect();
-    let condition = machine.condition(CONFIG_APPLIED);
-    // The condition may describe another patch's entry or an earlier trial.
-    let others: Vec<String> = recorded
-        .iter()
-        .filter_map(|own| refusal(own, machine))
-        .map(|(_, message)| message)
-        .collect();
-    let condition = condition.filter(|told| {
-        !others.contains(&told.message)
-            && !reports_held_change(machine)
-            && told.reason != ConfigurationReason::Reverted.as_str()
-    });
     let reboot_pending = ConfigurationReason::RebootPending.as_str();
     let awaits_reboot = !missing.is_empty()
         && missing
@@ -491,11 +489,8 @@ mod tests {
             let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text});
             let patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
             let patches = [Said::by(patch)];
-            let wanted = ichor_machine_config::wanted(&patches, &machine);
-            assert_eq!(
-                progress(&patches[0], &machine, &wanted, &[]).state,
-                expected
-            );
+            let view = MachineView::new(&patches, &machine);
+            assert_eq!(progress(&patches[0], &view, &[]).unwrap().state, expected);
         }
     }
 

@@ -1,0 +1,102 @@
+//! Ranks a change of a patch's status by its urgency.
+
+use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
+use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
+
+/// The most significant difference between two statuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    None,
+    /// What the pending machines wait for.
+    Waits,
+    /// Which machines have the patch.
+    Progress,
+    /// A condition, a failure, or whether values are being removed.
+    Result,
+}
+
+impl Change {
+    pub fn between(old: Option<&TalosConfigPatchStatus>, new: &TalosConfigPatchStatus) -> Self {
+        match old {
+            Some(old) if old == new => Self::None,
+            Some(old) if result(old) == result(new) => {
+                if progress(old) == progress(new) {
+                    Self::Waits
+                } else {
+                    Self::Progress
+                }
+            }
+            _ => Self::Result,
+        }
+    }
+}
+
+/// The conditions without messages that count machines, the failed machines, and whether any
+/// machine has a value to remove.
+fn result(status: &TalosConfigPatchStatus) -> impl PartialEq {
+    let counting = [PatchReason::Pending, PatchReason::RebootPending].map(PatchReason::as_str);
+    let conditions = status.conditions.iter().map(|c| {
+        let message = Some(&c.message).filter(|_| !counting.contains(&c.reason.as_str()));
+        (
+            &c.type_,
+            c.status,
+            &c.reason,
+            c.observed_generation,
+            message,
+        )
+    });
+    let has_failed = |machine: &&PatchedMachine| {
+        machine.state == PatchState::Refused
+            || machine.reason == ConfigurationReason::NotWell.as_str()
+    };
+    let failed = status.machines.iter().filter(has_failed);
+    let failed: Vec<_> = failed
+        .map(|machine| (&machine.name, &machine.reason))
+        .collect();
+    let removes = status
+        .machines
+        .iter()
+        .any(|machine| !machine.removing.is_empty());
+    (conditions.collect::<Vec<_>>(), failed, removes)
+}
+
+/// The rest of the status, without the reasons for waiting.
+fn progress(status: &TalosConfigPatchStatus) -> impl PartialEq {
+    let machines = status.machines.iter().map(|m| {
+        let detail = (m.state != PatchState::Pending).then_some((&m.reason, &m.message));
+        (&m.name, m.state, &m.removing, detail)
+    });
+    let mut conditions = status.conditions.iter();
+    let ready = conditions.find(|c| c.type_ == READY && c.reason != PatchReason::Pending.as_str());
+    let counts = (status.applied, status.staged, status.refused);
+    (machines.collect::<Vec<_>>(), counts, ready)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn status(reason: &str, state: &str, cause: &str) -> TalosConfigPatchStatus {
+        let ready = json!({"type": READY, "status": "False", "reason": reason, "message": cause, "lastTransitionTime": "2027-01-04T00:00:00Z"});
+        let machine = json!({"name": "worker-1", "state": state, "reason": cause});
+        serde_json::from_value(json!({"conditions": [ready], "machines": [machine]})).unwrap()
+    }
+
+    #[test]
+    fn results_and_failures_are_more_urgent_than_progress() {
+        let old = status("Pending", "Pending", "Waiting");
+        for (new, expected) in [
+            (old.clone(), Change::None),
+            (status("Pending", "Pending", "Sending"), Change::Waits),
+            (status("Pending", "Applied", ""), Change::Progress),
+            (status("Pending", "Pending", "NotWell"), Change::Result),
+            (status("Refused", "Refused", "Refused"), Change::Result),
+            (status("Applied", "Applied", ""), Change::Result),
+        ] {
+            assert_eq!(Change::between(Some(&old), &new), expected, "{new:?}");
+        }
+        assert_eq!(Change::between(None, &old), Change::Result);
+    }
+}
