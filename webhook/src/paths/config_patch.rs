@@ -1,7 +1,9 @@
 //! Validates the content and the target of a TalosConfigPatch.
 
+use futures::future::try_join_all;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_k8s::reader::{ReadError, is_object_name};
 use ichor_machine_config::admit;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_rules::deletion::list;
@@ -14,6 +16,9 @@ use crate::review::{Operation, Request};
 pub const PATCH: &str = "patch";
 /// Name of the rule that validates a patch's target.
 pub const TARGET: &str = "target";
+
+/// For a target with more names than this, all machines are listed.
+const SINGLE_READS: usize = 8;
 
 /// Validates a write to a TalosConfigPatch.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
@@ -93,6 +98,22 @@ fn warn_of_adopted(released: Option<&TalosConfigPatch>) -> Admitted {
     admitted
 }
 
+/// Reads at least the machines that have one of `names`.
+async fn machines(
+    judge: &Judge,
+    namespace: &str,
+    names: &[String],
+) -> Result<Vec<TalosMachine>, ReadError> {
+    if names.len() > SINGLE_READS {
+        return judge.reader.list(namespace, None).await;
+    }
+    let valid = names.iter().filter(|name| is_object_name(name));
+    let reads: Vec<_> = valid
+        .map(|name| judge.reader.get::<TalosMachine>(namespace, name))
+        .collect();
+    Ok(try_join_all(reads).await?.into_iter().flatten().collect())
+}
+
 /// Named machines must not belong to another cluster. Missing machines cause only a warning,
 /// because a GitOps sync may create objects in any order.
 async fn target(
@@ -119,10 +140,7 @@ async fn target(
         return Ok(None);
     };
     let cluster = &patch.spec.cluster_ref.name;
-    let there = judge
-        .reader
-        .list::<TalosMachine>(&request.namespace, None)
-        .await?;
+    let there = machines(judge, &request.namespace, named).await?;
     let of = |name: &String| {
         there
             .iter()
