@@ -269,27 +269,39 @@ impl Catalog {
 
     /// The manifest goes last, so that the next run finishes an interrupted deletion.
     async fn delete(&mut self, store: &Store, key: &str) -> Result<(), Error> {
+        let manifest = format!("{key}{MANIFEST}");
+        if self.failed.iter().any(|(_, failed)| failed == key) {
+            // A listing can be stale or incomplete.
+            return match store.get(&manifest, MAX_MANIFEST).await? {
+                Some(_) => Ok(()),
+                None => store.delete(key).await,
+            };
+        }
         store.delete(key).await?;
         self.backups.retain(|backup| backup.key != key);
-        let manifest = format!("{key}{MANIFEST}");
-        // In a versioned bucket, deleting a missing key would add a delete marker.
-        if self.contains(&manifest) {
-            store.delete(&manifest).await?;
-        }
-        Ok(())
+        store.delete(&manifest).await
     }
 
     fn failed_uploads(&self, keep: usize) -> Vec<String> {
-        // Such an upload may hold the newest data from before the cluster was bootstrapped again.
-        let follows_lost_data = |time: Timestamp| {
-            let previous = self.backups.iter().find(|backup| backup.taken_at < time);
-            previous.is_some_and(|previous| self.has_lost_data(previous))
-        };
         self.failed
             .iter()
-            .filter(|(time, _)| keep > 0 && !follows_lost_data(*time))
+            .filter(|(time, _)| keep > 0 && self.is_dispensable(*time, keep))
             .map(|(_, key)| key.clone())
             .collect()
+    }
+
+    /// Whether an upload without a manifest, taken at `time`, may be deleted.
+    fn is_dispensable(&self, time: Timestamp, keep: usize) -> bool {
+        if let Some(previous) = self.backups.iter().find(|backup| backup.taken_at < time) {
+            // The upload may hold the newest data from before the cluster was bootstrapped again.
+            return !self.has_lost_data(previous);
+        }
+        // Lifecycle rules remove the oldest manifests first, so this may be a verified backup.
+        let newest = self.backups.first();
+        self.backups.len() >= keep
+            && self.unreadable.is_empty()
+            && newest
+                .is_some_and(|newest| newest.taken_at.duration_since(time) >= UPGRADE_RETENTION)
     }
 
     fn expired(&self, keep: usize) -> Vec<String> {
@@ -421,6 +433,21 @@ mod tests {
         }
         assert_eq!(catalog.failed_uploads(0), [""; 0]);
         assert_eq!(catalog.failed_uploads(30), ["after"]);
+    }
+
+    #[test]
+    fn only_verified_backups_replace_an_upload_whose_manifest_may_have_expired() {
+        let at = |day: i64| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24 * day);
+        let mut catalog = Catalog {
+            failed: vec![(at(1), "old".into()), (at(5), "recent".into())],
+            ..Catalog::default()
+        };
+        assert_eq!(catalog.failed_uploads(1), [""; 0]);
+        let mut manifest = backup(("verified", "Scheduled"));
+        manifest.taken_at = at(9);
+        catalog.backups.push(manifest);
+        assert_eq!(catalog.failed_uploads(2), [""; 0]);
+        assert_eq!(catalog.failed_uploads(1), ["old"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The S3 client against a server, without a cluster.
 
+use std::fs::File;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use ichor_backup::catalog::{self, Catalog, Owner};
 use ichor_backup::store::{Cause, Config, Error, Store};
 use ichor_tests::s3::{Fault, S3Server};
 use ichor_tests::secrets::told;
+use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -32,6 +34,61 @@ async fn upload(store: &Store, key: &str) -> Result<(), Error> {
     store.upload(key, file, 4).await
 }
 
+fn manifest(key: &str, time: Timestamp) -> Value {
+    json!({
+        "version": 1, "key": key, "size": 4, "cluster": "demo", "clusterIdentity": "ca", "takenAt": time.to_string(),
+        "trigger": "Manual", "machine": "", "talosVersion": "", "etcdVersion": "", "recipients": [],
+        "snapshot": ichor_backup::snapshot::Summary::default(),
+    })
+}
+
+#[tokio::test]
+async fn a_failed_upload_is_deleted_only_if_the_store_confirms_that_it_has_no_manifest() {
+    let (_directory, server, store) = start().await;
+    let owner = Owner {
+        prefix: "p".into(),
+        cluster: "demo".into(),
+        identity: "ca".into(),
+    };
+    let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
+    let at = |day: i64| start + SignedDuration::from_hours(24 * day);
+    let describe = |day| {
+        let key = owner.key(at(day));
+        let json = manifest(&key, at(day)).to_string();
+        std::fs::write(server.path(&format!("{key}.json")), json).unwrap();
+    };
+    // Day 0 has lost its manifest, 1 and 2 are verified, 3 has failed, the manifest of 4 is not
+    // listed, and 5 may be in progress.
+    for day in 0..6 {
+        let key = owner.key(at(day));
+        upload(&store, &key).await.unwrap();
+        let file = File::open(server.path(&key)).unwrap();
+        file.set_modified(at(day).into()).unwrap();
+    }
+    describe(1);
+    describe(2);
+    let mut catalog = Catalog::read(&store, &owner, usize::MAX).await.unwrap();
+    describe(4);
+    let mut expected = server.keys();
+
+    catalog.prune_failed(&store, 0).await.unwrap();
+    let denied = Fault::Refuse(Method::GET, ".json".into(), 403, "AccessDenied");
+    server.set_fault(Some(denied));
+    catalog.prune_failed(&store, 1).await.unwrap_err();
+    assert_eq!(server.keys(), expected);
+
+    server.set_fault(None);
+    catalog.prune_failed(&store, 1).await.unwrap();
+    expected.retain(|key| *key != owner.key(at(3)));
+    assert_eq!(server.keys(), expected);
+
+    // Regular pruning deletes the failed upload too, and the older verified backup.
+    upload(&store, &owner.key(at(3))).await.unwrap();
+    catalog.prune(&store, 1).await.unwrap();
+    expected.retain(|key| !key.starts_with(&owner.key(at(1))));
+    assert_eq!(server.keys(), expected);
+}
+
 #[tokio::test]
 async fn requests_have_only_headers_that_every_store_accepts() {
     let (_directory, server, store) = start().await;
@@ -42,11 +99,7 @@ async fn requests_have_only_headers_that_every_store_accepts() {
     };
     for time in ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"] {
         let key = owner.key(time.parse().unwrap());
-        let manifest = json!({
-            "version": 1, "key": key, "size": 4, "cluster": "demo", "clusterIdentity": "ca", "takenAt": time,
-            "trigger": "Manual", "machine": "", "talosVersion": "", "etcdVersion": "", "recipients": [],
-            "snapshot": ichor_backup::snapshot::Summary::default(),
-        });
+        let manifest = manifest(&key, time.parse().unwrap());
         let mut catalog = Catalog::read(&store, &owner, 10).await.unwrap();
         upload(&store, &key).await.unwrap();
         catalog
