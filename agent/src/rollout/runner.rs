@@ -144,6 +144,9 @@ impl<'c> Runner<'c> {
                 settings.wipe_poll / 4
             }
             Reason::WorkloadsNotReady => settings.wipe_poll,
+            Reason::HealthCheckFailed | Reason::StorageRecovering if self.is_early(operation) => {
+                self.poll().min(settings.wipe_poll * 2)
+            }
             Reason::Delay => {
                 let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
                 let left = ages.map(|age| delay_left(age, delay));
@@ -152,6 +155,15 @@ impl<'c> Runner<'c> {
             }
             _ => self.poll(),
         }
+    }
+
+    /// Whether the operation was created, or a machine has finished, in the last few minutes.
+    fn is_early(&self, operation: &TalosOperation) -> bool {
+        let finished = entries(operation).iter().map(|m| &m.finished_at);
+        finished
+            .chain([&operation.metadata.creation_timestamp])
+            .flatten()
+            .any(|at| time::elapsed(at) < self.ctx.settings.retry * 10)
     }
 
     fn is_running(&self, machine: &str) -> bool {

@@ -263,6 +263,29 @@ impl Context {
         operations
     }
 
+    /// Whether the watches show other user input than `operation` and `cluster` have, such as a
+    /// pause, a skip or a cancellation. A poll then ends, and the next pass reads both again.
+    pub fn has_new_input(
+        &self,
+        operation: &TalosOperation,
+        cluster: Option<&TalosCluster>,
+    ) -> bool {
+        let read = &operation.metadata;
+        let store = self.operations.get();
+        let watched = store.and_then(|store| store.get(&ObjectRef::from_obj(operation)));
+        let is_requested = watched.is_some_and(|watched| {
+            watched.metadata.annotations != read.annotations
+                || watched.metadata.generation > read.generation
+                || (watched.is_being_deleted() && !operation.is_being_deleted())
+        });
+        let namespace = read.namespace.as_deref().unwrap_or_default();
+        let watched = self.watched_cluster(namespace, &operation.spec.cluster_ref.name);
+        is_requested
+            || watched
+                .zip(cluster)
+                .is_some_and(|(new, old)| new.metadata.generation > old.metadata.generation)
+    }
+
     pub fn waiters(&self) -> std::sync::MutexGuard<'_, Waiters> {
         locked(&self.waiters)
     }

@@ -127,6 +127,31 @@ fn machine_finishes_when_its_slow_daemon_set_is_steady() {
 }
 
 #[test]
+fn skip_reaches_a_machine_that_waits_for_its_daemon_set() {
+    // The two delays cannot both end just before a full pass.
+    for delay in [10, 25] {
+        with_defaults(Dedicated, async |world| {
+            let mut driver = workload("driver", None);
+            driver["spec"]["template"]["metadata"]["annotations"] = json!({"broken-on": "v1.14.2"});
+            world.api.create(DAEMON_SET, "default", driver);
+            clock::seconds(10).await;
+            world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+            let waiting = world.operation_with("AwaitingDaemonSets").await;
+            let first = text(&waiting["status"]["machines"][0]["name"]);
+            clock::seconds(delay).await;
+
+            let operation = || world.object(OPERATION, waiting.name()).unwrap();
+            let skip = json!({"metadata": {"annotations": {ichor_api::names::SKIP: first}}});
+            world.api.patch(OPERATION, &operation(), &skip);
+            assert_within(PROMPT, || {
+                operation()["status"]["machines"][0]["phase"] == "Complete"
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
 fn waiting_for_a_window_lists_no_more_than_an_idle_cluster() {
     for upgrade in upgrades() {
         scenario(Dedicated, async |world| {

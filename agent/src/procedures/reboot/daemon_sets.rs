@@ -82,7 +82,7 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
     (observed.snapshot.daemon_sets, observed.lost) = (fact, lost);
 }
 
-/// Reads only the Node's pods until the state of the DaemonSets changes, or a full pass is due.
+/// Reads only the Node's pods until the DaemonSets or the user's input change, or a full pass is due.
 pub(super) async fn poll(
     ctx: &Context,
     state: &mut State,
@@ -94,7 +94,10 @@ pub(super) async fn poll(
         return engine::Outcome::After(ctx.settings.wipe_poll * 2);
     }
     let began = ctx.clock.now();
-    while observed.snapshot.daemon_sets == before && next_probe(ctx, began).await {
+    while observed.snapshot.daemon_sets == before
+        && next_probe(ctx, began).await
+        && !ctx.has_new_input(&observed.operation, observed.cluster.as_ref())
+    {
         Box::pin(observe(ctx, state, observed)).await;
     }
     engine::Outcome::Again

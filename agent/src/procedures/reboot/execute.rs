@@ -416,7 +416,9 @@ async fn await_boot(ctx: &Context, observed: &Observed, left: &str) -> Outcome {
         return Outcome::Again;
     }
     let began = ctx.clock.now();
-    while next_probe(ctx, began).await {
+    while next_probe(ctx, began).await
+        && !ctx.has_new_input(&observed.operation, observed.cluster.as_ref())
+    {
         let target = look(ctx, machine, Ok(config), false).await.0;
         if matches!(&target, TargetFact::Answers(answer) if runs(answer)) {
             let node = node_fact(client, machine, &target).await;

@@ -229,7 +229,10 @@ impl Upgrade<'_> {
         let began = self.ctx.clock.now();
         loop {
             let outcome = Box::pin(self.apply_manifests()).await?;
-            if outcome != Outcome::Again || !next_probe(self.ctx, began).await {
+            if outcome != Outcome::Again
+                || !next_probe(self.ctx, began).await
+                || self.ctx.has_new_input(&self.operation, Some(self.cluster))
+            {
                 return Ok(outcome);
             }
         }
