@@ -99,12 +99,12 @@ async fn term(
         .controllers
         .spawn(heartbeat.clone().during(controllers));
     let mut work = AbortOnDropHandle::new(work);
-    let for_ever = CancellationToken::new();
+    let let_expire = CancellationToken::new();
     let mut hold = async || {
         if elects {
-            election.hold(&for_ever).await;
+            election.hold(&let_expire).await;
         } else {
-            for_ever.cancelled().await;
+            let_expire.cancelled().await;
         }
     };
     let makes_way = tokio::select! {
@@ -121,6 +121,10 @@ async fn term(
             Ok(true)
         }
     };
+    if makes_way.is_err() {
+        // A call in flight may never finish now, and must not keep the other replicas waiting.
+        let_expire.cancel();
+    }
     end(&ctx, &mut work, hold).await?;
     makes_way
 }
