@@ -48,7 +48,7 @@ pub struct Inner {
     pub machines: std::sync::OnceLock<Store<TalosMachine>>,
     /// The cached TalosClusters, with the same restriction.
     pub clusters: std::sync::OnceLock<Store<TalosCluster>>,
-    /// Limits how many configuration passes list all machines at the same time.
+    /// Limits how many configuration passes read their inputs at the same time.
     pub room: tokio::sync::Semaphore,
     /// Encrypts the secret values that are recorded in status.
     pub key: tokio::sync::OnceCell<Key>,

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
-use std::time::Duration;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
@@ -68,15 +67,13 @@ pub(super) async fn observe(
     let reads_directly = run.reads_directly() || run.state.was_withdrawn;
     let uses_cache = !reads_directly && !run.lock.is_held();
     let mut rest = machines::cached(ctx, key);
+    // One instant for both uses, so that a pass that uses the cache cannot settle afterwards.
+    let started = ctx.clock.now();
     let cached = uses_cache
         .then(|| ichor_machine_config::due(&patches, &machine, &machines::sorted(&machine, &rest)))
         .filter(|due| {
-            !may_begin(
-                &machine,
-                due,
-                unchanged_for(&mut run.state, due, ctx.clock.now()),
-                settle,
-            )
+            let is_settled = unchanged_for(&mut run.state, due, started) >= settle;
+            !may_begin(&machine, due, is_settled)
         });
     if cached.is_none() {
         rest = machines::current(ctx, key).await?;
@@ -94,7 +91,7 @@ pub(super) async fn observe(
     let is_reverting = boot::is_reverting(&machine);
 
     let state = &mut *run.state;
-    let settles_in = settle.saturating_sub(unchanged_for(state, &due, ctx.clock.now()));
+    let settles_in = settle.saturating_sub(unchanged_for(state, &due, started));
     // Pending and staged changes had settled when they were recorded.
     let settled =
         settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());
@@ -240,12 +237,13 @@ pub(super) async fn observe(
 }
 
 /// Whether a pass may begin a change, which depends on the current state of the other machines.
-fn may_begin(machine: &TalosMachine, due: &Wanted, unchanged: Duration, settle: Duration) -> bool {
+fn may_begin(machine: &TalosMachine, due: &Wanted, is_settled: bool) -> bool {
     machine.waits_for_boot()
         || machine.awaits_trial()
         || machine.boot_failure().is_some()
-        || (unchanged >= settle
-            && !ichor_machine_config::changes(due, on_record(machine)).is_empty())
+        || (is_settled
+            && !ichor_machine_config::changes(due, &without_waived_conflicts(machine, due))
+                .is_empty())
 }
 
 /// Checks whether the healthy `machine` may restart its components now.
