@@ -1,5 +1,7 @@
 //! Ranks a change of a patch's status by its urgency.
 
+use std::collections::BTreeSet;
+
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 
@@ -11,7 +13,7 @@ pub(super) enum Change {
     Waits,
     /// Which machines have the patch.
     Progress,
-    /// A condition, a failure, or whether values are being removed.
+    /// A condition, a failure, a new value to remove, or the end of all removals.
     Result,
 }
 
@@ -19,7 +21,7 @@ impl Change {
     pub fn between(old: Option<&TalosConfigPatchStatus>, new: &TalosConfigPatchStatus) -> Self {
         match old {
             Some(old) if old == new => Self::None,
-            Some(old) if result(old) == result(new) => {
+            Some(old) if result(old) == result(new) && !adds_removal(old, new) => {
                 if progress(old) == progress(new) {
                     Self::Waits
                 } else {
@@ -29,6 +31,18 @@ impl Change {
             _ => Self::Result,
         }
     }
+}
+
+/// Whether `new` lists a removal that `old` does not. Once a removal is sent, only the stored status
+/// tells which patch it belongs to, so this write cannot wait.
+fn adds_removal(old: &TalosConfigPatchStatus, new: &TalosConfigPatchStatus) -> bool {
+    fn removals(status: &TalosConfigPatchStatus) -> BTreeSet<(&String, &String)> {
+        let machines = status.machines.iter();
+        machines
+            .flat_map(|m| m.removing.iter().map(move |title| (&m.name, title)))
+            .collect()
+    }
+    !removals(new).is_subset(&removals(old))
 }
 
 /// The conditions without messages that count machines, the failed machines, and whether any
@@ -98,5 +112,15 @@ mod tests {
             assert_eq!(Change::between(Some(&old), &new), expected, "{new:?}");
         }
         assert_eq!(Change::between(None, &old), Change::Result);
+    }
+
+    #[test]
+    fn new_removal_is_not_postponed() {
+        let mut one = status("Pending", "Pending", "Waiting");
+        one.machines[0].removing.push("a".to_owned());
+        let mut two = one.clone();
+        two.machines[0].removing.push("b".to_owned());
+        assert_eq!(Change::between(Some(&one), &two), Change::Result);
+        assert_eq!(Change::between(Some(&two), &one), Change::Progress);
     }
 }
