@@ -261,3 +261,6 @@ fn is_its_turn(ctx: &Context, machine: &TalosMachine) -> bool {
     let looks = ctx.clock.now().as_millis() / every.as_millis().max(1);
     looks % 10 == u128::from(hasher.finish() % 10)
 }
+
+#[cfg(test)]
+mod tests;
