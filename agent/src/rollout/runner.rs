@@ -147,6 +147,9 @@ impl<'c> Runner<'c> {
             Reason::HealthCheckFailed | Reason::StorageRecovering if self.is_early(operation) => {
                 self.poll().min(settings.wipe_poll * 2)
             }
+            Reason::MaxUnavailable if self.running.is_empty() => {
+                self.poll().min(settings.wipe_poll * 2)
+            }
             Reason::Delay => {
                 let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
                 let left = ages.map(|age| delay_left(age, delay));

@@ -28,6 +28,9 @@ use ichor_rules::membership::{Membership, is_member, membership};
 /// The health and zone of each Node.
 type Nodes = HashMap<String, (Health, Option<String>)>;
 
+/// The most unavailable Nodes that are read again before the last list of Nodes is reused.
+const RECHECKED_NODES: usize = 8;
+
 /// Whether a decision may use the last list of Nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Reads {
@@ -121,23 +124,23 @@ impl Survey {
             .await
             .map_err(|e| unreadable(&e))?;
         let last = &ctx.cluster_state(&cluster.uid().unwrap_or_default()).nodes;
-        if let Some((at, nodes)) = &last.lock().await.0
+        let reader = DirectReader::new(client.clone());
+        let cached = last.lock().await.0.clone();
+        if let Some((at, nodes)) = cached
             && reads == Reads::Cached
-            && ctx.clock.now().saturating_sub(*at) < ctx.settings.observe_worker * 10
+            && ctx.clock.now().saturating_sub(at) < ctx.settings.observe_worker * 10
             && self.machines.iter().all(|(name, m)| {
                 let node = m.identity().node_name.and_then(|node| nodes.get(&node));
                 node.is_some_and(|(health, _)| *health == Health::Available)
                     == is_true(m, NODE_READY)
                     || self.rebooting.contains(name)
             })
+            && !Box::pin(self.has_node_recovered(ctx, &reader, &nodes)).await
         {
-            self.nodes = Some(nodes.clone());
+            self.nodes = Some(nodes);
             return Ok(client);
         }
-        let nodes: Vec<Node> = DirectReader::new(client.clone())
-            .list_all()
-            .await
-            .map_err(|e| unreadable(&e))?;
+        let nodes: Vec<Node> = reader.list_all().await.map_err(|e| unreadable(&e))?;
         let facts = nodes.iter().map(|node| {
             let health = if is_ready(node) {
                 Health::Available
@@ -153,6 +156,31 @@ impl Survey {
         last.lock().await.0 = Some((ctx.clock.now(), nodes.clone()));
         self.nodes = Some(nodes);
         Ok(client)
+    }
+
+    /// Whether a Node that was not Ready in `nodes` is Ready now. Its machine's status would show that
+    /// only after the next periodic check.
+    async fn has_node_recovered(
+        &self,
+        ctx: &Context,
+        reader: &DirectReader,
+        nodes: &Nodes,
+    ) -> bool {
+        let unavailable = self.machines.iter().filter_map(|(name, machine)| {
+            let node = machine.identity().node_name?;
+            let is_awaited = nodes.get(&node)?.0 == Health::Unavailable
+                && is_member(machine)
+                && !self.rebooting.contains(name);
+            is_awaited.then_some((machine, node))
+        });
+        let unavailable: Vec<_> = unavailable.take(RECHECKED_NODES).collect();
+        for (machine, node) in unavailable {
+            if matches!(reader.get_cluster(&node).await, Ok(Some(node)) if is_ready(&node)) {
+                ctx.wake(machine);
+                return true;
+            }
+        }
+        false
     }
 
     /// Checks the cluster's health and storage, and finds the Nodes that restart alone.

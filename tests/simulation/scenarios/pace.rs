@@ -99,6 +99,25 @@ fn next_control_plane_starts_when_the_static_pods_are_ready() {
 }
 
 #[test]
+fn rollout_continues_when_an_unavailable_worker_is_ready() {
+    with_defaults(Dedicated, async |world| {
+        let is_ready = || world.object(NODE, "worker-2").unwrap().is_ready();
+        world.cut_power("worker-2").await;
+        clock::minutes(3).await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        let waiting = world.operation_with("MaxUnavailable").await;
+
+        world.restore_power("worker-2").await;
+        time_until(is_ready).await;
+        assert_within(PROMPT, || {
+            let operation = world.object(OPERATION, waiting.name()).unwrap();
+            operation.reason("Progressing") != "MaxUnavailable"
+        })
+        .await;
+    });
+}
+
+#[test]
 fn machine_finishes_when_its_slow_daemon_set_is_steady() {
     for topology in [Single, Dedicated] {
         with_defaults(topology, async |world| {
