@@ -123,7 +123,12 @@ async fn patch_targets_must_belong_to_its_cluster() {
     }
     api.fault("talosmachines", Fault::Status(500));
     let response = create(&api, PATCH, EVE, &strays).await;
-    assert_refused("cannot tell", &response, 503, &["talosmachines in default"]);
+    assert_refused(
+        "cannot tell",
+        &response,
+        503,
+        &["failed to read TalosMachine default/cp-1"],
+    );
 }
 
 #[tokio::test]
