@@ -63,6 +63,32 @@ fn states(plan: &Plan) -> Vec<EntryState> {
 }
 
 #[test]
+fn merge_is_shared_only_by_machines_with_the_same_usable_patches() {
+    let named = |name: &str| {
+        let mut machine = object();
+        machine.metadata.name = Some(name.to_owned());
+        machine
+    };
+    let machines = ["cp-1", "cp-2", "cp-3"].map(named);
+    let sysctl = |key| format!("machine: {{sysctls: {{test.{key}: '1'}}}}");
+    let mut patches = vec![
+        patch("all", 0, &sysctl("all")),
+        machine::inline("own", &sysctl("own")),
+    ];
+    let merges = |patches: &[Said]| {
+        let mut shared = SharedWanted::new(patches);
+        machines.each_ref().map(|machine| shared.of(machine))
+    };
+    let [first, second, third] = merges(&patches);
+    assert_eq!((first.len(), second.len()), (2, 1));
+    assert!(std::sync::Arc::ptr_eq(&second, &third));
+
+    patches.push(patch("unusable", 0, "machine: ["));
+    let [_, second, third] = merges(&patches);
+    assert!(!std::sync::Arc::ptr_eq(&second, &third));
+}
+
+#[test]
 fn patch_changes_only_its_entries_and_reverts_fully() {
     let text = "machine:\n  sysctls: {vm.swappiness: 10, net.core.somaxconn: \"1024\"}\n  nodeLabels: {zone: b, rack: \"\"}\n";
     let patches = [patch("a", 0, text)];

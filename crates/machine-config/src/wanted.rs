@@ -1,8 +1,9 @@
 //! Combines the patches of a machine, and compares the result with its record.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::machine::{ConfigurationEntry, EntryState, MachineRole};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::unique::is_of_one_cluster;
 
@@ -129,6 +130,39 @@ pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&
         .collect();
     patches.sort_by_key(|said| (said.patch.spec.priority, said.name()));
     patches
+}
+
+/// Computes [`wanted`] once for all machines that have the same role and patches.
+pub struct SharedWanted<'p> {
+    patches: &'p [Said],
+    known: Vec<(MachineRole, Vec<bool>, Arc<Wanted>)>,
+}
+
+impl<'p> SharedWanted<'p> {
+    /// Starts without results.
+    pub fn new(patches: &'p [Said]) -> Self {
+        Self {
+            patches,
+            known: Vec::new(),
+        }
+    }
+
+    /// The result of [`wanted`] for `machine`.
+    pub fn of(&mut self, machine: &TalosMachine) -> Arc<Wanted> {
+        let (role, patches) = (machine.spec.role, self.patches);
+        let reached: Vec<_> = patches.iter().map(|said| said.reaches(machine)).collect();
+        let mut known = self.known.iter();
+        if let Some((.., wanted)) = known.find(|known| known.0 == role && known.1 == reached) {
+            return Arc::clone(wanted);
+        }
+        let wanted = Arc::new(wanted(patches, machine));
+        // The values of an unusable patch come from the machine's own record.
+        let mut both = patches.iter().zip(&reached);
+        if both.all(|(said, is_reached)| !is_reached || said.entries.is_ok()) {
+            self.known.push((role, reached, Arc::clone(&wanted)));
+        }
+        wanted
+    }
 }
 
 /// Combines the patches of `machine`. An unusable patch keeps its recorded values.

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use futures::{FutureExt as _, StreamExt as _};
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::boot;
+use ichor_machine_config::{SharedWanted, boot};
 
 use super::change::Change;
 use super::parser::Parser;
@@ -24,7 +24,8 @@ const PROGRESS_ITEMS: usize = 256;
 /// A write counts as at least this many items.
 const ITEMS_PER_WRITE: usize = 32;
 
-const CONCURRENT_WRITES: usize = 4;
+/// Each write costs the API server several milliseconds of CPU, which other clients also need.
+const CONCURRENT_WRITES: usize = 2;
 
 /// The state that is kept between rounds of status writes.
 #[derive(Default)]
@@ -88,9 +89,9 @@ impl Reporter {
         if patches.is_empty() || self.reported.as_ref() == Some(&versions) {
             return;
         }
-        let mut views = Vec::new();
+        let (mut wanted, mut views) = (SharedWanted::new(&patches), Vec::new());
         for machine in &machines {
-            views.push(MachineView::new(&patches, machine));
+            views.push(MachineView::new(wanted.of(machine), machine));
             // The other controllers' watches run in the same task.
             tokio::task::yield_now().await;
         }
@@ -126,7 +127,7 @@ impl Reporter {
             }
             writes.push(store(ctx, patch, new).boxed());
         }
-        drop(views);
+        drop((wanted, views));
         let responses = futures::stream::iter(writes).buffer_unordered(CONCURRENT_WRITES);
         let responses: Vec<Option<TalosConfigPatch>> = responses.collect().await;
 

@@ -1,6 +1,7 @@
 //! Summarizes the machines' records in the status of a TalosConfigPatch.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use ichor_api::common::set_condition;
 use ichor_api::conditions::{
@@ -33,7 +34,7 @@ const LISTED: usize = 200;
 /// The facts about a machine that all its patches share.
 pub(super) struct MachineView<'m> {
     machine: &'m TalosMachine,
-    wanted: Wanted,
+    wanted: Arc<Wanted>,
     record: RecordIndex<'m>,
     removals: Candidates<'m>,
     /// Whether the failed entries are tried again.
@@ -43,11 +44,8 @@ pub(super) struct MachineView<'m> {
 }
 
 impl<'m> MachineView<'m> {
-    pub fn new(patches: &[Said], machine: &'m TalosMachine) -> Self {
-        let (wanted, recorded) = (
-            ichor_machine_config::wanted(patches, machine),
-            on_record(machine),
-        );
+    pub fn new(wanted: Arc<Wanted>, machine: &'m TalosMachine) -> Self {
+        let recorded = on_record(machine);
         let condition = machine.condition(CONFIG_APPLIED).filter(|condition| {
             let mut refusals = recorded.iter().filter_map(|own| refusal(own, machine));
             !refusals.any(|(_, message)| message == condition.message)
@@ -489,7 +487,8 @@ mod tests {
             let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text});
             let patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
             let patches = [Said::by(patch)];
-            let view = MachineView::new(&patches, &machine);
+            let wanted = ichor_machine_config::wanted(&patches, &machine);
+            let view = MachineView::new(Arc::new(wanted), &machine);
             assert_eq!(progress(&patches[0], &view, &[]).unwrap().state, expected);
         }
     }
