@@ -1,15 +1,17 @@
-//! Reads the few machines that work on one machine depends on, whatever the size of the cluster.
-//!
-//! The cache only suggests names. Every returned object comes from the API server.
+//! Reads machines without listing them all in full, which transfers every configuration record.
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use ichor_api::TalosMachine;
 use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_machine_config::{boot, on_record};
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;
+
+/// If the cache has an outdated copy of more machines than this, all are listed.
+const SINGLE_READS: usize = 16;
 
 /// The control planes and `target`.
 pub(crate) async fn related(
@@ -39,8 +41,38 @@ pub(crate) async fn for_reboot(
     Ok(machines)
 }
 
+/// The machines of `cluster` as the API server stores them now, sorted by name. A cached copy is
+/// used only if a direct read confirms its version.
+pub(crate) async fn current(
+    ctx: &Context,
+    namespace: &str,
+    cluster: &str,
+) -> Result<Vec<Arc<TalosMachine>>, ReadError> {
+    let reader = &ctx.reader;
+    let versions = reader.versions::<TalosMachine>(namespace, cluster).await?;
+    let (mut machines, mut outdated) = (Vec::new(), Vec::new());
+    for version in &versions {
+        match ctx.watched_machine(namespace, &version.name) {
+            Some(cached) if version.is_of(&cached.metadata) => machines.push(cached),
+            _ => outdated.push(&version.name),
+        }
+    }
+    if outdated.len() > SINGLE_READS {
+        let listed = reader.machines_of(namespace, cluster).await?;
+        return Ok(listed.iter().cloned().map(Arc::new).collect());
+    }
+    let reads = outdated
+        .into_iter()
+        .map(|name| reader.get::<TalosMachine>(namespace, name));
+    let read = try_join_all(reads).await?.into_iter().flatten();
+    let members = read.filter(|machine| machine.spec.cluster_ref.name == cluster);
+    machines.extend(members.map(Arc::new));
+    machines.sort_unstable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    Ok(machines)
+}
+
 /// The cached machines of `cluster` other than `target`.
-pub(super) fn cached_others(
+pub(crate) fn cached_others(
     ctx: &Context,
     namespace: &str,
     cluster: &str,

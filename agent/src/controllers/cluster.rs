@@ -5,6 +5,7 @@ mod hold;
 mod observing;
 mod teardown;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::cluster::{
@@ -20,7 +21,7 @@ use ichor_rules::etcd::{Health, LiveEtcd, Member, Members, answers, end_alarms, 
 use ichor_rules::owners::listens_at;
 use ichor_rules::roles::Ability;
 use ichor_rules::split::Split;
-use ichor_rules::taken_back::with_taken_back;
+use ichor_rules::taken_back::taken_back;
 use ichor_rules::transition::transitioning;
 use ichor_talos::config::TalosConfig;
 use ichor_text as text;
@@ -88,7 +89,9 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             cluster
         }
     };
-    let machines = with_taken_back(&cluster, &ctx.reader.machines_of(&namespace, &name).await?);
+    let machines = crate::cluster::machines::current(ctx, &namespace, &name).await?;
+    let mut machines: Vec<_> = machines.into_iter().map(Arc::unwrap_or_clone).collect();
+    machines.extend(taken_back(&cluster, &machines));
     let ((observation, credentials), restored) = tokio::join!(
         look(ctx, &cluster, &machines),
         Box::pin(RestoreCheck::read(ctx, &cluster, &machines))

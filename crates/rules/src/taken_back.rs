@@ -24,6 +24,13 @@ pub fn object(namespace: Option<&str>, entry: &TakenBack) -> TalosMachine {
 
 /// `machines` plus those waiting to be recreated, so that their etcd members keep an owner.
 pub fn with_taken_back(cluster: &TalosCluster, machines: &[TalosMachine]) -> Vec<TalosMachine> {
+    let mut all = machines.to_vec();
+    all.extend(taken_back(cluster, machines));
+    all
+}
+
+/// The machines that are waiting to be recreated and are missing from `machines`.
+pub fn taken_back(cluster: &TalosCluster, machines: &[TalosMachine]) -> Vec<TalosMachine> {
     let namespace = cluster.metadata.namespace.as_deref();
     let status = cluster.status.as_ref();
     let missing = status
@@ -39,5 +46,5 @@ pub fn with_taken_back(cluster: &TalosCluster, machines: &[TalosMachine]) -> Vec
             machine.status.get_or_insert_default().identity = Some(entry.identity.clone());
             machine
         });
-    machines.iter().cloned().chain(missing).collect()
+    missing.collect()
 }

@@ -5,7 +5,6 @@ mod contract;
 mod decide;
 mod execute;
 mod health;
-mod machines;
 mod node;
 mod observe;
 mod planning;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
@@ -14,7 +15,6 @@ use ichor_rules::taken_back::with_taken_back;
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
-use super::machines;
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::{Record, outstanding};
 use super::state::State;
@@ -23,7 +23,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, History};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::key::Key;
-use crate::cluster::machines::related;
+use crate::cluster::machines::{self, related};
 use crate::cluster::probe::{look, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::cluster::{overwrite, peers};
@@ -66,19 +66,20 @@ pub(super) async fn observe(
     // After a withdrawn request, the earlier passes repeat the reads of the final check.
     let reads_directly = run.reads_directly() || run.state.was_withdrawn;
     let uses_cache = !reads_directly && !run.lock.is_held();
-    let mut rest = machines::cached(ctx, key);
+    let mut rest = machines::cached_others(ctx, &key.namespace, &key.cluster, &key.name);
     // One instant for both uses, so that a pass that uses the cache cannot settle afterwards.
     let started = ctx.clock.now();
     let cached = uses_cache
-        .then(|| ichor_machine_config::due(&patches, &machine, &machines::sorted(&machine, &rest)))
+        .then(|| ichor_machine_config::due(&patches, &machine, &sorted(&machine, &rest)))
         .filter(|due| {
             let is_settled = unchanged_for(&mut run.state, due, started) >= settle;
             !may_begin(&machine, due, is_settled)
         });
     if cached.is_none() {
-        rest = machines::current(ctx, key).await?;
+        rest = machines::current(ctx, &key.namespace, &key.cluster).await?;
+        rest.retain(|other| other.metadata.name != machine.metadata.name);
     }
-    let others = machines::sorted(&machine, &rest);
+    let others = sorted(&machine, &rest);
     let due = cached.unwrap_or_else(|| ichor_machine_config::due(&patches, &machine, &others));
     let wanted = if order.stages_first(ctx, &cluster, &machine) {
         Cow::Owned(only_boot_changes(&due, &machine))
@@ -234,6 +235,13 @@ pub(super) async fn observe(
     snapshot.intent = intent.map(|facts| (facts, ours));
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
+}
+
+/// `machine` and `others`, sorted by name.
+fn sorted<'m>(machine: &'m TalosMachine, others: &'m [Arc<TalosMachine>]) -> Vec<&'m TalosMachine> {
+    let mut all: Vec<_> = others.iter().map(Arc::as_ref).chain([machine]).collect();
+    all.sort_by_key(|&machine| &machine.metadata.name);
+    all
 }
 
 /// Whether a pass may begin a change, which depends on the current state of the other machines.
