@@ -5,6 +5,7 @@ mod cluster;
 mod config_patch;
 mod machine;
 mod operation;
+mod pacing;
 mod reset;
 
 pub use self::backup::Retries;
@@ -28,6 +29,7 @@ use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
+use self::pacing::Pacing;
 use crate::cluster::activity;
 use crate::cluster::error::PassError;
 use crate::rollout;
@@ -64,8 +66,16 @@ pub(crate) fn pass(
         .boxed()
 }
 
-fn reconcile_machine(machine: Arc<TalosMachine>, ctx: Arc<Context>) -> BoxFuture<'static, Ended> {
-    pass(async move { Box::pin(machine::reconcile(&ctx, &machine)).await })
+fn reconcile_machine(
+    machine: Arc<TalosMachine>,
+    ctx: Arc<Context>,
+    pacing: Arc<Pacing>,
+) -> BoxFuture<'static, Ended> {
+    pass(async move {
+        // Allocate the large future only when its turn has come.
+        let work = async { Box::pin(machine::reconcile(&ctx, &machine)).await };
+        pacing.run(work).await
+    })
 }
 
 fn reconcile_cluster(cluster: Arc<TalosCluster>, ctx: Arc<Context>) -> BoxFuture<'static, Ended> {
@@ -226,6 +236,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
     let (machines, stream) = watched::<TalosMachine>(&ctx, machine_changed);
     let _ = ctx.machines.set(machines.clone());
     let _ = ctx.queue_waker.set(rollout::configuration::wake_queue);
+    let pacing = Arc::new(Pacing::default());
     let machine_passes = Controller::for_stream(stream, machines.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .watches(
@@ -246,7 +257,11 @@ pub async fn run(ctx: Context, wakes: Wakes) {
         )
         .reconcile_on(UnboundedReceiverStream::new(wakes.machines))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(reconcile_machine, on_error, shared.clone());
+        .run(
+            move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&pacing)),
+            on_error,
+            shared.clone(),
+        );
     let (clusters, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
     let _ = ctx.clusters.set(clusters.clone());
     let stopping = ctx.stopping.clone();
