@@ -40,10 +40,11 @@ async fn reboot(stage: &Stage, machine: &str) {
 #[test]
 fn reboots_and_removals_never_list_all_machines() {
     on_stage(&BED, async |stage| {
-        // The cluster's own reconcile does list them, so these requests are failed, not counted.
+        // The cluster's own reconcile lists their metadata, so these requests are failed, not counted.
+        // Only a full list has a limit.
         let selector =
-            format!(r"fieldSelector=spec.clusterRef.name%3D{CLUSTER}(%2Cspec.role%3Dworker)?&");
-        let lists = format!(r"GET /talosmachines\?&?({selector})?limit=1000");
+            format!(r"fieldSelector=spec.clusterRef.name%3D{CLUSTER}(%2Cspec.role%3Dworker)?&?");
+        let lists = format!(r"GET /talosmachines\?&?({selector})?(limit=1000|$)");
         let failure = Fault::Status {
             code: 500,
             after: false,
