@@ -31,6 +31,7 @@ unpack "postgresql-$postgresql" "postgresql-client-$postgresql" tzdata "${depend
 build "$module" "$PWD/images/coredns/coredns" ./coredns
 
 # Flannel's main package, without the backends that need C or a cloud's SDK.
+go -C "$module" mod download github.com/flannel-io/flannel >&2 || die "failed to download Flannel"
 grep -vE '/pkg/backend/(udp|tencentvpc)"' "$(go -C "$module" list -m -f '{{.Dir}}' github.com/flannel-io/flannel)/main.go" >flannel.go
 printf '{"Replace": {"%s": "%s"}}' "$module/flannel/main.go" "$PWD/flannel.go" >overlay.json
 build "$module" "$PWD/images/flannel/opt/bin/flanneld" -overlay "$PWD/overlay.json" ./flannel
