@@ -11,6 +11,7 @@ pub mod extensions;
 mod image;
 pub mod kubernetes;
 mod plan;
+pub mod rollback;
 pub mod running;
 #[cfg(test)]
 mod tests;

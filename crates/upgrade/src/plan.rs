@@ -6,12 +6,13 @@ use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::rollout::natural_order;
 use ichor_api::upgrade::{Component, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::checks::{check_backup, check_kubernetes, check_machine, check_pair};
 use crate::compatibility::{release, releases};
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version, etcd, extensions, installer, needs_install};
+use crate::{Blocker, Minor, Version, etcd, extensions, installer, needs_install, rollback};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -205,11 +206,14 @@ impl Planner<'_> {
         match versions.max_by_key(|(_, version)| *version) {
             Some((machine, newest)) if *newest > target => {
                 let other = match component {
-                    Component::Talos => ", or go back with kubectl ichor rollback",
+                    Component::Talos => self
+                        .rollback_to(&target)
+                        .map(|command| format!(", or roll back: {command}"))
+                        .unwrap_or_default(),
                     Component::Kubernetes if newest.minor() == target.minor() => {
-                        ", or lower the patch version with a TalosOperation that sets upgrade.kubernetes"
+                        ", or lower the patch version with a TalosOperation that sets upgrade.kubernetes".to_owned()
                     }
-                    Component::Kubernetes => "",
+                    Component::Kubernetes => String::new(),
                 };
                 Err(Blocker::new(
                     Reason::Downgrade,
@@ -222,6 +226,14 @@ impl Planner<'_> {
             }
             _ => Ok(Some(target)),
         }
+    }
+
+    /// The rollback of the machines that are ahead of `target`, if it returns them to that version.
+    fn rollback_to(&self, target: &Version) -> Option<Command> {
+        let machines = self.members.iter().map(|member| member.machine);
+        let (ahead, others): (Vec<_>, Vec<_>) =
+            machines.partition(|m| running::talos(m).is_ok_and(|version| version > *target));
+        rollback::command(self.cluster, &ahead, &others, target)
     }
 
     /// The entries of `via` after `from`, then `target`.

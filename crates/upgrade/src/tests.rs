@@ -284,6 +284,45 @@ fn the_etcd_conversion_is_announced_and_then_prevents_going_back() {
 }
 
 #[test]
+fn a_rollback_is_suggested_only_if_it_can_reach_the_target() {
+    let upgraded = |name: &str, storage: &str| {
+        let installation = json!({"state": "Booted", "image": "example.com/i:v1.14.1", "previousImage": "example.com/i:v1.13.9", "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
+        let status = json!({"talosVersion": "v1.14.1", "installation": installation, "installer": {"etcdStorageVersion": storage}});
+        machine(name, &status)
+    };
+    let suggested = |target: &str, machines: &[TalosMachine]| {
+        let mut cluster = cluster(&json!({"talos": {"version": target}}));
+        cluster.metadata = from_value(json!({"name": "demo", "namespace": "default"})).unwrap();
+        let plan = plan(&cluster, machines);
+        assert_eq!(reasons(&plan), [Reason::Downgrade]);
+        let (_, arguments) = plan.blockers[0].message.split_once("ichor rollback")?;
+        Some(arguments.to_owned())
+    };
+    let first = [upgraded("cp-1", "3.6.0"), machine("cp-2", &json!({}))];
+    assert_eq!(suggested("v1.13.9", &first).unwrap(), " cp-1 -n default");
+    assert_eq!(suggested("v1.13.7", &first), None);
+    assert_eq!(suggested("v1.13.9", &[upgraded("cp-1", "3.7.0")]), None);
+    let by_hand = machine("w-1", &json!({"talosVersion": "v1.14.1"}));
+    assert_eq!(
+        suggested("v1.13.9", &[upgraded("cp-1", "3.6.0"), by_hand]),
+        None
+    );
+    let many = ["cp-1", "w-1", "w-2", "w-3", "w-4", "w-5"].map(|name| upgraded(name, "3.6.0"));
+    assert_eq!(
+        suggested("v1.13.9", &many).unwrap(),
+        " --all --of demo -n default"
+    );
+    // `--all` would take this machine below the target.
+    let installation = json!({"state": "Booted", "image": "example.com/i:v1.13.9", "previousImage": "example.com/i:v1.13.8", "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
+    let on_target = machine("w-6", &json!({"installation": installation}));
+    let all = [&many[..], &[on_target]].concat();
+    assert_eq!(suggested("v1.13.9", &all), None);
+    let observed = cluster(&json!({"mode": "Observe", "talos": {"version": "v1.13.9"}}));
+    let blocker = &plan(&observed, &first).blockers[0];
+    assert!(blocker.message.ends_with("to v1.14.1"), "{blocker}");
+}
+
+#[test]
 fn an_explicit_operation_may_name_the_next_unknown_minor_version() {
     let on = |talos: &str| {
         machine(

@@ -1,10 +1,11 @@
 //! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
 
-use ichor_api::installation::InstallationState;
+use ichor_api::conditions::UpgradeReason;
 use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_text::{count, printable};
-use ichor_upgrade::{Installer, Version, predates_last_upgrade};
+use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable};
+use ichor_upgrade::{Installer, Version};
 
 use super::operate::Selection;
 use super::operation::Submission;
@@ -44,7 +45,7 @@ pub async fn run(
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    machines.retain(|m| image(m).is_some() && (is_named || !predates_last_upgrade(&cluster, m)));
+    machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
     if !is_named {
         // The order of an upgrade: control planes first, with etcd's leader as the last of them.
         let etcd = cluster
@@ -95,6 +96,7 @@ pub async fn run(
     }
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
+    warn_of_blockers(&machines, io);
     warn_of_upgrade(session, &cluster, io).await;
     let question = format!(
         "Drain, roll back and reboot {} in TalosCluster {}/{} ({})?",
@@ -143,17 +145,6 @@ async fn cluster_of(session: &Session, machines: &[TalosMachine]) -> Result<Talo
     resources::cluster(session, &cluster.name).await
 }
 
-fn is_rolled_back(machine: &TalosMachine) -> bool {
-    let record = machine.installation();
-    record.is_some_and(|record| record.rollback && record.state == InstallationState::Booted)
-}
-
-/// The image that a rollback installs, unless it would change nothing.
-fn image(machine: &TalosMachine) -> Option<&str> {
-    let image = machine.installation()?.rollback_image();
-    image.filter(|_| !is_rolled_back(machine))
-}
-
 /// The machine's Talos version, if a rollback changes only its schematic.
 fn kept_version(machine: &TalosMachine) -> Option<Version> {
     let current = Installer::parse(&machine.installation()?.image);
@@ -199,6 +190,21 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
             .to_owned(),
     );
     lines
+}
+
+/// Warns once for each reason. The status can be outdated, and the agent reads the facts again.
+fn warn_of_blockers(machines: &[TalosMachine], io: &mut Io<'_>) {
+    let mut reported = vec![UpgradeReason::MachineUnknown];
+    for found in machines.iter().filter_map(blocker) {
+        if reported.contains(&found.reason) {
+            continue;
+        }
+        reported.push(found.reason);
+        io.note(&format!("Warning: the rollback may be blocked: {found}"));
+        if found.reason == UpgradeReason::EtcdDowngrade {
+            io.note("If you have already downgraded etcd, continue. The agent reads the storage version again.");
+        }
+    }
 }
 
 /// A running upgrade holds the cluster lock, and continues to other machines meanwhile.

@@ -138,6 +138,35 @@ fn rollback_names_the_confirmed_machines_and_is_not_requested_twice() {
 }
 
 #[test]
+fn rollback_is_suggested_until_etcd_prevents_it_and_then_warns() {
+    let cluster = Cluster::start();
+    upgraded(&cluster, "cp-2", "v1.14.1");
+    for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
+        let talos = if name == "cp-2" { "v1.14.1" } else { "v1.13.9" };
+        let status = json!({"talosVersion": talos, "kubernetesVersion": "v1.36.3", "platform": "metal", "installer": {"etcdStorageVersion": "3.6.0"}});
+        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+    }
+    let plan = "plan upgrade --talos v1.13.9";
+    let blocked = cluster.exits(4, plan).out;
+    let (_, advice) = blocked.split_once("roll back: kubectl ichor ").unwrap();
+    let preview = format!("{} --dry-run", advice.lines().next().unwrap());
+    let ran = cluster.exits(0, &preview);
+    assert!(ran.out.starts_with("cp-2 will return to:"), "{ran:?}");
+    assert!(!ran.err.contains("be blocked"), "{ran:?}");
+
+    cluster.patch(
+        "talosmachines/cp-2",
+        json!({"status": {"installer": {"etcdStorageVersion": "3.7.0"}}}),
+    );
+    assert!(!cluster.exits(4, plan).out.contains("rollback"));
+    let warning = cluster.exits(0, &preview).err;
+    assert!(
+        warning.contains("be blocked: cp-2 cannot return to Talos v1.13.9"),
+        "{warning}"
+    );
+}
+
+#[test]
 fn rollback_says_when_only_the_schematic_changes() {
     let cluster = Cluster::start();
     let image =

@@ -56,3 +56,24 @@ fn rollback_returns_the_selected_machines_once() {
         assert_eq!(world.calls("Upgrade").len(), 9);
     });
 }
+
+#[test]
+fn advice_for_a_lowered_target_rolls_the_machines_back() {
+    scenario(Dedicated, async |world| {
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.settle().await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.1"}}));
+        let is = |reason: &str| world.cluster().reason("UpToDate") == reason;
+        world
+            .until(5, "the target is too low", || is("Downgrade"))
+            .await;
+        let why = world.run_command("kubectl ichor why").await.text();
+        let (_, advice) = why.split_once("roll back: ").expect(&why);
+        world.types(advice.lines().next().unwrap()).await;
+        world
+            .until(60, "the rollback has finished", || is("VersionsMatch"))
+            .await;
+        world.settle().await;
+        assert_eq!(world.calls("Upgrade").len(), 12);
+    });
+}
