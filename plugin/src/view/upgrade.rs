@@ -243,6 +243,10 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
             plan.reboots() > 0,
             "This plan does not check drains or the last worker; \"plan reboot --all\" does.",
         ),
+        (
+            !rollout.health_checks.is_empty(),
+            "Machines start only while the health checks pass. This plan does not evaluate them.",
+        ),
     ];
     notes
         .iter()

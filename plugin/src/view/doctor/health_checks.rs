@@ -37,9 +37,10 @@ pub enum Matches {
 impl Matches {
     fn result(&self, allow_empty: bool) -> (State, String) {
         let (state, message) = match (self, allow_empty) {
-            (Self::Found, _) | (Self::Unknown(_), true) => {
-                (State::Ok, "the agent can list the objects")
-            }
+            (Self::Found, _) | (Self::Unknown(_), true) => (
+                State::Ok,
+                "the agent can list the objects (the expression was not evaluated)",
+            ),
             (Self::Empty, true) => (State::Ok, "no object matches, which allowEmpty permits"),
             (Self::NoNamespace, true) => (
                 State::Warning,
@@ -81,7 +82,7 @@ pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Ch
         Access::NotServed => wrong(
             name,
             format!(
-                "rollouts are blocked, because {} has no kind {}. To list the kinds:",
+                "rollouts are blocked, because {} has no kind {} in this cluster. Install its CRD, or correct or remove the check. To list the kinds:",
                 health.api_version, health.kind
             ),
             found.kubectl("api-resources"),

@@ -11,13 +11,13 @@ pub(super) fn conflict(found: &Found) -> Option<Check> {
         return None;
     }
     let (state, when) = if local.iter().all(|cluster| cluster.is_observed()) {
-        (State::Warning, "Before you switch to Manage mode, move")
+        (State::Warning, "Before you switch to Manage mode, set")
     } else {
-        (State::Wrong, "Move")
+        (State::Wrong, "Set")
     };
     let message = format!(
         "tuppr also manages these machines ({}). It ignores Ichor's lock, so both could take a control plane down at once. \
-         {when} its versions to spec.talos.version and spec.kubernetes.version, and delete its objects. To list them:",
+         {when} spec.talos.version and spec.kubernetes.version to the running versions, and delete tuppr's objects. To list them:",
         abridged(objects, 3)
     );
     let list = found.kubectl(
