@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
@@ -120,7 +121,10 @@ impl Rollout for Member {
             .zip(position(subject))
             .ok_or(PassError::Gone)?;
         let (reason, message) = match operation.kubernetes_target() {
-            Some(_) => (Reason::UpgradingComponent, "setting the image"),
+            Some(_) => (
+                Reason::UpgradingComponent,
+                image_message(operation.kubernetes_step()),
+            ),
             None => (Reason::Drain, "draining the Node"),
         };
         let checked = async {
@@ -237,6 +241,15 @@ impl Rollout for Member {
             |status| apply(status, subject, new),
         )
         .await
+    }
+}
+
+fn image_message(step: KubernetesStep) -> &'static str {
+    match step {
+        KubernetesStep::ApiServer => "setting the image of the API server",
+        KubernetesStep::Controllers => "setting the images of the other control plane components",
+        KubernetesStep::Kubelet => "setting the image of the kubelet",
+        KubernetesStep::Preflight | KubernetesStep::Manifests => "setting the images",
     }
 }
 
