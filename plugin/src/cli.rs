@@ -343,14 +343,14 @@ pub enum Command {
     },
     /// Pause one rollout, or the automatic rollouts of a cluster
     #[command(
-        after_help = "Examples:\n  kubectl ichor pause reboot-main-x7k2p\n  kubectl ichor pause tcl/main"
+        after_help = "Examples:\n  kubectl ichor pause reboot-demo-x7k2p\n  kubectl ichor pause tcl/demo"
     )]
     Pause(PauseArgs),
     /// Resume paused or held work
     ///
     /// Also skips a machine in a rollout, or retries a failed configuration change.
     #[command(
-        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/main"
+        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/demo"
     )]
     Resume(ResumeArgs),
     /// Approve machines to join their cluster

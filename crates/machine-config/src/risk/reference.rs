@@ -63,7 +63,7 @@ fn page() -> Result<String, std::fmt::Error> {
         "\nChanging or removing a kernel module needs a reboot. Before Talos 1.14, so do {}.",
         code(table::REBOOT_BEFORE_1_14)
     )?;
-    out += "\n## Refused\n\nDeleting a section or document that contains one of these is also refused. For the arguments, that\ndepends on the machine, which then holds the change.\n\n| Paths | Reason |\n|---|---|\n";
+    out += "\n## Refused\n\nDeleting a section or document that contains one of these is also refused. If it can contain a refused argument,\nthe deletion is withheld only on the machines that have that argument.\n\n| Paths | Reason |\n|---|---|\n";
     for (reason, paths) in table::REFUSED {
         writeln!(out, "| {} | {reason} |", code(paths))?;
     }
