@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tiers: [unit sim, e2e, extended, real-talos cluster-test]
+        tiers: [unit sim, simulation, e2e, extended, real-talos cluster-test]
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:

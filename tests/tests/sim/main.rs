@@ -16,3 +16,4 @@ mod stranger;
 mod support;
 mod traps;
 mod who;
+mod workflows;
