@@ -1,6 +1,7 @@
 //! The current release opens the backups and the restore journals of 2a6af6d.
 
 use std::fs;
+use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ichor_talos::TalosConfig;
@@ -8,6 +9,7 @@ use ichor_tests::backups::Backups;
 use ichor_tests::s3::BUCKET;
 use ichor_tests::shared::SharedBed;
 use jiff::Timestamp;
+use regex::Regex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -20,6 +22,14 @@ use crate::rollout::kubectl;
 /// The value of the key `data` in this run's snapshot. Only the fixtures have `RELEASE`.
 fn data() -> &'static str {
     if is_capturing() { RELEASE } else { "current" }
+}
+
+/// Sets the journal's confirmation time to now, because a confirmation expires after 24 hours.
+fn confirm_now(journal: &Path) {
+    let stored = fs::read_to_string(journal).unwrap();
+    let time = Regex::new(r#""confirmedAt":[0-9]+"#).unwrap();
+    let now = format!(r#""confirmedAt":{}"#, Timestamp::now().as_second());
+    fs::write(journal, &*time.replace(&stored, now)).unwrap();
 }
 
 /// The first machine has been told to wipe its database, so the journal holds the only way forward.
@@ -61,6 +71,7 @@ fn a_restore_of_2a6af6d_finishes() {
             let content = load_file(&format!("restore/{name}"), &state.join(name), &values);
             fs::write(state.join(name), content).unwrap();
         }
+        confirm_now(&state.join("journal"));
 
         fixture.workstation.program = current;
         assert!(
