@@ -1,9 +1,7 @@
 #!/usr/bin/env bash
-# Puts the real parts that the tests run against (etcd, kube-apiserver,
-# kube-controller-manager, kubectl, the Talos conformance program, Prometheus) into a
-# cache folder outside the checkout, once, and prints that folder on stdout. The
-# control plane is downloaded where its projects' releases can be reached, and
-# built from its Go modules elsewhere, which takes minutes. Progress goes to stderr.
+# Caches a program that the tests need outside the checkout, and prints its path. Progress goes to
+# stderr. The control plane comes from the first source that works: the releases of etcd and
+# Kubernetes, conda-forge if micromamba is installed, or a build from the Go modules.
 #
 #   KUBEBUILDER_ASSETS  a folder that already has etcd, kube-apiserver,
 #                       kube-controller-manager and kubectl: used as it is
@@ -64,6 +62,20 @@ release() {
   done
 }
 
+# conda_forge DIR: Kubernetes in the version that the lab uses. The etcd there is too old.
+conda_forge() {
+  local dir=$1 version=1.34.3 program
+  command -v micromamba >/dev/null || return 1
+  say "downloading Kubernetes $version from conda-forge ..."
+  rm -rf "$dir/conda"
+  micromamba create -q -y -p "$dir/conda" --override-channels -c conda-forge --no-deps \
+    kubernetes-{server,client}="$version" >&2 || return 1
+  for program in kubectl kube-apiserver kube-controller-manager; do
+    cp "$dir/conda/bin/$program" "$dir/$program.part" && install_as "$dir/$program" "$dir/$program.part" || return 1
+  done
+  rm -rf "$dir/conda"
+}
+
 install_as() { chmod +x "$2" && mv "$2" "$1"; }
 
 programs="etcd kube-apiserver kube-controller-manager kubectl"
@@ -77,7 +89,7 @@ build() {
   (cd "$here/$module" && CGO_ENABLED=0 go build -trimpath -ldflags "$ldflags" -o "$out.part" "$package") >&2 &
   pid=$!
   while kill -0 "$pid" 2>/dev/null; do
-    for _ in 1 2 3 4 5 6 7 8 9 10; do kill -0 "$pid" 2>/dev/null || break; sleep 2; done
+    for _ in {1..100}; do kill -0 "$pid" 2>/dev/null || break; sleep 0.2; done
     if kill -0 "$pid" 2>/dev/null; then say "  still building $(basename "$out"), $((SECONDS - started)) s"; fi
   done
   wait "$pid" || die "failed to build $(basename "$out")"
@@ -102,7 +114,8 @@ control-plane)
   fi
   if ! has_all "$dir" && ! release "$dir"; then
     command -v go >/dev/null || die "the control plane for the tests cannot be downloaded, and go, which would build it, is not installed: install Go 1.26 or newer, or set KUBEBUILDER_ASSETS to a folder with: $programs"
-    say "the control plane for the tests is built from its Go modules: about 11 minutes on two cores, once; it is kept in $dir"
+    conda_forge "$dir" ||
+      say "building Kubernetes from its Go modules into $dir, which takes about 11 minutes on two cores. With micromamba installed, Kubernetes is downloaded instead."
     version=$(version kubernetes k8s.io/kubernetes)
     flags="-s -w"
     for pair in gitVersion=$version gitMajor=1 gitMinor=36 gitTreeState=clean gitCommit=unknown buildDate=1970-01-01T00:00:00Z; do
