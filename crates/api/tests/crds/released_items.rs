@@ -1,11 +1,11 @@
-//! The public items of `ichor-api` in 2bda4db, b68d1e0 and 2a6af6d. If one disappears, this module
+//! The public items of `ichor-api` in every release. If one disappears, this module
 //! fails to compile. Add the items of each new release, and never delete a line.
 //!
 //! b68d1e0 dropped `conditions::PAUSED` and `MachineReadyReason::Removing`, which no agent set.
 
 use ichor_api::{
-    backup, cluster, common, conditions, config_patch, config_record, installation, kubernetes,
-    machine, names, operation, restore, rollout, target, upgrade,
+    audit, backup, cluster, common, conditions, config_patch, config_record, installation,
+    kubernetes, machine, names, operation, reason, restore, rollout, target, upgrade,
 };
 
 #[allow(unused_imports, deprecated, reason = "the import is the check")]
@@ -158,6 +158,28 @@ const _: () = {
             history;
         upgrade::UpgradeHold: reason message targets machines token;
         upgrade::UpgradeRecord: operation uid component to requested_at finished_at outcome;
+        // e004a3ce
+        audit::AuditRecord: action name uid detail user time;
+        cluster::TalosClusterSpec: mode;
+        cluster::EtcdMemberStatus: database;
+        cluster::EtcdDatabase: size size_in_use quota;
+        cluster::TakenBack: installation;
+        cluster::CanceledRollout: requested_by;
+        cluster::TalosClusterStatus: agent_version talosconfig_roles audit;
+        config_patch::PatchedMachine: removing;
+        config_record::HeldChange: generation;
+        machine::TrialStatus: boot_id retries waiting;
+        machine::Sender: namespace pod container_id;
+        machine::Intent: sender;
+        machine::TalosMachineStatus: trial;
+        operation::OperationMachine: daemon_sets recovered_at blocking_pod missed_windows;
+        restore::RestoreDetection: discarded_members discarded_cluster_machines;
+        rollout::HealthCheck: allow_empty;
+        rollout::AwaitedDaemonSet: namespace name revision containers;
+        upgrade::InstallerChoice: extensions;
+        upgrade::InstallerFacts: signed_image ignores_schematic_kernel_args outdated_etcd_args;
+        upgrade::UpgradeHold: planned continues;
+        upgrade::UpgradeRecord: requested_by;
     }
     variants_and_methods! {
         cluster::Schedulable: True False Auto;
@@ -218,6 +240,22 @@ const _: () = {
         upgrade::Component: Talos Kubernetes key ALL;
         upgrade::UpgradeOutcome: Complete Failed Canceled Superseded;
         conditions::UpgradeReason: needs_action;
+        // e004a3ce
+        audit::AuditAction: Paused Resumed Skipped StorageWaitSkipped OwnerAdded Canceled
+            BackupDestinationSet BackupSettingsChanged BackupsDisabled UpgradeBackupSkipped
+            VersionSet phrase;
+        audit::AuditRecord: summary;
+        cluster::Mode: Manage Observe;
+        cluster::TalosCluster: backup_location is_observed observing is_at_rest discarded_members
+            has_multiple_etcd_clusters untrusted_etcd installer_entry installer_for;
+        cluster::TalosClusterStatus: holds_for_restore;
+        machine::TalosMachine: failed_trial awaits_trial;
+        operation::OperationAdmission: by;
+        operation::TalosOperationSpec: is_privileged;
+        operation::TalosOperation: requested_by;
+        upgrade::InstallerFacts: needs_signed_image lists_extensions;
+        reason::Remedy: RepairMachine RepairPeer RepairCluster CheckAgent UnblockDrain AllowDowntime
+            FixGate Resume StopSender BootImage CorrectUpgrade CorrectPatch FixBackup DecideRemoval;
     }
 };
 
@@ -283,6 +321,15 @@ fn released_reasons_keep_their_names() {
         kubernetes::KubernetesReason: PreflightFailed RemovedFeatureInUse PullingImages
             ImageUnavailable ConfigurationInProgress UpgradingComponent ComponentNotReady
             DowntimeNotAllowed ApplyingManifests ManifestFailed;
+        // e004a3ce
+        conditions::RolloutReason: DaemonSetNotReady;
+        conditions::UpgradeReason: EtcdIncompatible ExtensionMissing ObserveMode;
+        conditions::ObservingReason: ObserveMode FinishingWork;
+        conditions::BlockedReason: MultipleEtcdClusters ObserveMode;
+        conditions::JoiningReason: ObserveMode;
+        conditions::ConfigurationReason: ObserveMode;
+        conditions::MachineReadyReason: StaleEtcdData;
+        conditions::ClusterReason: MultipleEtcdClusters ObserveMode;
     }
 }
 
@@ -297,6 +344,9 @@ fn released_condition_types_annotations_and_labels_keep_their_names() {
         (conditions::JOINING, "Joining"),
         (conditions::NOT_ACTED_ON, "NotActedOn"),
         (conditions::PROGRESSING, "Progressing"),
+        (conditions::OBSERVING, "Observing"),
+        (names::AUTOMATIC_USER, "system:ichor:automatic"),
+        (names::ONLY_PENDING, "ichor.maesh.dev/only-pending"),
         (conditions::READY, "Ready"),
         (conditions::REMOVAL, "Removal"),
         (conditions::TRANSITIONING, "Transitioning"),
@@ -363,5 +413,45 @@ fn released_condition_types_annotations_and_labels_keep_their_names() {
         ),
     ] {
         assert_eq!(current, released);
+    }
+}
+
+#[test]
+fn released_reasons_of_waits_keep_their_names() {
+    let released = "Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods
+        Cordoned Tainted KubeletReady StaticPodsReady StableControlPlaneCount TalosRules
+        UnchangedSinceUpgrade Complete Skipped Pending Running Lock Check Drain LeaveEtcd Reset
+        Confirm Finish Sending Starting CatchingUp Staging Sent ComingBack AwaitingDaemonSets
+        APIDowntime Upgrading Installing PullingInstaller PullingImages UpgradingComponent
+        ApplyingManifests BackingUp TearingDown Teardown RolloutPaused WindowClosed Delay
+        RebootPending Rejected RolloutHeld RolloutCanceled PoweredOff NotWiped ObserveMode
+        ClusterLockHeld Yielded Queued Waiting UpgradeWaiting OtherMayLeave WorkloadsNotReady
+        ConfigurationInProgress LearnerPresent Rejoining OutcomeUnknown FinishingWork
+        StorageRecovering NodeUnreachable NodeNotReady KubeletNotReady IdentityMismatch
+        DuplicateMachine DuplicateAddress RoleMismatch NodeUnknown NoHardwareUUID Maintenance
+        NotApproved AwaitingPowerOn StaticPodNotReady StaticPodsUnknown ComponentNotReady
+        NeverVoter MemberGone NameTaken NotSeen FingerprintChanged NoConfiguration TakesLong
+        MachineUnknown StaleEtcdData ClusterTransitioning EvenControlPlaneCount EvenVoterCount
+        ControlPlaneMissing LastControlPlane QuorumWouldBreak BelowDeclaredCount EtcdUnhealthy
+        EtcdUnreachable QuorumLost UnknownMember CredentialsInvalid ReadsTooSlow
+        MultipleEtcdClusters AgentNotReporting Deleting DuplicateCluster OwnCluster
+        KubernetesUnreachable NoMachines ClusterMissing ClusterReplaced DrainFailed
+        DowntimeNotAllowed LastWorker HealthCheckFailed HealthCheckForbidden StorageUnknown
+        MaxUnavailable BackupUnavailable DaemonSetNotReady Held Failed Paused Restored
+        RaftIndexDecreased AllControlPlanesRebooted ControlPlanesUnreachable UpgradeStalled
+        UpgradeCanceled MachineSkipped RolledBack ExplicitUpgrade InstallFailed
+        InstallUnconfirmed FallbackBoot ManifestFailed UpgradePending UnknownVersion
+        UnsupportedPair MinorSkipped Downgrade EtcdDowngrade NotUpgradable InstallerUnknown
+        InstallerMismatch KernelArgsEndangered ConfigurationStaged BackupRequired
+        EtcdIncompatible InstallerUnavailable NoPreviousImage PreflightFailed
+        RemovedFeatureInUse ImageUnavailable ExtensionMissing Conflict Refused NeedsUpgrade
+        NeedsFile NotWell Reverted Unusable NotActedOn PruneFailed NoBackup BackupNotConfigured
+        BackupCredentialsInvalid BucketUnavailable UploadFailed SnapshotFailed DatabaseDamaged
+        SpoolUnavailable ReadBackFailed BackupTimedOut LocalData LeaveFailed ResetFailed
+        Reinstalled NoPartitions Rejoined AwaitingWipe SkipResetNeeded CannotRejoin
+        AbandonedRemoval Abandoned NotWipedSeenAgain SeenAgain ForeignFinalizer";
+    for name in released.split_whitespace() {
+        let reason = reason::Reason::parse(name).unwrap_or_else(|| panic!("{name} is gone"));
+        assert_eq!(reason.as_str(), name);
     }
 }
