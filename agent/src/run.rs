@@ -229,6 +229,7 @@ pub async fn run(args: RunArgs, controllers: Handle) -> Result<(), RunError> {
         api: Arc::new(api),
         connect: Arc::new(ichor_k8s::connect::client),
         network: ichor_talos::Network::default(),
+        open_bucket: Arc::new(ichor_backup::store::Store::new),
         clock: Arc::new(BootClock),
         metrics,
         started_at: crate::runtime::time::now(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
@@ -18,6 +18,7 @@ use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::age::seconds_between;
 use crate::cli::Output;

@@ -251,7 +251,7 @@ impl Session {
     pub fn clock(&self) -> Clock {
         let ahead = self.journal().ahead.unwrap_or_default();
         Clock::relative(
-            Timestamp::now()
+            ichor_clock::now()
                 .saturating_add(ahead)
                 .unwrap_or(Timestamp::MAX),
         )
@@ -304,7 +304,7 @@ impl Service<http::Request<Body>> for Observer {
                     note_headers(&mut journal, answer.headers());
                 }
                 Err(_) => {
-                    journal.silent_since.get_or_insert(Timestamp::now());
+                    journal.silent_since.get_or_insert(ichor_clock::now());
                 }
             }
             outcome.map_err(Into::into)
@@ -327,7 +327,7 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
         .and_then(|date| date.to_str().ok())
         .and_then(|date| k8s_openapi::jiff::fmt::rfc2822::parse(date).ok());
     if let Some(date) = date {
-        let ahead = date.timestamp().duration_since(Timestamp::now());
+        let ahead = date.timestamp().duration_since(ichor_clock::now());
         // The header has one-second resolution, so ignore offsets of up to two seconds.
         journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
             ahead
@@ -376,12 +376,12 @@ mod tests {
                 .parse()
                 .unwrap()
         };
-        headers.insert(http::header::DATE, at(Timestamp::now()));
+        headers.insert(http::header::DATE, at(ichor_clock::now()));
         note_headers(&mut journal, &headers);
         assert_eq!(journal.ahead, Some(SignedDuration::ZERO));
         headers.insert(
             http::header::DATE,
-            at(Timestamp::now() + SignedDuration::from_hours(1)),
+            at(ichor_clock::now() + SignedDuration::from_hours(1)),
         );
         note_headers(&mut journal, &headers);
         let ahead = journal.ahead.unwrap().as_secs();

@@ -21,14 +21,14 @@ if [ ! -d "$result" ]; then
     echo "error: commit $name is not in this clone. If it is shallow, run: git fetch --unshallow" >&2
     exit 1
   fi
-  echo "building Ichor $name, about 20 minutes on two cores; it is kept in $result" >&2
+  echo "building Ichor $name, about 6 minutes on two cores; it is kept in $result" >&2
   work=$(mktemp -d "$cache/build.XXXXXX")
   trap 'rm -rf "$work"' EXIT
   mkdir "$work/source" "$work/result"
   "${git[@]}" archive "$name" | tar -x -C "$work/source"
   # The whole workspace enables the agent's fail points, which the tests need.
   (cd "$work/source" && CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 "${CARGO:-cargo}" build \
-    --workspace --locked --bin ichor-agent --bin kubectl-ichor --target-dir "$work/target" >&2)
+    --config 'profile.dev.package."*".opt-level=0' --workspace --locked --bin ichor-agent --bin kubectl-ichor --target-dir "$work/target" >&2)
   mv "$work/source/deploy" "$work/target/debug/"{ichor-agent,kubectl-ichor} "$work/result"
   mv "$work/result" "$result"
 fi

@@ -6,8 +6,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// Monday, 4 January 2027, 00:00 UTC.
-const EPOCH: Timestamp = Timestamp::constant(1_799_020_800, 0);
+/// Monday, 4 January 2021, 00:00 UTC. In the past, so that code which reads the host's clock fails
+/// today instead of on some later day.
+const EPOCH: Timestamp = Timestamp::constant(1_609_718_400, 0);
 
 thread_local! {
     static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -26,7 +27,7 @@ pub fn simulate<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
         let _logs = tracing::subscriber::set_default(logs.finish());
         tokio::task::LocalSet::new().block_on(&runtime, async {
             STARTED.set(Some(Instant::now()));
-            ichor_agent::time::set_source(now);
+            ichor_clock::set_source(now);
             test().await
         })
     };

@@ -5,28 +5,24 @@
 //! interactively. Every child process dies with the process that started it.
 
 pub mod agents;
-pub mod assets;
 pub mod backups;
 pub mod bed;
 pub mod cluster;
 pub mod controlplane;
 pub mod docs;
 pub mod egress;
-pub mod error;
 pub mod gitops;
 pub mod kubelet;
 pub mod net;
+pub mod parts;
 pub mod playground;
-pub mod process;
 pub mod proxy;
 pub mod real_talos;
 pub mod s3;
 pub mod scheduler;
-pub mod secrets;
 pub mod shared;
-pub mod sim;
-pub mod wait;
 pub mod workload;
 pub mod writes;
 
-pub use error::{BedError, Result};
+pub use ichor_fake_talos as sim;
+pub use ichor_test_host::{BedError, Result, assets, error, process, secrets, wait};

@@ -7,8 +7,9 @@
 mod pool;
 
 use std::cell::RefCell;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::Write as _;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
@@ -32,33 +33,65 @@ thread_local! {
 pub struct SharedBed {
     options: fn() -> BedOptions,
     slow: bool,
+    /// Whether no test sees the changes of another.
+    is_private: bool,
 }
 
 impl SharedBed {
-    /// Declares a bed. Tests that use the same `static` share it.
+    /// Declares a bed. All tests with equal options share it.
     pub const fn new(options: fn() -> BedOptions) -> Self {
         Self {
             options,
             slow: false,
+            is_private: false,
         }
     }
 
     /// Declares a bed whose tests take minutes. It starts before the others.
     pub const fn slow(options: fn() -> BedOptions) -> Self {
         Self {
-            options,
             slow: true,
+            ..Self::new(options)
+        }
+    }
+
+    /// Declares a bed that starts anew for each test.
+    pub const fn own(options: fn() -> BedOptions) -> Self {
+        Self {
+            is_private: true,
+            ..Self::new(options)
         }
     }
 
     /// Runs a test on the bed. If the test panics, the next test gets a new bed.
-    pub fn run<T>(&'static self, test: impl AsyncFnOnce(&'static Bed) -> T) -> T {
-        let mut turn = Turn::take(Some(Group {
-            id: std::ptr::from_ref(self).addr(),
-            slow: self.slow,
-        }));
+    pub fn run<T>(&self, test: impl AsyncFnOnce(&'static Bed) -> T) -> T {
+        self.run_at(Order::ByName, async |bed| test(bed).await)
+    }
+
+    /// Runs a test that needs the bed's initial state, before the bed's other tests.
+    pub fn run_first<T>(&self, test: impl AsyncFnOnce(&'static Bed) -> T) -> T {
+        self.run_at(Order::First, async |bed| test(bed).await)
+    }
+
+    /// Runs a test whose changes cannot be undone, after the bed's other tests.
+    pub fn run_last<T>(&self, test: impl AsyncFnOnce(&'static Arc<Bed>) -> T) -> T {
+        self.run_at(Order::Last, test)
+    }
+
+    fn run_at<T>(&self, order: Order, test: impl AsyncFnOnce(&'static Arc<Bed>) -> T) -> T {
+        let options = (self.options)();
+        let owner = self.is_private.then(|| std::thread::current().id());
+        let id =
+            BuildHasherDefault::<DefaultHasher>::default().hash_one((options.sharing_key(), owner));
+        let mut turn = Turn::take(
+            Some(Group {
+                id,
+                slow: self.slow,
+            }),
+            order,
+        );
         let running = turn.lease.resource.take();
-        let running = running.unwrap_or_else(|| Running::start((self.options)()));
+        let running = running.unwrap_or_else(|| Running::start(options));
         let bed = running.bed.0;
         let result = running.runtime.block_on(async {
             let result = test(bed).await;
@@ -73,7 +106,14 @@ impl SharedBed {
 
 /// Waits for a free slot and holds it until the test ends. For tests that start their own bed.
 pub fn reserve_slot() {
-    TURN.set(Some(Turn::take(None)));
+    TURN.set(Some(Turn::take(None, Order::ByName)));
+}
+
+#[derive(Clone, Copy)]
+enum Order {
+    First,
+    ByName,
+    Last,
 }
 
 /// One test's use of a slot. Its duration is appended to the file `ICHOR_TEST_TIMES`.
@@ -84,11 +124,11 @@ struct Turn {
 }
 
 impl Turn {
-    fn take(group: Option<Group>) -> Self {
+    fn take(group: Option<Group>, order: Order) -> Self {
         let held = TURN.take().filter(|turn| turn.lease.group() == group);
         held.unwrap_or_else(|| {
             let test = std::thread::current().name().unwrap_or("").to_owned();
-            let ticket = POOL.enqueue(group, &test);
+            let ticket = POOL.enqueue(group, &format!("{} {test}", order as u8));
             std::thread::sleep(GATHER);
             Self {
                 lease: POOL.wait(&ticket),
@@ -130,13 +170,13 @@ impl Running {
         let bed = bed.unwrap_or_else(|e| panic!("failed to start the test bed: {e}"));
         Self {
             runtime,
-            bed: Leaked(Box::leak(Box::new(bed))),
+            bed: Leaked(Box::leak(Box::new(Arc::new(bed)))),
         }
     }
 }
 
 /// Tests borrow a bed for `'static`, so its memory is never freed. Its processes and files are.
-struct Leaked(&'static Bed);
+struct Leaked(&'static Arc<Bed>);
 
 impl Drop for Leaked {
     fn drop(&mut self) {

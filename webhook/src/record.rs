@@ -18,7 +18,6 @@ use ichor_gitops::tracking::{CannotTell, TrackingDecision};
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::Api;
 use serde_json::Value;
 use tokio::task::JoinHandle;
@@ -249,7 +248,7 @@ async fn record(
             name: request.name().to_owned(),
             changed: changed(request),
             user: request.user_info.username.clone(),
-            time: Time(Timestamp::now()),
+            time: Time(ichor_clock::now()),
             // Git has nothing to catch up with.
             settled: request.exempt || policy::only_resumes(request),
         };

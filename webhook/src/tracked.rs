@@ -3,7 +3,6 @@
 use ichor_api::names;
 use ichor_gitops::forecast::{self, Change, InGit};
 use ichor_gitops::tracking::{CannotTell, Subject, TrackingDecision, track};
-use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
@@ -126,7 +125,7 @@ impl Judge {
         };
         let argocd = self.users.argocd_namespace();
         let owner = forecast::look_up(&self.reader, decision, argocd).await;
-        let forecast = forecast::forecast(&subject, &change, &owner, Timestamp::now());
+        let forecast = forecast::forecast(&subject, &change, &owner, ichor_clock::now());
         Some(forecast.notice)
     }
 }

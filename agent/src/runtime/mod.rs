@@ -6,7 +6,6 @@ pub mod credentials;
 pub mod deletion;
 pub mod election;
 pub mod errors;
-pub mod failpoint;
 pub mod http;
 pub mod instance;
 pub mod kubeconfig;
@@ -20,3 +19,5 @@ pub mod testing;
 pub mod time;
 pub mod timers;
 pub mod waiters;
+
+pub use ichor_failpoint as failpoint;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ichor_backup::store::{self, Store};
 use ichor_k8s::connect::ConnectError;
 use ichor_lock::Clock;
 use ichor_talos::Network;
@@ -14,6 +15,9 @@ use super::settings::Settings;
 
 /// Creates a client for the API server and credentials in a configuration.
 pub type Connect = Arc<dyn Fn(Config) -> Result<Client, ConnectError> + Send + Sync>;
+
+/// Creates a client for a backup bucket.
+pub type OpenBucket = Arc<dyn Fn(&store::Config) -> Result<Store, store::Error> + Send + Sync>;
 
 /// The parts of an agent that outlive a term of leadership.
 #[derive(Clone)]
@@ -35,6 +39,8 @@ pub struct Replica {
     pub connect: Connect,
     /// The way to the machines' Talos API.
     pub network: Network,
+    /// Connects to the bucket for backups.
+    pub open_bucket: OpenBucket,
     /// Monotonic, and counts suspended time.
     pub clock: Arc<dyn Clock>,
     /// The metrics that this process serves.

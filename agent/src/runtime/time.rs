@@ -1,24 +1,10 @@
 //! Wall-clock times for status fields and messages. Safety timers use the monotonic clock.
 
-use std::cell::Cell;
 use std::time::Duration;
 
+pub use ichor_clock::now;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-
-thread_local! {
-    static SOURCE: Cell<fn() -> Timestamp> = const { Cell::new(Timestamp::now) };
-}
-
-/// The wall-clock time. The controllers read it only through this function.
-pub fn now() -> Timestamp {
-    SOURCE.get()()
-}
-
-/// Replaces the wall clock of the current thread, for a simulation in virtual time.
-pub fn set_source(source: fn() -> Timestamp) {
-    SOURCE.set(source);
-}
 
 /// The time `after` from now, in whole seconds, so that it reads back unchanged from the API server.
 pub fn deadline(after: Duration) -> Time {

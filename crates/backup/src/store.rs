@@ -21,6 +21,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 pub use self::cause::Cause;
 pub use self::config::{Config, ConfigError};
+pub use self::transport::Http;
 use self::transport::{Transport, read_body};
 
 /// The limit of S3 for one PUT.
@@ -124,6 +125,15 @@ impl Store {
         Ok(Self {
             bucket: config.bucket_url()?,
             transport: Transport::new(config)?,
+        })
+    }
+
+    /// Like [`Self::new`], for a bucket that `http` serves instead of the network.
+    pub fn over(config: &Config, http: Http) -> Result<Self, Error> {
+        config.check_credentials()?;
+        Ok(Self {
+            bucket: config.bucket_url()?,
+            transport: Transport::over(config, http.clone(), http),
         })
     }
 

@@ -6,7 +6,6 @@ pub(super) mod recovery;
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
@@ -98,7 +97,7 @@ impl Store {
             Self::Ceph => found
                 .iter()
                 .filter_map(|cluster| {
-                    ceph::at_risk(cluster, &placement.pods, here, Timestamp::now())
+                    ceph::at_risk(cluster, &placement.pods, here, ichor_clock::now())
                 })
                 .collect(),
             Self::Mayastor if found.is_empty() => {

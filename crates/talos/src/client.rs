@@ -8,7 +8,6 @@ use futures::stream::BoxStream;
 use prost::Message;
 use rustls::ClientConfig;
 use tokio::time::timeout;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::address::NodeAddress;
@@ -26,7 +25,7 @@ use crate::proto::storage::storage_service_client::StorageServiceClient;
 use crate::proto::time::TimeRequest;
 use crate::proto::time::time_service_client::TimeServiceClient;
 use crate::proto::{cosi, machine, specs};
-use crate::transport::{self, MAX_MESSAGE, Network};
+use crate::transport::{Channel, MAX_MESSAGE, Network};
 
 const MACHINE_CONFIGS: &str = "MachineConfigs.config.talos.dev";
 
@@ -117,7 +116,7 @@ impl TalosClient {
     ) -> Result<Self, CallError> {
         let address = NodeAddress::parse(address)
             .map_err(|error| CallError::Unreachable(error.to_string()))?;
-        let channel = transport::channel(network, &address, tls, options.connect_timeout)?;
+        let channel = network.channel(&address, tls, options.connect_timeout)?;
         Ok(Self {
             address,
             channel,
@@ -300,7 +299,7 @@ impl TalosClient {
         let mut state = self.state();
         let found = self.read("Get", state.get(request)).await?.resource;
         let about = found.and_then(|found| found.metadata).unwrap_or_default();
-        let now = jiff::Timestamp::now().as_second();
+        let now = ichor_clock::now().as_second();
         let is_new = about.updated.is_some_and(|at| now - at.seconds < 600);
         Ok(about.version != "1" && is_new)
     }

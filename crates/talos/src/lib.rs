@@ -28,4 +28,4 @@ pub use error::CallError;
 pub use events::{ResetStart, ResetWatch};
 pub use irreversible::{ApplyMode, Partitions, ResetRequest};
 pub use model::{MachineType, MemberId, Snapshot, Stage};
-pub use transport::{Dialing, Network, Stream};
+pub use transport::{Channel, DialError, Dialing, Network, Stream};

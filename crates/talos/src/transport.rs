@@ -15,7 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::transport::{Endpoint, Uri};
+use tower::ServiceExt as _;
+use tower::util::BoxCloneSyncService;
 
 use crate::address::NodeAddress;
 use crate::error::CallError;
@@ -38,7 +43,8 @@ const FIRST_WORD: Duration = Duration::from_secs(1);
 
 /// Why connecting failed. No call was sent.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DialError {
+#[allow(missing_docs, reason = "each message describes its variant")]
+pub enum DialError {
     #[error("cannot connect")]
     Tcp(#[source] io::Error),
     #[error("the TLS handshake failed")]
@@ -85,14 +91,43 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// An attempt to open a [`Stream`].
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
 
+/// Carries gRPC calls to one machine. It connects at its first call and never reconnects, because
+/// the address may belong to a different machine by then.
+pub type Channel = BoxCloneSyncService<Request<Body>, Response<Body>, Status>;
+
+type Dial = dyn Fn(NodeAddress) -> Dialing + Send + Sync;
+type Open =
+    dyn Fn(&NodeAddress, ClientConfig, Duration) -> Result<Channel, CallError> + Send + Sync;
+
 /// How machines are reached: over TCP by default, or in memory in a simulation.
 #[derive(Clone)]
-pub struct Network(Arc<dyn Fn(NodeAddress) -> Dialing + Send + Sync>);
+pub struct Network(Arc<Open>);
 
 impl Network {
-    /// A network in which `dial` opens each connection.
+    /// A network in which `dial` opens each connection, which then carries TLS and HTTP/2.
     pub fn new(dial: impl Fn(NodeAddress) -> Dialing + Send + Sync + 'static) -> Self {
-        Self(Arc::new(dial))
+        let dial: Arc<Dial> = Arc::new(dial);
+        Self::of_channels(move |address, tls, limit| channel(&dial, address, tls, limit))
+    }
+
+    /// A network with its own implementation of [`Self::channel`].
+    pub fn of_channels(
+        open: impl Fn(&NodeAddress, ClientConfig, Duration) -> Result<Channel, CallError>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        Self(Arc::new(open))
+    }
+
+    /// Creates a channel to `address`, without connecting.
+    pub fn channel(
+        &self,
+        address: &NodeAddress,
+        tls: ClientConfig,
+        connect_timeout: Duration,
+    ) -> Result<Channel, CallError> {
+        self.0(address, tls, connect_timeout)
     }
 }
 
@@ -108,10 +143,8 @@ impl std::fmt::Debug for Network {
     }
 }
 
-/// A channel that connects at its first call and never reconnects, because the address may belong
-/// to a different machine by then.
-pub(crate) fn channel(
-    network: &Network,
+fn channel(
+    network: &Arc<Dial>,
     address: &NodeAddress,
     tls: ClientConfig,
     connect_timeout: Duration,
@@ -130,22 +163,23 @@ pub(crate) fn channel(
     let target = (network.clone(), address.clone());
     let tls = Arc::new(tls);
     let connected = Arc::new(AtomicBool::new(false));
-    Ok(
-        endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (target, name, tls) = (target.clone(), name.clone(), Arc::clone(&tls));
-            let connected = Arc::clone(&connected);
-            async move {
-                if connected.load(Ordering::Acquire) {
-                    return Err(DialError::Lost);
-                }
-                let stream = timeout(connect_timeout, dial(target, name, tls))
-                    .await
-                    .unwrap_or(Err(DialError::Late(connect_timeout)))?;
-                connected.store(true, Ordering::Release);
-                Ok(stream)
+    let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+        let (target, name, tls) = (target.clone(), name.clone(), Arc::clone(&tls));
+        let connected = Arc::clone(&connected);
+        async move {
+            if connected.load(Ordering::Acquire) {
+                return Err(DialError::Lost);
             }
-        })),
-    )
+            let stream = timeout(connect_timeout, dial(target, name, tls))
+                .await
+                .unwrap_or(Err(DialError::Late(connect_timeout)))?;
+            connected.store(true, Ordering::Release);
+            Ok(stream)
+        }
+    }));
+    Ok(Channel::new(
+        channel.map_err(|error| Status::from_error(error.into())),
+    ))
 }
 
 async fn open_tcp(address: NodeAddress) -> io::Result<Box<dyn Stream>> {
@@ -159,11 +193,11 @@ async fn open_tcp(address: NodeAddress) -> io::Result<Box<dyn Stream>> {
 }
 
 async fn dial(
-    (network, address): (Network, NodeAddress),
+    (network, address): (Arc<Dial>, NodeAddress),
     name: ServerName<'static>,
     tls: Arc<ClientConfig>,
 ) -> Result<TokioIo<tokio_rustls::client::TlsStream<Box<dyn Stream>>>, DialError> {
-    let plain = network.0(address).await.map_err(DialError::Tcp)?;
+    let plain = network(address).await.map_err(DialError::Tcp)?;
     let mut stream = TlsConnector::from(tls)
         .connect(name, plain)
         .await

@@ -4,7 +4,7 @@ mod evidence;
 mod health_checks;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use ichor_api::names;
@@ -14,6 +14,7 @@ use k8s_openapi::api::authorization::v1::{
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::cli::Output;
 use crate::error::{Error, Request, exit};

@@ -2,7 +2,7 @@
 //!
 //! The machine configuration contains the cluster's secrets, so the user verifies the machine first.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
@@ -10,6 +10,7 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
+use tokio::time::Instant;
 
 use crate::age::seconds_between;
 use crate::cli::{DryRun, GatedWriteArgs};

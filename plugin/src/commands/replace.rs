@@ -5,13 +5,14 @@ mod patches;
 pub(super) mod plan;
 mod preflight;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
+use tokio::time::Instant;
 
 use crate::age::seconds_between;
 use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, Output, RemoveWriteArgs, ReplaceArgs};
@@ -427,7 +428,7 @@ async fn dies(session: &Session, machine: &TalosMachine) {
     loop {
         tokio::time::sleep(Duration::from_secs(2)).await;
         if let Ok(now) = resources::machine(session, name).await
-            && is_dead(&now, Timestamp::now())
+            && is_dead(&now, ichor_clock::now())
         {
             return;
         }

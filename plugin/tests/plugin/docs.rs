@@ -70,7 +70,7 @@ fn every_documented_command_is_tested_or_exempt() {
             named.extend(not_typed.map(|(begin, _)| *begin));
             let arguments = command.strip_prefix("make ");
             let target = arguments.and_then(|words| words.split_whitespace().next());
-            // tests/tests/e2e/manual.rs runs the commands that are shown with their output.
+            // tests/tests/variants/manual.rs runs the commands that are shown with their output.
             let known = not_typed.is_some()
                 || text.contains(&format!("$ {command}\n"))
                 || ON_REAL_TALOS

@@ -34,21 +34,6 @@ fn nothing_is_removed_if_the_replacement_cannot_join() {
 }
 
 #[test]
-#[ignore = "make proof: waits 90 seconds for an agent that never reports"]
-fn nothing_is_removed_on_the_result_of_an_earlier_check() {
-    let server = crate::support::Server::start();
-    server.with(|state| {
-        state.demo();
-        state.machines.get_mut("cp-1").unwrap()["status"]["rejoinCheck"] =
-            json!({"token": "earlier", "passed": true});
-    });
-    let ran = crate::support::ichor(&server, "replace cp-1 --yes");
-    assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("kubectl ichor doctor"), "{ran:?}");
-    assert!(server.machine("cp-1")["metadata"]["deletionTimestamp"].is_null());
-}
-
-#[test]
 fn a_dead_control_plane_stays_if_its_replacement_is_absent_or_rejected() {
     let absent = json!({"status": {"maintenance": null}});
     for (patch, code) in [(absent, 4), (json!({"spec": {"rejected": true}}), 3)] {

@@ -13,7 +13,7 @@ use crate::table::Row;
 
 /// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
-    let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
+    let plugin = own_program("kubectl-ichor", "KUBECTL_ICHOR", |line| {
         eprintln!("{line}");
     })
     .await?;

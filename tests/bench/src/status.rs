@@ -16,7 +16,7 @@ const SIZES: [(usize, f64); 3] = [(3, 1.0 / 3.0), (100, 1.0 / 3.0), (1000, 1.0)]
 
 /// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
-    let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
+    let plugin = own_program("kubectl-ichor", "KUBECTL_ICHOR", |line| {
         eprintln!("{line}");
     })
     .await?;

@@ -155,7 +155,7 @@ async fn reviews(count: usize) -> Result<Vec<Row>> {
 }
 
 async fn through_the_api_server(runs: usize) -> Result<Vec<Row>> {
-    let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
+    let plugin = own_program("kubectl-ichor", "KUBECTL_ICHOR", |line| {
         eprintln!("{line}");
     })
     .await?;

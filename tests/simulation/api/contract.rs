@@ -10,7 +10,7 @@ use kube::Client;
 use kube::api::{DynamicObject, WatchEvent};
 use serde_json::{Value, json};
 
-use super::{Api, items};
+use super::{Api, User, items};
 use crate::clock::simulate;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -99,7 +99,7 @@ impl Script {
         self.send(MERGE, &lease, json!({"metadata": {"finalizers": []}}))
             .await;
         self.send("GET", &lease, Value::Null).await;
-        self.send("GET", "/apis/longhorn.io/v1beta2/volumes", Value::Null)
+        self.send("GET", "/apis/longhorn.io/v1beta2/engines", Value::Null)
             .await;
         let watch = format!(
             "{LEASES}?watch=true&labelSelector=is%3Da&resourceVersion={}",
@@ -218,7 +218,7 @@ async fn in_memory_api_responds_like_the_real_one() {
     .await
     .unwrap();
     plane.stop().await.unwrap();
-    let simulated = simulate(async || run(Api::default().client(|| true)).await);
+    let simulated = simulate(async || run(Api::default().client(User::Admin, || true)).await);
     assert_eq!(real.len(), simulated.len());
     for (real, simulated) in real.iter().zip(&simulated) {
         assert_eq!(real, simulated);

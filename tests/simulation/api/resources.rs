@@ -44,6 +44,7 @@ resources! {
     STORAGE_CLASS = "storage.k8s.io/v1" "StorageClass" "storageclasses" false;
     CEPH_CLUSTER = "ceph.rook.io/v1" "CephCluster" "cephclusters" true;
     DISK_POOL = "openebs.io/v1beta2" "DiskPool" "diskpools" true;
+    LONGHORN_VOLUME = "longhorn.io/v1beta2" "Volume" "volumes" true;
     LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
 }
 
@@ -53,6 +54,21 @@ impl Resource {
             .iter()
             .find(|r| r.api_version == api_version && r.plural == plural);
         found.copied()
+    }
+
+    /// The URL path of the collection.
+    pub fn path(self, namespace: &str) -> String {
+        let root = if self.api_version.contains('/') {
+            "apis"
+        } else {
+            "api"
+        };
+        let scope = if self.is_namespaced {
+            format!("/namespaces/{namespace}")
+        } else {
+            String::new()
+        };
+        format!("/{root}/{}{scope}/{}", self.api_version, self.plural)
     }
 
     /// The resource that kubectl means by `word`, such as `tcl` or `pod`.

@@ -75,6 +75,7 @@ pub fn merge_strategically(target: &mut Value, patch: &Value) {
             None => conditions.push(new.clone()),
         }
     }
+    conditions.retain(|condition| condition["$patch"] != "delete");
     merge(target, patch);
     if !changed.is_empty() {
         target["status"]["conditions"] = conditions.into();

@@ -4,12 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ichor_api::names;
-use ichor_api::operation::OperationAdmission;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::resources::{BUDGET, MACHINE, OPERATION, POD, Resource};
+use super::resources::{BUDGET, POD, Resource};
 use super::select::{Selector, items, merge, selects, text};
 use crate::clock;
 
@@ -138,8 +136,7 @@ pub struct Store {
     pub version: u64,
     /// While set, writes are checked and answered, but not stored.
     pub is_dry_run: bool,
-    /// While set, new operations get no admission record.
-    pub has_old_webhook: bool,
+    serial: u64,
     /// The writes that no observer has seen yet.
     pub unobserved: Vec<Change>,
     /// How often clients have listed each resource.
@@ -159,25 +156,38 @@ impl Store {
         collection.map_or(Vec::new(), |c| c.objects.values().cloned().collect())
     }
 
+    pub fn list_in(&self, resource: Resource, namespace: &str) -> Vec<Stored> {
+        let objects = self
+            .collections
+            .get(&resource)
+            .into_iter()
+            .flat_map(|c| &c.objects);
+        objects
+            .filter(|(key, _)| key.0 == namespace)
+            .map(|(_, object)| object.clone())
+            .collect()
+    }
+
+    pub fn last_write(&self, resource: Resource) -> u64 {
+        let last = self
+            .collections
+            .get(&resource)
+            .and_then(|c| c.history.back());
+        last.map_or(0, |change| change.version)
+    }
+
     pub fn create(
         &mut self,
         resource: Resource,
         namespace: &str,
         mut object: Value,
     ) -> Result<Stored, Failure> {
-        let serial = self.version + 1;
+        let serial = self.next_serial();
         let metadata = &object["metadata"];
         let name = match text(&metadata["name"]) {
             "" => format!("{}{serial:05x}", text(&metadata["generateName"])),
             name => name.to_owned(),
         };
-        if self.get(resource, namespace, &name).is_ok() {
-            return Err(Failure::new(
-                409,
-                "AlreadyExists",
-                format!("{name:?} already exists"),
-            ));
-        }
         let defaults = json!({
             "apiVersion": resource.api_version, "kind": resource.kind, "status": null,
             "metadata": {
@@ -187,19 +197,24 @@ impl Store {
             },
         });
         merge(&mut object, &defaults);
-        // The webhook does not see the agent's operations: automatic ones and reverts.
-        let metadata = &object["metadata"];
-        let is_from_agent = metadata["annotations"].get(names::AUTOMATIC).is_some()
-            || metadata["generateName"] == "revert-";
-        if resource == OPERATION && !is_from_agent && !self.has_old_webhook {
-            let node = &object["spec"]["node"];
-            let machine = self.get(MACHINE, namespace, text(&node["machineRef"]["name"]));
-            let machine = machine.ok().filter(|_| node["action"] == "Reset");
-            let admission = OperationAdmission {
-                machine_uid: machine.map(|m| m.uid().to_owned()).unwrap_or_default(),
-                ..OperationAdmission::by("admin")
-            };
-            object["status"] = json!({"admission": admission});
+        self.insert(resource, object)
+    }
+
+    /// A number for a new name or UID. It exceeds the version, and so all numbers in loaded objects.
+    pub fn next_serial(&mut self) -> u64 {
+        self.serial = self.serial.max(self.version) + 1;
+        self.serial
+    }
+
+    /// Stores a new object with its own metadata and status.
+    pub fn insert(&mut self, resource: Resource, object: Value) -> Result<Stored, Failure> {
+        let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
+        if self.get(resource, namespace, name).is_ok() {
+            return Err(Failure::new(
+                409,
+                "AlreadyExists",
+                format!("{name:?} already exists"),
+            ));
         }
         Ok(self.commit(resource, None, Some(object)))
     }
@@ -270,6 +285,12 @@ impl Store {
         }
         if new["spec"] != old["spec"] {
             next_generation(&mut new);
+        }
+        // Of the managed fields, the agent reads only the time of a cordon.
+        if new["spec"]["unschedulable"] == true && old["spec"]["unschedulable"] != true {
+            let fields = json!({"f:spec": {"f:unschedulable": {}}});
+            new["metadata"]["managedFields"] =
+                json!([{"time": clock::stamp(), "fieldsV1": fields}]);
         }
         Ok(self.commit(resource, Some(old), Some(new)))
     }

@@ -5,10 +5,10 @@ use ichor_tests::sim::{Fault, Role};
 use serde_json::json;
 
 use super::procedures::{self, Request};
-use crate::api::resources::{MACHINE, OPERATION, POD};
+use crate::api::resources::{MACHINE, NODE, OPERATION, POD};
 use crate::api::{items, text};
 use crate::clock;
-use crate::world::{Topology, World};
+use crate::world::{BucketFault, Invariant, Topology, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disturbance {
@@ -43,6 +43,10 @@ pub enum Disturbance {
     FallbackBoot,
     /// Switches to `Observe` mode for ten minutes, which is longer than a trial.
     Observe,
+    /// A health check fails for five minutes.
+    FailingHealthCheck,
+    /// The bucket is unreachable for five minutes.
+    BucketOutage,
 }
 
 impl Disturbance {
@@ -68,10 +72,12 @@ impl Disturbance {
             Self::InstallerFailsLate,
             Self::FallbackBoot,
             Self::Observe,
+            Self::FailingHealthCheck,
+            Self::BucketOutage,
         ];
         let requests = Request::ALL
             .into_iter()
-            .filter(|request| !request.needs_person());
+            .filter(|request| request.can_be_second());
         requests.map(Self::Second).chain(others).collect()
     }
 
@@ -84,19 +90,31 @@ impl Disturbance {
 
     pub fn fits(self, topology: Topology, procedure: Request) -> bool {
         use Request::{
-            BootPatch, KubernetesUpgrade, ReplaceControlPlane, RollingReboot, TalosUpgrade,
+            BootPatch, KubernetesUpgrade, MinorTalosUpgrade, ParallelReboot, ReplaceControlPlane,
+            RollingReboot, TalosUpgrade,
         };
         let has_peers = topology != Topology::Single;
-        match self {
-            Self::Second(request) => request != procedure && request.fits(topology),
-            Self::UpgradeInClosedWindow => procedure != TalosUpgrade,
-            Self::QueuedRemoval | Self::PeerDeath => has_peers && procedure != ReplaceControlPlane,
-            Self::Pause | Self::Cancel => matches!(
+        let upgrades_talos = matches!(procedure, TalosUpgrade | MinorTalosUpgrade);
+        let is_rollout = upgrades_talos
+            || matches!(
                 procedure,
-                RollingReboot | BootPatch | TalosUpgrade | KubernetesUpgrade
-            ),
+                RollingReboot | ParallelReboot | BootPatch | KubernetesUpgrade
+            );
+        match self {
+            Self::Second(TalosUpgrade) | Self::UpgradeInClosedWindow => !upgrades_talos,
+            Self::Second(request) => request != procedure && request.fits(topology),
+            Self::QueuedRemoval | Self::PeerDeath => has_peers && procedure != ReplaceControlPlane,
+            Self::Pause | Self::Cancel => is_rollout,
+            Self::FailingHealthCheck => {
+                is_rollout
+                    || matches!(
+                        procedure,
+                        Request::Rollback | Request::KubeletPatch | Request::ApiServerPatch
+                    )
+            }
+            Self::BucketOutage => matches!(procedure, MinorTalosUpgrade | KubernetesUpgrade),
             Self::CancelAndBootPatch | Self::InstallerFailsLate | Self::FallbackBoot => {
-                procedure == TalosUpgrade
+                upgrades_talos
             }
             Self::LeaderCrash
             | Self::LeaderEviction
@@ -204,6 +222,7 @@ impl Disturbance {
             Self::LostResponse => {
                 for method in [
                     "Reboot",
+                    "Shutdown",
                     "Upgrade",
                     "Reset",
                     "EtcdLeaveCluster",
@@ -213,6 +232,20 @@ impl Disturbance {
                 }
             }
             Self::Observe => observe(world).await,
+            Self::FailingHealthCheck => {
+                let check = json!({"apiVersion": "v1", "kind": "Node", "name": "cp-1", "expression": "has(metadata.labels.fixed)"});
+                world.edit_cluster(json!({"rollout": {"healthChecks": [check]}}));
+                clock::minutes(5).await;
+                let fixed = json!({"metadata": {"labels": {"fixed": "true"}}});
+                world
+                    .api
+                    .patch(NODE, &world.object(NODE, "cp-1").unwrap(), &fixed);
+            }
+            Self::BucketOutage => {
+                world.bucket.set_fault(Some(BucketFault::Unreachable));
+                clock::minutes(5).await;
+                world.bucket.set_fault(None);
+            }
             Self::PowerCut => power_cut(world, subject).await,
             Self::PeerPowerCut => power_cut(world, peer).await,
             Self::PeerApiServersDown => {
@@ -294,11 +327,14 @@ async fn observe(world: &World) {
     clock::seconds(15).await;
     let mut phases = world.phases.subscribe();
     if !world.within(20, || world.is_observing()).await {
-        world.violate("Observing never becomes True");
+        world.violate(
+            Invariant::ObservingBegins,
+            world.cluster().reason("Observing"),
+        );
     }
     while let Ok(phase) = phases.try_recv() {
         if ["cordon", "call-Trial"].contains(&phase.name.as_str()) {
-            world.violate("new work begins in Observe mode");
+            world.violate(Invariant::NoNewWorkInObserveMode, &phase.name);
         }
     }
     clock::minutes(10).await;
@@ -308,7 +344,7 @@ async fn observe(world: &World) {
     if world.unfinished_operations().iter().any(is_request)
         || world.api.list(MACHINE).iter().any(|m| m.is_deleted())
     {
-        world.violate("a request stays queued in Observe mode");
+        world.violate(Invariant::NoQueueInObserveMode, "after ten minutes");
     }
     world.edit_cluster(json!({"mode": "Manage"}));
     // The user repeats the removals that the mode has canceled.

@@ -15,7 +15,7 @@ use rand::seq::SliceRandom as _;
 use self::disturbances::Disturbance;
 use self::procedures::Request;
 use crate::clock::{self, simulate};
-use crate::world::{Intervention, Topology, World};
+use crate::world::{Intervention, Topology};
 
 /// Shortly before the procedure is requested.
 const START: &str = "start";
@@ -81,19 +81,14 @@ impl Case {
     }
 
     async fn play(&self) -> Outcome {
-        let world = World::start(self.topology).await;
+        let world = self.procedure.world(self.topology).await;
         let (mut phases, mut seen) = (world.phases.subscribe(), Vec::new());
         let mut recorded = world.phases.subscribe();
         let disturb = async {
             let Some(disturbance) = self.disturbance else {
                 return;
             };
-            let mut subject = if self.topology.has_workers() {
-                "worker-1"
-            } else {
-                "cp-1"
-            }
-            .to_owned();
+            let mut subject = self.topology.first_target().to_owned();
             if self.phase != START {
                 let reached = async {
                     loop {
@@ -103,10 +98,10 @@ impl Case {
                         }
                     }
                 };
-                match tokio::time::timeout(Duration::from_mins(20), reached).await {
-                    Ok(machine) => subject = machine,
-                    Err(_) => return world.violate("the procedure never reached the phase"),
-                }
+                let reached = tokio::time::timeout(Duration::from_mins(20), reached).await;
+                subject = reached.unwrap_or_else(|_| {
+                    panic!("{}the procedure never reached the phase", world.journal())
+                });
             }
             disturbance.cause(&world, &subject).await;
         };
@@ -124,19 +119,10 @@ impl Case {
         let commands = world.converge().await;
         let may_need_person = self.procedure.needs_person()
             || self.disturbance.is_some_and(Disturbance::needs_person);
-        // A boot of every control plane looks like a restore, after which pending work needs consent.
-        let is_consent = |command: &&Intervention| {
-            command.reason == "Restored" && self.topology == Topology::Single
-        };
-        if let Some(command) = commands
-            .iter()
-            .find(|command| !may_need_person && !is_consent(command))
-        {
-            world.violate(format!(
-                "a transient fault needs a command for {}",
-                command.reason
-            ));
+        if !may_need_person {
+            world.check_transient(&commands);
         }
+        world.check_secrets("");
         while let Ok(phase) = recorded.try_recv() {
             if !seen.contains(&phase.name) {
                 seen.push(phase.name);
@@ -145,7 +131,11 @@ impl Case {
         Outcome {
             phases: seen,
             commands,
-            violations: world.violations(),
+            violations: world
+                .violations()
+                .iter()
+                .map(|found| format!("{found:?}"))
+                .collect(),
             journal: world.journal(),
         }
     }
@@ -268,17 +258,16 @@ fn sample_keeps_the_invariants() {
     check(&names.map(Case::parse).collect::<Vec<_>>());
 }
 
-/// `ICHOR_CASES` selects the cases whose names contain its value.
+/// `ICHOR_CASES` is a regular expression that selects cases by name.
 #[test]
-#[ignore = "the full enumeration"]
+#[ignore = "make proof: thousands of cases"]
 fn every_case_keeps_the_invariants() {
-    let (mut cases, part) = (
-        enumerate(),
-        std::env::var("ICHOR_CASES").unwrap_or_default(),
-    );
-    assert!(cases.len() >= 2000, "only {} cases", cases.len());
-    cases.retain(|case| case.name().contains(&part));
-    // A run that is stopped early has then covered every procedure.
+    let selected = regex::Regex::new(&std::env::var("ICHOR_CASES").unwrap_or_default()).unwrap();
+    let mut cases = enumerate();
+    assert!(cases.len() >= 3000, "only {} cases", cases.len());
+    cases.retain(|case| selected.is_match(&case.name()));
+    assert!(!cases.is_empty(), "no case matches {selected}");
+    // Each part, and a run that is stopped early, then covers every procedure.
     cases.shuffle(&mut StdRng::seed_from_u64(0));
-    check(&cases);
+    check(&ichor_tests::parts::own(cases));
 }

@@ -1,5 +1,8 @@
 //! The requests that a user can make. Each is a procedure under test, and a second request.
 
+use std::sync::Arc;
+
+use ichor_tests::sim::TalosVersion;
 use serde_json::{Value, json};
 
 use crate::api::resources::{MACHINE, OPERATION};
@@ -25,10 +28,18 @@ pub enum Request {
     ManualBootPatch,
     TalosUpgrade,
     KubernetesUpgrade,
+    /// From Talos 1.13 to 1.14, which needs backups.
+    MinorTalosUpgrade,
+    /// Returns one upgraded machine to its previous image.
+    Rollback,
+    /// Shuts down a machine, which has power again two minutes later.
+    Shutdown,
+    /// Reboots the workers with `maxUnavailable: 2`.
+    ParallelReboot,
 }
 
 impl Request {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 16] = [
         Self::RebootControlPlane,
         Self::RebootWorker,
         Self::RollingReboot,
@@ -41,13 +52,18 @@ impl Request {
         Self::ManualBootPatch,
         Self::TalosUpgrade,
         Self::KubernetesUpgrade,
+        Self::MinorTalosUpgrade,
+        Self::Rollback,
+        Self::Shutdown,
+        Self::ParallelReboot,
     ];
 
     pub fn fits(self, topology: Topology) -> bool {
         match self {
-            Self::RebootWorker | Self::ReplaceWorker | Self::ManualBootPatch => {
-                topology.has_workers()
-            }
+            Self::RebootWorker
+            | Self::ReplaceWorker
+            | Self::ManualBootPatch
+            | Self::ParallelReboot => topology.has_workers(),
             Self::RollingReboot | Self::ReplaceControlPlane => topology != Topology::Single,
             _ => true,
         }
@@ -56,6 +72,31 @@ impl Request {
     /// Whether the user has to run a command even if nothing goes wrong.
     pub fn needs_person(self) -> bool {
         self == Self::ManualBootPatch
+    }
+
+    /// Whether the request can be made in any cluster, and ends without a command.
+    pub fn can_be_second(self) -> bool {
+        !self.needs_person() && !matches!(self, Self::MinorTalosUpgrade | Self::Rollback)
+    }
+
+    /// Starts a cluster in which the request can be made.
+    pub async fn world(self, topology: Topology) -> Arc<World> {
+        let version = if self == Self::MinorTalosUpgrade {
+            TalosVersion::V1_13
+        } else {
+            TalosVersion::V1_14
+        };
+        let world = World::with(topology, |options, _| options.version = version).await;
+        if self == Self::Rollback {
+            let target = json!({"machines": [topology.first_target()]});
+            world.create(
+                OPERATION,
+                "earlier",
+                json!({"upgrade": {"talos": "v1.14.2", "target": target}}),
+            );
+            world.check_transient(&world.converge().await);
+        }
+        world
     }
 
     /// Makes the request. `name` distinguishes its objects from those of other requests.
@@ -71,11 +112,22 @@ impl Request {
         match self {
             Self::RebootControlPlane => reboot(world, name, "cp-1"),
             Self::RebootWorker => reboot(world, name, "worker-2"),
-            Self::RollingReboot => drop(world.create(
-                OPERATION,
-                name,
-                json!({"reboot": {"target": {"role": role}}}),
-            )),
+            Self::RollingReboot | Self::ParallelReboot => {
+                if self == Self::ParallelReboot {
+                    world.edit_cluster(json!({"workers": {"maxUnavailable": 2}}));
+                    world.set_budget(2);
+                }
+                world.create(
+                    OPERATION,
+                    name,
+                    json!({"reboot": {"target": {"role": role}}}),
+                );
+            }
+            Self::Rollback => {
+                let target = json!({"machines": [world.topology.first_target()]});
+                world.create(OPERATION, name, json!({"rollback": {"target": target}}));
+            }
+            Self::Shutdown => shut_down(world, name),
             Self::ReplaceControlPlane => replace(world, "cp-3", "cp-4").await,
             Self::ReplaceWorker => replace(world, "worker-3", "worker-4").await,
             Self::LivePatch => patch(
@@ -101,7 +153,9 @@ impl Request {
                     json!({"machine": {"env": {format!("BOOT_{name}"): value}}}),
                 );
             }
-            Self::TalosUpgrade => world.edit_cluster(json!({"talos": {"version": "v1.14.2"}})),
+            Self::TalosUpgrade | Self::MinorTalosUpgrade => {
+                world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+            }
             Self::KubernetesUpgrade => {
                 world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}));
             }
@@ -110,9 +164,28 @@ impl Request {
 }
 
 pub fn reboot(world: &World, name: &str, machine: &str) {
-    let is_single = world.topology == Topology::Single;
+    let is_single = world.topology == Topology::Single && machine == "cp-1";
     let node = json!({"machineRef": {"name": machine}, "action": "Reboot", "override": is_single});
     world.create(OPERATION, name, json!({"node": node}));
+}
+
+fn shut_down(world: &World, name: &str) {
+    let machine = world.machine(world.topology.first_target()).clone();
+    let is_single = world.topology == Topology::Single;
+    let node =
+        json!({"machineRef": {"name": machine.name}, "action": "Shutdown", "override": is_single});
+    world.create(OPERATION, name, json!({"node": node}));
+    let mut phases = world.phases.subscribe();
+    tokio::task::spawn_local(async move {
+        while let Ok(phase) = phases.recv().await {
+            if phase.name == "call-Shutdown" {
+                clock::minutes(2).await;
+                if !machine.disk_is_broken() {
+                    machine.power_on().await;
+                }
+            }
+        }
+    });
 }
 
 /// Approves a spare machine, as `kubectl ichor approve` does once the agent has seen it.

@@ -4,10 +4,12 @@ mod boot_time;
 mod dropping;
 pub(super) mod fixture;
 mod forms;
+mod lifetime;
 mod ownership;
 mod reverts;
 mod risks;
 mod scale;
+mod trials;
 
 use base64::Engine as _;
 use ichor_api::TalosMachine;

@@ -8,6 +8,8 @@ use ichor_api::names;
 use ichor_talos::Stage;
 use serde_json::json;
 
+use super::operations::most_cordoned;
+use super::steps::{assert_mentions, on_workers, unlocked};
 use crate::api::items;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
@@ -150,5 +152,41 @@ fn forged_intent_delays_the_removal_until_it_is_resolved() {
         assert_unchanged(world);
         world.gone(MACHINE, "worker-1").await;
         assert_eq!(world.calls("Reset").len(), 1);
+    });
+}
+
+#[test]
+fn identity_mismatch_blocks_the_removal_until_the_address_is_corrected() {
+    on_workers(2, async |world| {
+        // DHCP gives worker-1 another address, and its old one to worker-2.
+        let [one, two] = ["worker-1", "worker-2"].map(|name| world.machine(name));
+        let old = one.address();
+        one.change_address(world.sim.spare_address()).await.unwrap();
+        two.change_address(old).await.unwrap();
+        assert_mentions(
+            &ready(world, "worker-1", "False", "IdentityMismatch").await,
+            &[&one.hardware_uuid, &two.hardware_uuid],
+        );
+        remove(world, "worker-1");
+        assert_mentions(
+            &blocked(world, "worker-1", "IdentityMismatch").await,
+            &[&two.hardware_uuid, "spec.address"],
+        );
+        unlocked(world).await;
+        assert_eq!(most_cordoned(world), 0);
+        assert_eq!(
+            identity(world, "worker-1")["hardwareUUID"],
+            one.hardware_uuid
+        );
+        assert_unchanged(world);
+        for machine in [one, two] {
+            let patch = json!({"spec": {"address": machine.address()}});
+            world
+                .types(&format!("kubectl patch tm {} -p '{patch}'", machine.name))
+                .await;
+        }
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+        healthy(world, "worker-2").await;
     });
 }

@@ -1,10 +1,18 @@
 //! Adding machines to the cluster.
 
+mod fit;
 mod patches;
 
-use serde_json::json;
+use std::time::Duration;
 
+use ichor_talos::ApplyMode;
+use serde_json::{Value, json};
+
+use super::configuration::fixture::status;
+use super::steps::{assert_mentions, joined, on_workers, prints};
 use crate::api::resources::MACHINE;
+use crate::api::text;
+use crate::clock;
 use crate::scenarios::steps::{changes, unlocked, voters, without_workers};
 use crate::world::World;
 
@@ -60,5 +68,112 @@ fn join_resumes_after_a_power_failure() {
         world.until(10, "cp-4 has joined", has_joined).await;
         assert_eq!(world.calls("ApplyConfiguration"), ["cp-4"]);
         unlocked(world).await;
+    });
+}
+
+#[test]
+fn a_booting_control_plane_joins_with_one_approval_and_inherits_talos_api_access() {
+    without_workers(async |world| {
+        let access = "---\napiVersion: v1alpha1\nkind: KubeTalosAPIAccessConfig\nallowedRoles: [os:admin]\nallowedKubernetesNamespaces: [default]\n";
+        for name in voters(world) {
+            let node = world.machine(&name);
+            node.reconfigure(node.config() + access, ApplyMode::Now);
+        }
+        discover_spare(world).await;
+        world.cut_power("cp-4").await;
+        world
+            .until(5, "cp-4 has no fingerprint", || {
+                status(world, "cp-4")["maintenance"].is_null()
+            })
+            .await;
+        tokio::join!(world.types("kubectl ichor approve cp-4"), async {
+            world.machine_with("cp-4", "Ready", "NodeUnreachable").await;
+            world.restore_power("cp-4").await;
+        });
+        assert_eq!(voters(world).len(), 4);
+        assert_mentions(
+            &world.machine("cp-4").config(),
+            &["KubeTalosAPIAccessConfig", "os:admin"],
+        );
+    });
+}
+
+#[test]
+fn a_join_waits_for_the_api_server_until_its_deadline() {
+    without_workers(async |world| {
+        discover_spare(world).await;
+        world.machine("cp-4").hold_api_server(true);
+        let started = clock::elapsed();
+        prints(world, "kubectl ichor approve cp-4", 4, &[]).await;
+        assert!(clock::elapsed() >= started + Duration::from_mins(15));
+        joined(world, "cp-4").await;
+        prints(
+            world,
+            "kubectl ichor plan remove cp-1",
+            4,
+            &["kube-apiserver"],
+        )
+        .await;
+        world.machine("cp-4").hold_api_server(false);
+        world
+            .machine_with("cp-4", "ControlPlaneReady", "StaticPodsReady")
+            .await;
+    });
+}
+
+#[test]
+fn a_machine_whose_talos_api_is_unreachable_still_reports_its_ready_node() {
+    on_workers(1, async |world| {
+        world.machine("worker-1").slow(Duration::from_mins(5));
+        world
+            .machine_with("worker-1", "Ready", "NodeUnreachable")
+            .await;
+        assert_eq!(
+            world
+                .object(MACHINE, "worker-1")
+                .unwrap()
+                .condition("NodeReady")["status"],
+            "True"
+        );
+        prints(
+            world,
+            "kubectl ichor why worker-1",
+            4,
+            &["kubectl ichor doctor"],
+        )
+        .await;
+    });
+}
+
+#[test]
+fn join_requires_the_approve_verb_and_a_matching_fingerprint() {
+    without_workers(async |world| {
+        discover_spare(world).await;
+        let shown = status(world, "cp-4")["maintenance"]["fingerprint"].take();
+        let is_denied = async |spec: Value| {
+            let line = format!(
+                "kubectl patch tm cp-4 --context editor -p '{}'",
+                json!({"spec": spec})
+            );
+            prints(world, &line, 1, &["needs-approve"]).await;
+        };
+        is_denied(json!({"join": "Any"})).await;
+        is_denied(json!({"join": shown})).await;
+        world.edit(
+            MACHINE,
+            "cp-4",
+            json!({"spec": {"approved": true, "join": "A".repeat(43) + "="}}),
+        );
+        assert_mentions(
+            &world
+                .machine_with("cp-4", "Joining", "FingerprintChanged")
+                .await,
+            &[text(&shown)],
+        );
+        // A new address redirects the configuration, so it also requires `approve`.
+        world.edit(MACHINE, "cp-4", json!({"spec": {"join": "Any"}}));
+        is_denied(json!({"address": "127.0.0.99"})).await;
+        joined(world, "cp-4").await;
+        assert_eq!(world.calls("ApplyConfiguration"), ["cp-4"]);
     });
 }

@@ -4,13 +4,24 @@ use std::time::Duration;
 
 use http::Method;
 use ichor_agent::election::LEASE;
+use ichor_api::names;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE};
+use serde_json::json;
 
-use crate::api::RequestFault;
+use super::configuration::fixture::stays;
+use super::operations::until_complete;
+use super::scenario_with;
+use super::steps::{
+    blocked, changes, cordoned, end_request_faults, fail_requests, free, holder, on_workers,
+    protect, remove_blocked, voters,
+};
+use crate::api::resources;
 use crate::api::resources::MACHINE;
-use crate::cases::procedures::remove;
+use crate::api::{RequestFault, Stored};
+use crate::cases::procedures::{reboot, remove};
 use crate::clock;
 use crate::scenarios::steps::{crash_agents, pods_of, with_workers};
+use crate::world::Topology::AllPurpose;
 use crate::world::World;
 
 async fn one_leads(world: &World) {
@@ -93,4 +104,93 @@ fn removal_starts_within_a_minute_of_an_outage_during_startup() {
         world.until(1, "the removal begins", has_begun).await;
         world.gone(MACHINE, "worker-1").await;
     });
+}
+
+#[test]
+fn a_failed_handover_of_the_lock_is_retried() {
+    on_workers(2, async |world| {
+        protect(world, "worker-1").await;
+        reboot(world, "reboot", "worker-1");
+        cordoned(world, "worker-1", true).await;
+        let (election, down) = (format!("/leases/{LEASE}"), RequestFault::Status(503));
+        let is_handed_over = || holder(world).ends_with(ichor_lock::HANDED_OVER);
+        let _ = fail_requests(world, &["/leases/"], down, usize::MAX);
+        clock::seconds(25).await;
+        assert!(!is_handed_over());
+        let _ = fail_requests(world, &[&election], down, usize::MAX);
+        world
+            .until(1, "the lock is handed over", is_handed_over)
+            .await;
+        end_request_faults(world);
+        free(world, "worker-1");
+        until_complete(world, "reboot").await;
+    });
+}
+
+#[test]
+fn agent_can_regain_lost_leadership() {
+    on_workers(2, async |world| {
+        remove_blocked(world, "worker-1").await;
+        let first = world.leader().unwrap();
+        let second = pods_of(world, AGENT_APP)
+            .into_iter()
+            .find(|pod| pod.uid() != first.uid())
+            .unwrap();
+        let works = |pod: &Stored| {
+            world.agents.leaders() == [pod.uid()] && holder(world).ends_with(pod.uid())
+        };
+        assert!(works(&first));
+
+        let lease = world
+            .api
+            .get(resources::LEASE, names::AGENT_NAMESPACE, LEASE)
+            .unwrap();
+        world.api.patch(
+            resources::LEASE,
+            &lease,
+            &json!({"spec": {"holderIdentity": second.uid()}}),
+        );
+        world
+            .until(2, "the second agent takes over", || works(&second))
+            .await;
+        stays(world, "the second agent keeps the work", || works(&second)).await;
+
+        world.agents.crash(second.uid());
+        world
+            .until(10, "the first agent takes over", || works(&first))
+            .await;
+        free(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+        assert_eq!(world.agents.starts(first.uid()), 1);
+    });
+}
+
+#[test]
+fn concurrent_removals_by_two_leaders_keep_quorum() {
+    scenario_with(
+        AllPurpose,
+        |options, _| options.control_planes = 5,
+        async |world| {
+            world.faults().skips_election = true;
+            crash_agents(world);
+            world
+                .until(2, "both agents lead", || world.agents.leaders().len() == 2)
+                .await;
+            for name in ["cp-3", "cp-4", "cp-5"] {
+                remove(world, name);
+            }
+            world
+                .until(30, "two machines are removed", || {
+                    world.api.list(MACHINE).len() == 3
+                })
+                .await;
+            let last = world.api.list(MACHINE).pop().unwrap();
+            blocked(world, last.name(), "BelowDeclaredCount").await;
+            assert_eq!(voters(world), ["cp-1", "cp-2", last.name()]);
+            assert_eq!(world.calls("EtcdLeaveCluster"), world.calls("Reset"));
+            assert_eq!(world.calls("Reset").len(), 2);
+            assert!(!world.journal().contains("the API is down"));
+        },
+    );
 }

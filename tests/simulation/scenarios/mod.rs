@@ -2,34 +2,46 @@
 //! secret appears in a log, an object, an Event or the output of a command.
 
 mod admission;
+mod agent_nodes;
 mod agreement;
+mod backups;
 mod commands;
 mod configuration;
+mod consent;
+mod cost;
+mod crashes;
+mod gates;
 mod health_checks;
 mod identity;
 mod joining;
+mod last_worker;
 mod leadership;
 mod locks;
 mod observe;
+mod operations;
 mod pace;
 mod patches;
 mod reboots;
+mod released;
 mod removal;
+mod resets;
 mod retention;
+mod rollouts;
 mod steps;
 mod teardown;
 mod unattended;
 mod upgrade_faults;
+mod upgrade_order;
 mod upgrades;
+mod workloads;
 
 use std::sync::Arc;
 
 use ichor_agent::Settings;
-use ichor_tests::secrets::told;
 use ichor_tests::sim::SimOptions;
 use serde_json::{Value, json};
 
-use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, PATCH, Resource};
+use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, Resource};
 use crate::api::{Stored, text};
 use crate::clock::simulate;
 use crate::world::{Topology, World};
@@ -67,14 +79,10 @@ fn scenario_with(
             .is_none()
             .then(|| tracing::subscriber::set_default(subscriber.finish()));
         test(&report.0).await;
-        assert_eq!(told(&std::fs::read_to_string(&log).unwrap()), None);
-        assert_eq!(told(&report.0.journal()), None);
-        for resource in [CLUSTER, MACHINE, OPERATION, PATCH, EVENT] {
-            for object in report.0.api.list(resource) {
-                assert_eq!(told(object.json()), None);
-            }
-        }
-        assert_eq!(report.0.violations(), [""; 0]);
+        report
+            .0
+            .check_secrets(&std::fs::read_to_string(&log).unwrap());
+        assert_eq!(report.0.violations(), []);
     });
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use ichor_api::names;
 use serde_json::{Value, json};
 
-use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
+use super::operations::{cancel, rebooted, stops_after, until_complete, until_message};
+use super::steps::{changes, delete, etcd_leader, is_cordoned, on_workers, protect, store};
+use crate::api::resources::{ATTACHMENT, DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
 use crate::api::{RequestFault, items, text};
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
@@ -245,5 +247,57 @@ fn no_reboot_starts_while_another_tool_has_a_control_plane_down() {
                 "{call:?}"
             );
         }
+    });
+}
+
+#[test]
+fn a_reboot_waits_for_volumes_to_detach() {
+    on_workers(2, async |world| {
+        let spec = json!({"attacher": "csi.example.com", "nodeName": "worker-1", "source": {"persistentVolumeName": "data"}});
+        store(world, ATTACHMENT, spec, json!({"attached": true}));
+        reboot(world, "reboot", "worker-1");
+        until_message(world, "reboot", "stored").await;
+        stops_after(world, &[]).await;
+        assert!(is_cordoned(world, "worker-1"));
+        delete(world, ATTACHMENT, "stored");
+        until_complete(world, "reboot").await;
+        assert_eq!(rebooted(world), ["worker-1"]);
+    });
+}
+
+#[test]
+fn control_planes_reboot_in_sequence_and_the_leader_forfeits_first() {
+    without_workers(async |world| {
+        assert_eq!(etcd_leader(world).await, "cp-1");
+        reboot(world, "first", "cp-1");
+        cordoned(world, "cp-1", true).await;
+        reboot(world, "second", "cp-3");
+        world.settle().await;
+        assert_eq!(
+            changes(world),
+            [
+                "EtcdForfeitLeadership of cp-1",
+                "Reboot of cp-1",
+                "Reboot of cp-3"
+            ]
+        );
+    });
+}
+
+#[test]
+fn blocked_drain_holds_the_next_operation_and_cancels_without_a_reboot() {
+    on_workers(2, async |world| {
+        protect(world, "worker-1").await;
+        reboot(world, "first", "worker-1");
+        until_message(world, "first", "budget-worker-1").await;
+        reboot(world, "next", "worker-2");
+        assert_eq!(
+            until_message(world, "next", "TalosOperation first").await["status"]["phase"],
+            "Pending"
+        );
+        cancel(world, "first").await;
+        assert!(!is_cordoned(world, "worker-1"));
+        until_complete(world, "next").await;
+        assert_eq!(changes(world), ["Reboot of worker-2"]);
     });
 }

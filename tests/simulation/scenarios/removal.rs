@@ -9,14 +9,15 @@ mod reset;
 mod storage;
 
 use ichor_agent::Settings;
-use ichor_api::{TalosMachine, names};
 use ichor_talos::Stage;
 use ichor_tests::sim::{SimOptions, TalosVersion};
-use serde_json::{Value, json};
 
 use super::scenario_with;
-use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, POD, Resource};
-use crate::api::{Stored, items, merge, selects, text};
+use super::steps::{
+    assert_mentions, free, holder, is_cordoned, managed_again, remove_blocked, run_pod,
+};
+use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, POD, Resource};
+use crate::api::{Stored, items, selects, text};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::{Topology, World};
@@ -115,13 +116,6 @@ fn not_wiped(world: &World) -> Vec<String> {
         .collect()
 }
 
-#[track_caller]
-fn assert_mentions(message: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(message.contains(part), "{part:?} is not in: {message}");
-    }
-}
-
 /// Makes `cp-4` a fourth voter, and waits until the agent has adopted it.
 async fn join_spare(world: &World) {
     world.machine("cp-4").join().await.unwrap();
@@ -171,86 +165,16 @@ async fn stays(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// The holder of the cluster lock, or the empty string.
-fn holder(world: &World) -> String {
-    let lease = world.object(LEASE, LOCK);
-    lease.map_or(String::new(), |lease| {
-        text(&lease["spec"]["holderIdentity"]).to_owned()
-    })
-}
-
 async fn unlocked(world: &World) {
     world
         .until(6, "the lock is free", || holder(world).is_empty())
         .await;
 }
 
-fn is_cordoned(world: &World, name: &str) -> bool {
-    world.object(NODE, name).unwrap()["spec"]["unschedulable"] == true
-}
-
 async fn uncordoned(world: &World, name: &str) {
     world
         .until(2, "the Node is uncordoned", || !is_cordoned(world, name))
         .await;
-}
-
-/// Runs a pod whose owner does not replace it. `patch` is merged into the pod.
-async fn run_pod(world: &World, name: &str, node: &str, patch: Value) {
-    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": "owner", "controller": true});
-    let mut pod = json!({
-        "metadata": {"name": name, "labels": {"app": name}, "ownerReferences": [owner]},
-        "spec": {"nodeName": node, "containers": [{"name": "main"}]},
-    });
-    merge(&mut pod, &patch);
-    world.api.create(POD, "default", pod);
-    let is_ready = || world.object(POD, name).unwrap().is_ready();
-    world.until(1, "the pod is ready", is_ready).await;
-}
-
-/// Runs the pod `on-NODE` under the PodDisruptionBudget `budget-NODE`, which allows no eviction.
-async fn protect(world: &World, node: &str) {
-    let (pod, name) = (format!("on-{node}"), format!("budget-{node}"));
-    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": pod}}});
-    world.api.create(
-        BUDGET,
-        "default",
-        json!({"metadata": {"name": name}, "spec": spec}),
-    );
-    run_pod(world, &pod, node, json!({})).await;
-}
-
-/// Begins a removal whose drain is blocked until [`free`].
-async fn remove_blocked(world: &World, name: &str) {
-    protect(world, name).await;
-    remove(world, name);
-    blocked(world, name, "DrainFailed").await;
-}
-
-fn free(world: &World, node: &str) {
-    delete(world, BUDGET, &format!("budget-{node}"));
-}
-
-/// Waits until a canceled removal has replaced `old` with an equivalent object that is Ready.
-async fn managed_again(world: &World, old: &Stored) {
-    let identity = |machine: &Stored| machine["status"]["identity"].clone();
-    let is_new = || {
-        let found = world.object(MACHINE, old.name());
-        found.is_some_and(|new| new.uid() != old.uid() && !identity(&new)["nodeID"].is_null())
-    };
-    world
-        .until(10, "the machine is created again", is_new)
-        .await;
-    let new = machine(world, old.name());
-    assert!(items(&new["metadata"]["finalizers"]).contains(&names::MACHINE_FINALIZER.into()));
-    assert_eq!(identity(&new), identity(old));
-    // Parsing fills in the defaults.
-    let parse = |object: &Stored| serde_json::from_str::<TalosMachine>(object.json()).unwrap();
-    assert_eq!(parse(&new).spec, parse(old).spec);
-    for annotation in [names::ALLOW_DELETE, names::CANCEL_REMOVAL] {
-        assert!(new["metadata"]["annotations"][annotation].is_null());
-    }
-    world.machine_with(old.name(), "Ready", "Healthy").await;
 }
 
 /// Approves `cp-4` without joining it, which must leave the cluster Ready.

@@ -12,6 +12,7 @@ use crate::world::World;
 
 /// Creates operations that fail immediately, and returns those that outlast their retention period.
 async fn survivors(world: &World) -> Vec<String> {
+    world.edit_cluster(json!({"backup": null}));
     let tracking = "app:ichor.maesh.dev/TalosOperation:default/exported";
     let flux = json!({
         "kustomize.toolkit.fluxcd.io/name": "apps",

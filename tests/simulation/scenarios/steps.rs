@@ -1,13 +1,20 @@
 //! Small clusters without workloads, and the steps that their scenarios share.
 
+use std::sync::{Arc, Mutex};
+
 use base64::Engine as _;
+use ichor_api::TalosMachine;
 use ichor_api::names;
+use ichor_tests::sim::TalosVersion::V1_14;
 use serde_json::{Value, json};
 
+use super::configuration::fixture::on_cluster;
 use crate::api::resources::{
-    BUDGET, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, POD, Resource, SECRET,
+    BUDGET, CLAIM, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, PATCH, POD, Resource, SECRET, VOLUME,
 };
-use crate::api::{Stored, text};
+use crate::api::{RequestFault, Stored, items, merge, text};
+use crate::cases::procedures::remove;
+use crate::clock;
 use crate::scenarios::scenario_with;
 use crate::world::{Topology, World, workload};
 
@@ -203,4 +210,217 @@ pub async fn unlocked(world: &World) {
         lease.is_none_or(|lease| text(&lease["spec"]["holderIdentity"]).is_empty())
     };
     world.until(10, "the lock is released", is_free).await;
+}
+
+#[track_caller]
+pub fn assert_mentions(message: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(message.contains(part), "{part:?} is not in: {message}");
+    }
+}
+
+/// The holder of the cluster lock, or the empty string.
+pub fn holder(world: &World) -> String {
+    let lease = world.object(LEASE, "ichor-demo");
+    lease.map_or(String::new(), |lease| {
+        text(&lease["spec"]["holderIdentity"]).to_owned()
+    })
+}
+
+pub fn is_cordoned(world: &World, name: &str) -> bool {
+    world.object(NODE, name).unwrap()["spec"]["unschedulable"] == true
+}
+
+/// Runs a pod whose owner does not replace it. `patch` is merged into the pod.
+pub async fn run_pod(world: &World, name: &str, node: &str, patch: Value) {
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": "owner", "controller": true});
+    let mut pod = json!({
+        "metadata": {"name": name, "labels": {"app": name}, "ownerReferences": [owner]},
+        "spec": {"nodeName": node, "containers": [{"name": "main"}]},
+    });
+    merge(&mut pod, &patch);
+    world.api.create(POD, "default", pod);
+    let is_ready = || world.object(POD, name).unwrap().is_ready();
+    world.until(1, "the pod is ready", is_ready).await;
+}
+
+/// Runs the pod `on-NODE` under the PodDisruptionBudget `budget-NODE`, which allows no eviction.
+pub async fn protect(world: &World, node: &str) {
+    let (pod, name) = (format!("on-{node}"), format!("budget-{node}"));
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": pod}}});
+    world.api.create(
+        BUDGET,
+        "default",
+        json!({"metadata": {"name": name}, "spec": spec}),
+    );
+    run_pod(world, &pod, node, json!({})).await;
+}
+
+/// Begins a removal whose drain is blocked until [`free`].
+pub async fn remove_blocked(world: &World, name: &str) {
+    protect(world, name).await;
+    remove(world, name);
+    blocked(world, name, "DrainFailed").await;
+}
+
+pub fn free(world: &World, node: &str) {
+    delete(world, BUDGET, &format!("budget-{node}"));
+}
+
+/// Waits until a canceled removal has replaced `old` with an equivalent object that is Ready.
+pub async fn managed_again(world: &World, old: &Stored) {
+    let identity = |machine: &Stored| machine["status"]["identity"].clone();
+    let is_new = || {
+        let found = world.object(MACHINE, old.name());
+        found.is_some_and(|new| new.uid() != old.uid() && !identity(&new)["nodeID"].is_null())
+    };
+    world
+        .until(10, "the machine is created again", is_new)
+        .await;
+    let new = world.object(MACHINE, old.name()).unwrap();
+    assert!(items(&new["metadata"]["finalizers"]).contains(&names::MACHINE_FINALIZER.into()));
+    assert_eq!(identity(&new), identity(old));
+    // Parsing fills in the defaults.
+    let parse = |object: &Stored| serde_json::from_str::<TalosMachine>(object.json()).unwrap();
+    assert_eq!(parse(&new).spec, parse(old).spec);
+    for annotation in [names::ALLOW_DELETE, names::CANCEL_REMOVAL] {
+        assert!(new["metadata"]["annotations"][annotation].is_null());
+    }
+    world.machine_with(old.name(), "Ready", "Healthy").await;
+}
+
+/// Runs `test` on the smallest cluster with this many workers. The agents run on its control plane.
+pub fn on_workers(workers: usize, test: impl AsyncFnOnce(&World) + Send) {
+    on_cluster(Topology::Single, workers, V1_14, test);
+}
+
+/// Applies `fault` to the first `times` requests that match each pattern of the form `METHOD URL`.
+/// Replaces earlier faults, and returns a function that counts the requests that have matched.
+pub fn fail_requests(
+    world: &World,
+    patterns: &[&str],
+    fault: RequestFault,
+    times: usize,
+) -> impl Fn() -> usize + use<> {
+    let patterns = regex::RegexSet::new(patterns).unwrap();
+    let counts = Arc::new(Mutex::new(vec![0; patterns.len()]));
+    let shared = counts.clone();
+    world.api.intercept(move |request| {
+        let line = format!("{} {}", request.method(), request.uri());
+        let count = &mut shared.lock().unwrap()[patterns.matches(&line).iter().next()?];
+        (*count < times).then(|| {
+            *count += 1;
+            fault
+        })
+    });
+    move || counts.lock().unwrap().iter().sum()
+}
+
+pub fn end_request_faults(world: &World) {
+    world.api.intercept(|_| None);
+}
+
+/// The exit code of `kubectl ichor plan ARGUMENTS`, and the result of one rule.
+pub async fn planned(world: &World, arguments: &str, rule: &str) -> (u8, Value) {
+    let output = world
+        .run_command(&format!("kubectl ichor plan {arguments} -o json"))
+        .await;
+    let plan: Value = serde_json::from_str(&output.stdout).unwrap();
+    let check = items(&plan["checks"])
+        .iter()
+        .find(|check| check["rule"] == rule);
+    (output.code, check.expect(rule).clone())
+}
+
+/// Runs a command, and checks its exit code and parts of its output, regardless of line breaks.
+pub async fn prints(world: &World, line: &str, code: u8, parts: &[&str]) {
+    let output = world.run_command(line).await;
+    assert_eq!(output.code, code, "{line}");
+    assert_mentions(
+        &output
+            .text()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" "),
+        parts,
+    );
+}
+
+/// Creates the object `stored`, with the status that its own controller would write.
+pub fn store(world: &World, resource: Resource, spec: Value, status: Value) {
+    let namespace = if resource.is_namespaced {
+        "default"
+    } else {
+        ""
+    };
+    let object = world.api.create(
+        resource,
+        namespace,
+        json!({"metadata": {"name": "stored"}, "spec": spec}),
+    );
+    world
+        .api
+        .patch(resource, &object, &json!({"status": status}));
+}
+
+/// Creates the PersistentVolume `stored`, bound to the claim `default/stored`.
+pub fn bind_volume(world: &World, mut spec: Value) {
+    spec["claimRef"] = json!({"namespace": "default", "name": "stored"});
+    store(world, VOLUME, spec, json!({"phase": "Bound"}));
+    store(
+        world,
+        CLAIM,
+        json!({"volumeName": "stored"}),
+        json!({"phase": "Bound"}),
+    );
+}
+
+/// Makes the pods of the DaemonSet `cni` fail on this Talos version, without an update of their template.
+pub fn break_network(world: &World, version: Option<&str>) {
+    world.faults().network_fails_on = version.map(str::to_owned);
+}
+
+/// Writes the status with which an earlier release left an object.
+pub fn left_as(world: &World, resource: Resource, name: &str, reason: &str) {
+    let kind = if resource == PATCH {
+        "Ready"
+    } else {
+        "Progressing"
+    };
+    let condition = json!({
+        "type": kind, "status": "False", "reason": reason, "message": "",
+        "observedGeneration": 1, "lastTransitionTime": clock::stamp(),
+    });
+    world.edit(
+        resource,
+        name,
+        json!({"status": {"observedGeneration": 1, "conditions": [condition]}}),
+    );
+}
+
+pub async fn etcd_leader(world: &World) -> String {
+    let mut statuses = world.sim.etcd_statuses().await.into_iter();
+    statuses
+        .find(|(_, status)| status.leader == status.member_id)
+        .unwrap()
+        .0
+}
+
+/// Waits until a machine's join has ended, and the machine is healthy.
+pub async fn joined(world: &World, name: &str) {
+    let is_done = |m: Stored| m.reason("Ready") == "Healthy" && m.condition("Joining").is_null();
+    world
+        .until(30, "the machine has joined", || {
+            world.object(MACHINE, name).is_some_and(is_done)
+        })
+        .await;
+}
+
+pub fn bind_local_volume(world: &World, node: &str) {
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+    bind_volume(
+        world,
+        json!({"local": {"path": "/var/mnt/db"}, "nodeAffinity": affinity}),
+    );
 }

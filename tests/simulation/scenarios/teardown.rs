@@ -7,8 +7,10 @@ use ichor_api::names;
 use ichor_talos::Stage;
 use serde_json::{Value, json};
 
-use crate::api::RequestFault;
-use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, POD};
+use super::operations::most_cordoned;
+use super::steps::prints;
+use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, NODE, POD};
+use crate::api::{RequestFault, User};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::steps::{
@@ -76,7 +78,8 @@ fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
         let first = world.cluster();
         // Force-delete the TalosCluster. Failing machine deletions keeps its TalosMachines.
         world.api.intercept(|request| {
-            let is_machine = request.uri().path().contains("/talosmachines/");
+            let is_machine = request.uri().path().contains("/talosmachines/")
+                && request.extensions().get() == Some(&User::Agent);
             (request.method() == Method::DELETE && is_machine).then_some(RequestFault::Status(500))
         });
         delete_cluster(world, "demo");
@@ -145,7 +148,8 @@ fn the_advice_for_a_machine_without_a_cluster_deletes_only_its_object() {
 
         // These machines were adopted before their TalosCluster was force-deleted.
         world.api.intercept(|request| {
-            let is_machine = request.uri().path().contains("/talosmachines/");
+            let is_machine = request.uri().path().contains("/talosmachines/")
+                && request.extensions().get() == Some(&User::Agent);
             (request.method() == Method::DELETE && is_machine).then_some(RequestFault::Status(500))
         });
         delete_cluster(world, "demo");
@@ -193,5 +197,26 @@ fn duplicate_cluster_runs_no_disruptive_operation() {
         world.gone(MACHINE, "twin-worker-1").await;
         assert_unchanged(world);
         condition(world, CLUSTER, "demo", healthy, "").await;
+    });
+}
+
+#[test]
+fn deleted_cluster_releases_all_its_machines() {
+    with_workers(async |world| {
+        let consent = format!(
+            "kubectl annotate tcl demo -n default {}=true",
+            names::ALLOW_DELETE
+        );
+        prints(world, "kubectl delete tcl demo", 1, &[&consent]).await;
+        world.types(&consent).await;
+        world.types("kubectl delete tcl demo").await;
+        world.gone(CLUSTER, "demo").await;
+        world
+            .until(2, "the machines are released", || {
+                world.api.list(MACHINE).is_empty()
+            })
+            .await;
+        assert_unchanged(world);
+        assert_eq!((most_cordoned(world), world.api.list(NODE).len()), (0, 5));
     });
 }

@@ -22,9 +22,10 @@ const WEEK: Duration = Duration::from_hours(7 * 24);
 const OPENS_AFTER: Duration = Duration::from_hours(5 * 24 + 3);
 
 #[test]
-#[ignore = "long"]
+#[ignore = "make proof: a year over TLS and HTTP/2"]
 fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
     scenario(Topology::Dedicated, async |world| {
+        world.route(|_, _| None);
         let windows = json!([{"schedule": "0 3 * * 6", "duration": "4h"}]);
         world.edit_cluster(
             json!({"rollout": {"windows": windows}, "configuration": {"reboots": "Automatic"}}),
@@ -103,7 +104,7 @@ fn run_randomly(seed: u64) {
         let mut requests = Request::ALL.to_vec();
         let replaces = [Request::ReplaceControlPlane, Request::ReplaceWorker];
         requests.retain(|request| {
-            request.fits(topology) && !request.needs_person() && !replaces.contains(request)
+            request.fits(topology) && request.can_be_second() && !replaces.contains(request)
         });
         requests.shuffle(&mut random);
         let faults = [
@@ -138,9 +139,13 @@ fn run_randomly(seed: u64) {
 }
 
 #[test]
-#[ignore = "long"]
 fn random_runs_keep_the_invariants() {
-    let seeds =
-        std::env::var("ICHOR_SEED").map_or((0..16).collect(), |seed| vec![seed.parse().unwrap()]);
+    let count = if std::env::var_os("ICHOR_LONG").is_some() {
+        16
+    } else {
+        2
+    };
+    let seeds = std::env::var("ICHOR_SEED")
+        .map_or((0..count).collect(), |seed| vec![seed.parse().unwrap()]);
     in_parallel(&seeds, |seed| run_randomly(*seed));
 }

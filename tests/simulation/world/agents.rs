@@ -5,18 +5,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ichor_agent::{Instance, Replica};
-use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, AGENT_SERVICE_ACCOUNT};
-use ichor_talos::{Network, Stream};
+use ichor_api::names::{AGENT_NAMESPACE, AGENT_SERVICE_ACCOUNT};
+use ichor_webhook::{Judge, Users, WebhookConfig};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::World;
 use crate::api::resources::{LEASE, POD};
-use crate::api::{Stored, text};
+use crate::api::{Stored, User, text};
 use crate::clock;
 
 /// How long the kubelet waits before it restarts a container.
 const BACKOFF: Duration = Duration::from_secs(30);
+
+/// Which pod continues the work of a leader that has crashed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resumed {
+    BySamePod,
+    ByAnotherPod,
+}
 
 /// The containers, by the UID of their pod.
 #[derive(Default)]
@@ -34,6 +41,7 @@ struct Process {
     boot_id: String,
     /// Reads the metric `ichor_leader`.
     is_leader: Box<dyn Fn() -> bool + Send>,
+    webhook: Arc<Judge>,
     /// SIGTERM.
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
@@ -51,6 +59,16 @@ impl Agents {
         self.0.lock().unwrap().get(pod_uid).map_or(0, |c| c.starts)
     }
 
+    /// How often each container has started, and whether it runs.
+    pub(super) fn containers(&self) -> Vec<(u32, bool)> {
+        self.0
+            .lock()
+            .unwrap()
+            .values()
+            .map(|c| (c.starts, c.process.is_some()))
+            .collect()
+    }
+
     /// The UIDs of the pods whose metrics report that they lead.
     pub fn leaders(&self) -> Vec<String> {
         let containers = self.0.lock().unwrap();
@@ -65,6 +83,14 @@ impl Agents {
         if let Some(container) = self.0.lock().unwrap().get_mut(pod_uid) {
             container.end();
         }
+    }
+
+    /// The webhook of any agent that the API server can reach.
+    pub(super) fn webhook(&self, is_reachable: impl Fn(&str) -> bool) -> Option<axum::Router> {
+        let containers = self.0.lock().unwrap();
+        let mut processes = containers.values().filter_map(|c| c.process.as_ref());
+        let serving = processes.find(|p| !p.stop.is_cancelled() && is_reachable(&p.node))?;
+        Some(ichor_webhook::router(serving.webhook.clone()))
     }
 
     /// Kills the processes on a machine that has lost power.
@@ -95,10 +121,47 @@ impl World {
         pods.find(|pod| lease["spec"]["holderIdentity"] == pod.uid())
     }
 
+    /// Kills all agents, and keeps them down until [`Self::start_agents`].
+    pub fn stop_agents(&self) {
+        self.note("the agents stop");
+        self.faults().are_agents_stopped = true;
+        for container in self.agents.0.lock().unwrap().values_mut() {
+            container.process = None;
+        }
+    }
+
+    /// Ends [`Self::stop_agents`]. The former leader starts first, or else its pod is replaced.
+    pub fn start_agents(&self, resumed: Resumed) {
+        self.note(format_args!("the agents start, resumed {resumed:?}"));
+        self.faults().are_agents_stopped = false;
+        let Some(leader) = self.leader() else { return };
+        if resumed == Resumed::ByAnotherPod {
+            return self.api.delete(POD, &leader, false);
+        }
+        for (uid, container) in self.agents.0.lock().unwrap().iter_mut() {
+            container.next_start = clock::elapsed() + BACKOFF * 2 * u32::from(uid != leader.uid());
+        }
+    }
+
+    /// Returns when the leader reaches the fail point `point`, at which all agents stop.
+    pub async fn stop_at(&self, point: &'static str) {
+        let reached = CancellationToken::new();
+        let (world, signal) = (self.this.clone(), reached.clone());
+        ichor_failpoint::set_handler(move |name| {
+            if name == point && !signal.is_cancelled() {
+                let world = world.upgrade().unwrap();
+                world.note(format_args!("fail point {point}"));
+                world.stop_agents();
+                signal.cancel();
+            }
+        });
+        let waited = tokio::time::timeout(Duration::from_mins(30), reached.cancelled()).await;
+        assert!(waited.is_ok(), "no agent reached the fail point {point}");
+    }
+
     /// Starts and stops the agents as the kubelets would.
     pub(super) fn run_agents(self: &Arc<Self>) {
-        let mut pods = self.api.list(POD);
-        pods.retain(|pod| pod["metadata"]["labels"]["app.kubernetes.io/name"] == AGENT_APP);
+        let mut pods = self.api.list_in(POD, AGENT_NAMESPACE);
         pods.retain(|pod| !pod.is_deleted() && pod["status"]["phase"] == "Running");
         let mut containers = self.agents.0.lock().unwrap();
         containers.retain(|uid, container| {
@@ -118,7 +181,8 @@ impl World {
             }
             is_wanted || container.process.is_some()
         });
-        for pod in pods.iter().filter(|_| self.serves_api()) {
+        let may_start = self.serves_api() && !self.faults().are_agents_stopped;
+        for pod in pods.iter().filter(|_| may_start) {
             let container = containers.entry(pod.uid().to_owned()).or_default();
             let state = self.machine(text(&pod["spec"]["nodeName"])).now();
             if container.process.is_none()
@@ -138,16 +202,22 @@ impl World {
             let (killed, state) = (killed.clone(), self.machine(&node).state());
             move || !killed.is_cancelled() && !state.borrow().cut
         };
-        let client = self.client_while(is_online.clone());
-        let (world, admin) = (Arc::downgrade(self), client.clone());
-        let network = Network::new(move |address| {
-            let world = world.upgrade().filter(|_| is_online());
-            let unreachable = std::io::ErrorKind::NetworkUnreachable.into();
-            let stream = world
-                .ok_or(unreachable)
-                .and_then(|world| world.dial(&address.host));
-            Box::pin(async { Ok(Box::new(stream?) as Box<dyn Stream>) })
-        });
+        let [client, admin] =
+            [User::Agent, User::Admin].map(|user| self.client_while(user, is_online.clone()));
+        let users = Users::new(
+            AGENT_NAMESPACE,
+            AGENT_SERVICE_ACCOUNT,
+            "argocd",
+            ichor_webhook::users::GITOPS,
+        );
+        let config = WebhookConfig::new(AGENT_NAMESPACE, pod.name(), users);
+        let webhook = Judge::new(
+            &config,
+            client.clone(),
+            ichor_webhook::metrics::Metrics::default(),
+        );
+        let (bucket, reaches_bucket) = (self.bucket.clone(), is_online.clone());
+        let network = self.network(Arc::new(is_online));
         let replica = Replica {
             instance: Instance {
                 pod_name: pod.name().to_owned(),
@@ -164,13 +234,15 @@ impl World {
             api: Arc::new(kube::Config::new(http::Uri::default())),
             connect: Arc::new(move |_| Ok(admin.clone())),
             network,
+            open_bucket: Arc::new(move |config| bucket.open(config, reaches_bucket.clone())),
             clock: Arc::new(clock::Monotonic),
             metrics: Arc::default(),
             started_at: clock::now(),
         };
         let (terminated, leader) = (stop.clone(), replica.metrics.leader.clone());
+        let elects = !self.faults().skips_election;
         let task = tokio::task::spawn_local(async move {
-            if let Err(error) = ichor_agent::lead(&replica, true, &terminated).await {
+            if let Err(error) = ichor_agent::lead(&replica, elects, &terminated).await {
                 tracing::error!(%error, "the agent exited");
             }
         });
@@ -178,6 +250,7 @@ impl World {
             node,
             boot_id,
             is_leader: Box::new(move || leader.get() == 1),
+            webhook,
             stop,
             task: AbortOnDropHandle::new(task),
             _connections: killed.drop_guard(),

@@ -14,7 +14,8 @@ use kubectl_ichor::io::{Env, Io};
 use kubectl_ichor::session::Session;
 use serde_json::{Value, json};
 
-use super::World;
+use super::{Invariant, World};
+use crate::api::User;
 use crate::api::resources::{NODE, Resource};
 use crate::clock;
 
@@ -32,7 +33,7 @@ impl Output {
 }
 
 impl World {
-    /// Runs a command line, confirms its prompt, and records it.
+    /// Runs a command line, confirms its prompt, and records it. `--context USER` selects the user.
     pub async fn run_command(&self, line: &str) -> Output {
         let output = self.run_quietly(line).await;
         self.note(format_args!(
@@ -52,20 +53,30 @@ impl World {
 
     pub async fn run_quietly(&self, line: &str) -> Output {
         let words = shlex::split(&self.with_spare(line)).unwrap();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let context = words.iter().position(|word| *word == "--context");
+        let user = context.map_or(User::Admin, |at| {
+            User::named(words.drain(at..at + 2).nth(1).unwrap()).unwrap()
+        });
         let result = match words.as_slice() {
             ["kubectl", "ichor", arguments @ ..] => {
-                return Box::pin(self.plugin(arguments, &["--yes"])).await;
+                return Box::pin(self.plugin(user, arguments, &["--yes"])).await;
             }
-            ["kubectl", arguments @ ..] => self.kubectl(arguments),
-            ["talosctl", "-n", address, arguments @ ..] => self.talosctl(address, arguments).await,
+            ["kubectl", "get" | "describe" | "logs", ..] => Some(Ok(())),
+            ["kubectl", arguments @ ..] => self.kubectl(user, arguments).await,
+            ["talosctl", "-n", address, arguments @ ..] => {
+                self.talosctl(address, arguments).await.map(Ok)
+            }
             _ => None,
         };
-        let stderr = result.map_or("the command or its object is unknown", |()| "");
+        let error = match result {
+            Some(result) => result.err().map(|error| error.to_string()),
+            None => Some("the command failed or is unknown".to_owned()),
+        };
         Output {
-            code: result.map_or(1, |()| 0),
+            code: error.is_some().into(),
             stdout: String::new(),
-            stderr: stderr.to_owned(),
+            stderr: error.unwrap_or_default(),
         }
     }
 
@@ -86,7 +97,7 @@ impl World {
 
     /// Runs the plugin as a script would: without a terminal, and without adding `--yes`.
     pub async fn run_unconfirmed(&self, arguments: &[&str]) -> Output {
-        Box::pin(self.plugin(arguments, &[])).await
+        Box::pin(self.plugin(User::Admin, arguments, &[])).await
     }
 
     /// The recorded Talos calls, from Ichor and from talosctl, in order of arrival.
@@ -95,7 +106,7 @@ impl World {
     }
 
     /// Adds `flags` if the command accepts them.
-    async fn plugin(&self, arguments: &[&str], flags: &[&str]) -> Output {
+    async fn plugin(&self, user: User, arguments: &[&str], flags: &[&str]) -> Output {
         let parse = |extra: &[&str]| {
             let words = ["kubectl-ichor"].iter().chain(arguments).chain(extra);
             cli::parsed(Cli::command(), words.map(Into::into).collect())
@@ -110,7 +121,7 @@ impl World {
                 };
             }
         };
-        let client = self.client_while(|| true);
+        let client = self.client_while(user, || true);
         let session = Session::over(
             client,
             "default".into(),
@@ -138,7 +149,7 @@ impl World {
         }
     }
 
-    fn kubectl(&self, arguments: &[&str]) -> Option<()> {
+    async fn kubectl(&self, user: User, arguments: &[&str]) -> Option<kube::Result<()>> {
         let flag = |name: &str| {
             arguments
                 .iter()
@@ -147,7 +158,6 @@ impl World {
                 .copied()
         };
         let (verb, kind, name) = match arguments {
-            ["get" | "describe" | "logs", ..] => return Some(()),
             ["uncordon", name, ..] => ("uncordon", NODE.plural, *name),
             [verb, object, ..] if let Some((kind, name)) = object.split_once('/') => {
                 (*verb, kind, name)
@@ -156,17 +166,20 @@ impl World {
             _ => return None,
         };
         let resource = Resource::named(kind)?;
-        let namespace = if resource.is_namespaced {
-            flag("-n").unwrap_or("default")
-        } else {
-            ""
-        };
-        let object = self.api.get(resource, namespace, name)?;
-        let patch = match verb {
+        let mut request = http::Request::patch(format!(
+            "{}/{name}",
+            resource.path(flag("-n").unwrap_or("default"))
+        ));
+        let body = match verb {
             "delete" => {
-                self.api
-                    .delete(resource, &object, arguments.contains(&"--force"));
-                return Some(());
+                request = request.method(http::Method::DELETE);
+                let dry_run = arguments
+                    .contains(&"--dry-run=server")
+                    .then_some(("dryRun", json!(["All"])));
+                let force = arguments
+                    .contains(&"--force")
+                    .then_some(("gracePeriodSeconds", json!(0)));
+                dry_run.into_iter().chain(force).collect()
             }
             "uncordon" => json!({"spec": {"unschedulable": null}}),
             "patch" => serde_json::from_str(flag("-p")?).ok()?,
@@ -185,8 +198,35 @@ impl World {
             }
             _ => return None,
         };
-        self.api.patch(resource, &object, &patch);
-        Some(())
+        let request = request.body(body.to_string().into_bytes()).unwrap();
+        Some(
+            self.client_while(user, || true)
+                .request_text(request)
+                .await
+                .map(drop),
+        )
+    }
+
+    /// Creates an object as `user`, through authorization and admission.
+    pub async fn submit(
+        &self,
+        user: User,
+        resource: Resource,
+        name: &str,
+        mut spec: Value,
+    ) -> kube::Result<()> {
+        self.note(format_args!(
+            "{} submits {} {name} {spec}",
+            user.name(),
+            resource.kind
+        ));
+        spec["clusterRef"] = json!({"name": "demo"});
+        let object = json!({"metadata": {"name": name}, "spec": spec}).to_string();
+        let request = http::Request::post(resource.path("default")).body(object.into_bytes());
+        self.client_while(user, || true)
+            .request_text(request.unwrap())
+            .await
+            .map(drop)
     }
 
     async fn talosctl(&self, address: &str, arguments: &[&str]) -> Option<()> {
@@ -251,9 +291,10 @@ impl World {
             Some(reset) => client.reset(permit, &reset, deadline).await.map(drop),
             None => client.leave_etcd(permit, deadline).await,
         };
-        let unrequested = format!("{method} was sent to a machine that nobody removes");
         let mut violations = self.violations.lock().unwrap();
-        violations.retain(|found| *found != unrequested || earlier.contains(found));
+        violations.retain(|found| {
+            found.invariant != Invariant::RemovalIsRequested || earlier.contains(found)
+        });
         self.on_fault(&machine.name);
         result.ok()
     }

@@ -23,7 +23,24 @@ const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The last report of each machine's kubelet, by the name of its Node.
 #[derive(Default)]
-pub struct Kubelets(HashMap<String, Kubelet>);
+pub struct Kubelets {
+    by_node: HashMap<String, Kubelet>,
+    inputs: Option<Inputs>,
+}
+
+/// Whether a machine has a kubelet and serves the API, its API server's image, and its other state.
+type MachineInputs = (bool, bool, Option<(String, bool)>, NodeState);
+
+/// Everything that a pass reads.
+#[derive(PartialEq)]
+struct Inputs {
+    versions: [u64; 5],
+    machines: Vec<MachineInputs>,
+    containers: Vec<(u32, bool)>,
+    network_fails_on: Option<String>,
+    /// Advances with the clock, so that grace periods end.
+    period: u64,
+}
 
 #[derive(Default)]
 struct Kubelet {
@@ -36,10 +53,39 @@ struct Kubelet {
 }
 
 impl World {
-    /// One pass of all kubelets and controllers.
+    /// Runs a pass, unless the last one changed nothing and its inputs are still the same.
     pub(super) fn run_kubernetes(&self, kubelets: &mut Kubelets) {
+        let machines = self.sim.nodes().iter().map(|machine| {
+            let state = machine.now();
+            (
+                self.has_kubelet(&state),
+                machine.serves_api(),
+                machine.running_image(Component::ApiServer),
+                state,
+            )
+        });
+        let inputs = Inputs {
+            versions: [NODE, POD, DAEMON_SET, DEPLOYMENT, BUDGET]
+                .map(|resource| self.api.last_write(resource)),
+            machines: machines.collect(),
+            containers: self.agents.containers(),
+            network_fails_on: self.faults().network_fails_on.clone(),
+            period: clock::elapsed().as_secs() / 20,
+        };
+        if kubelets.inputs.as_ref() == Some(&inputs) {
+            return Self::restart_grace(kubelets);
+        }
+        kubelets.inputs = Some(inputs);
+        self.run_pass(kubelets);
+    }
+
+    /// One pass of all kubelets and controllers.
+    fn run_pass(&self, kubelets: &mut Kubelets) {
         for machine in self.sim.nodes() {
-            self.run_kubelet(machine, kubelets.0.entry(machine.name.clone()).or_default());
+            self.run_kubelet(
+                machine,
+                kubelets.by_node.entry(machine.name.clone()).or_default(),
+            );
         }
         let nodes = self.api.list(NODE);
         for set in self.api.list(DAEMON_SET) {
@@ -58,7 +104,7 @@ impl World {
 
     /// Lets the kubelets register again after an outage of the API, without a grace period ending.
     pub(super) fn restart_grace(kubelets: &mut Kubelets) {
-        for kubelet in kubelets.0.values_mut().filter(|k| k.is_running) {
+        for kubelet in kubelets.by_node.values_mut().filter(|k| k.is_running) {
             kubelet.reported_at = clock::elapsed();
         }
     }
@@ -133,7 +179,10 @@ impl World {
             self.api.patch(NODE, &node, &json!({"status": status}));
         }
         let mirror = format!("kube-apiserver-{name}");
-        if is_control_plane && self.api.get(POD, "kube-system", &mirror).is_none() {
+        if is_control_plane
+            && !self.faults().lacks_mirror_pods
+            && self.api.get(POD, "kube-system", &mirror).is_none()
+        {
             let metadata = json!({
                 "name": mirror, "labels": {"k8s-app": "kube-apiserver", "tier": "control-plane"},
                 "annotations": {"kubernetes.io/config.mirror": "static"},
@@ -254,7 +303,7 @@ impl World {
         let Some(name) = pod["spec"]["nodeName"].as_str() else {
             return self.schedule(pod, nodes);
         };
-        let (kubelet, machine) = (&kubelets.0[name], self.machine(name));
+        let (kubelet, machine) = (&kubelets.by_node[name], self.machine(name));
         let Some(node) = nodes.iter().find(|node| node.name() == name) else {
             if !kubelet.is_running || clock::elapsed() >= kubelet.had_node_at + QUARANTINE {
                 self.api.delete(POD, pod, true);
@@ -272,7 +321,12 @@ impl World {
                 machine.serves_api()
             } else {
                 let broken_on = pod["metadata"]["annotations"]["broken-on"].as_str();
-                broken_on.is_none_or(|version| machine.system().version != version)
+                let network = self.faults().network_fails_on.clone();
+                let network = network
+                    .filter(|_| pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet");
+                broken_on
+                    .or(network.as_deref())
+                    .is_none_or(|version| machine.system().version != version)
             };
             let starts = self.agents.starts(pod.uid());
             let id = format!("containerd://{}-{starts}", machine.now().boot_id);
@@ -327,8 +381,9 @@ impl World {
             let pinned = text(&pod["spec"]["nodeSelector"]["kubernetes.io/hostname"]);
             node.is_ready()
                 && node["spec"]["unschedulable"] != true
-                && (items(&node["spec"]["taints"]).is_empty()
-                    || !pod["spec"]["tolerations"].is_null())
+                && items(&node["spec"]["taints"])
+                    .iter()
+                    .all(|taint| tolerates(pod, taint))
                 && (pinned.is_empty() || pinned == node.name())
                 && (pod["metadata"]["annotations"]["one-per-node"].is_null() || siblings(node) == 0)
         };
@@ -352,6 +407,12 @@ impl World {
 
 fn condition(kind: &str, status: &str) -> Value {
     json!({"type": kind, "status": status, "lastTransitionTime": clock::stamp()})
+}
+
+fn tolerates(pod: &Stored, taint: &Value) -> bool {
+    items(&pod["spec"]["tolerations"])
+        .iter()
+        .any(|own| own["key"].is_null() || own["key"] == taint["key"])
 }
 
 fn is_mirror(pod: &Stored) -> bool {
@@ -381,10 +442,10 @@ pub fn workload(name: &str, replicas: Option<usize>) -> Value {
 
 /// The taints with which a kubelet registers its Node.
 fn configured_taints(config: &str) -> Vec<Value> {
-    let documents = ichor_machine_config::patch_text::documents(config).unwrap();
+    let documents = ichor_tests::sim::documents(config);
     let maps = documents
         .iter()
-        .flat_map(|(_, document)| [&document["taints"], &document["machine"]["nodeTaints"]]);
+        .flat_map(|document| [&document["taints"], &document["machine"]["nodeTaints"]]);
     let taints = maps
         .filter_map(Value::as_object)
         .flatten()

@@ -1,32 +1,37 @@
 //! One simulated cluster: Talos machines, Kubernetes, the agent's pods, and a record of events.
 
 mod agents;
+mod bucket;
 mod commands;
 mod goal;
+mod install;
+mod invariants;
 mod kubernetes;
+mod network;
 mod person;
 mod safety;
+mod saved;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::net::Ipv4Addr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use base64::Engine as _;
 use ichor_agent::Settings;
-use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
-use ichor_tests::sim::{Call, Node, Role, SimCluster, SimOptions};
+use ichor_tests::sim::{Call, Node, SimCluster, SimOptions};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
+pub use self::agents::Resumed;
+pub use self::bucket::BucketFault;
+pub use self::install::SNAPSHOT;
+pub use self::invariants::{Invariant, Violation};
 pub use self::kubernetes::workload;
 pub use self::person::Intervention;
-use crate::api::resources::{
-    BUDGET, CLUSTER, DAEMON_SET, DEPLOYMENT, MACHINE, NAMESPACE, OPERATION, PATCH, Resource, SECRET,
-};
-use crate::api::{Api, Stored, merge};
+pub use self::saved::SavedWorld;
+use crate::api::resources::{CLUSTER, LEASE, MACHINE, OPERATION, PATCH, Resource};
+use crate::api::{Api, Change, Stored, User, merge};
 use crate::clock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +55,15 @@ impl Topology {
         }
     }
 
+    /// The machine on which a request or a fault acts, unless it names another.
+    pub fn first_target(self) -> &'static str {
+        if self.has_workers() {
+            "worker-1"
+        } else {
+            "cp-1"
+        }
+    }
+
     pub fn has_workers(self) -> bool {
         self == Self::Dedicated
     }
@@ -61,10 +75,14 @@ pub struct Faults {
     /// The boots in which the kubelet has stopped reporting.
     pub hung_boots: BTreeSet<String>,
     pub is_api_down: bool,
+    /// The Talos version on which the pods of DaemonSets are not Ready.
+    pub network_fails_on: Option<String>,
+    /// The kubelets create no mirror pods, so only Talos reports on the static pods.
+    pub lacks_mirror_pods: bool,
+    /// Every agent that starts acts as the leader.
+    pub skips_election: bool,
+    are_agents_stopped: bool,
 }
-
-/// Maps the host that an agent dials to the address that receives the connection.
-type Router = Box<dyn FnMut(&World, &str) -> Option<Ipv4Addr> + Send>;
 
 /// The Talos methods that change a machine or its etcd.
 const CHANGING: [&str; 8] = [
@@ -90,18 +108,21 @@ pub struct World {
     pub api: Api,
     pub sim: SimCluster,
     pub agents: agents::Agents,
+    pub bucket: bucket::Bucket,
     pub phases: broadcast::Sender<Phase>,
     this: Weak<Self>,
     settings: Settings,
     faults: Mutex<Faults>,
     has_api: Arc<AtomicBool>,
     safety: Mutex<safety::Monitor>,
-    router: Mutex<Option<Router>>,
+    router: Mutex<Option<network::Router>>,
     changing: Mutex<Vec<Call>>,
     /// The number of Talos calls, by machine.
     calls: Mutex<std::collections::HashMap<String, usize>>,
+    snapshots: AtomicUsize,
     journal: Mutex<String>,
-    violations: Mutex<Vec<String>>,
+    violations: Mutex<Vec<Violation>>,
+    writes: Mutex<Vec<Change>>,
 }
 
 impl World {
@@ -112,6 +133,25 @@ impl World {
 
     /// A healthy cluster. `cp-4` and `worker-4` wait in maintenance mode, without a TalosMachine.
     pub async fn with(
+        topology: Topology,
+        change: impl FnOnce(&mut SimOptions, &mut Settings),
+    ) -> Arc<Self> {
+        let world = Self::without_objects(topology, change).await;
+        world.install();
+        tokio::task::spawn_local(Arc::clone(&world).run());
+        let is_healthy = || {
+            let machines = world.api.list(MACHINE);
+            world.cluster().reason("Healthy") == "AllHealthy"
+                && machines
+                    .iter()
+                    .all(|m| m.is_ready() && !m["status"]["installer"].is_null())
+        };
+        world.until(5, "the cluster is adopted", is_healthy).await;
+        world
+    }
+
+    /// The machines and their credentials. Neither Kubernetes nor an agent runs yet.
+    pub async fn without_objects(
         topology: Topology,
         change: impl FnOnce(&mut SimOptions, &mut Settings),
     ) -> Arc<Self> {
@@ -129,6 +169,8 @@ impl World {
             api: Api::default(),
             sim,
             agents: agents::Agents::default(),
+            bucket: bucket::Bucket::default(),
+            writes: Mutex::default(),
             phases: broadcast::Sender::new(256),
             settings,
             faults: Mutex::default(),
@@ -137,13 +179,23 @@ impl World {
             router: Mutex::default(),
             changing: Mutex::default(),
             calls: Mutex::default(),
+            snapshots: AtomicUsize::default(),
             journal: Mutex::default(),
             violations: Mutex::default(),
         });
         let (writes, calls) = (Arc::downgrade(&world), Arc::downgrade(&world));
-        world
-            .api
-            .observe(move |change| writes.upgrade().unwrap().on_write(change));
+        world.api.observe(move |change| {
+            let world = writes.upgrade().unwrap();
+            if change.resource != LEASE {
+                world.writes.lock().unwrap().push(change.clone());
+            }
+            world.on_write(change);
+        });
+        let reviews = Arc::downgrade(&world);
+        world.api.serve_webhook(move || {
+            let world = reviews.upgrade()?;
+            world.agents.webhook(|node| !world.machine(node).now().cut)
+        });
         world.sim.observe_calls(Box::new(move |call| {
             if let Some(world) = calls.upgrade() {
                 if CHANGING.contains(&call.method.as_str()) {
@@ -155,19 +207,13 @@ impl World {
                     .unwrap()
                     .entry(call.node.clone())
                     .or_default() += 1;
+                world
+                    .snapshots
+                    .fetch_add((call.method == "EtcdSnapshot").into(), Ordering::Relaxed);
                 world.on_call(call);
             }
         }));
-        world.install();
-        tokio::task::spawn_local(Arc::clone(&world).run());
-        let is_healthy = || {
-            let machines = world.api.list(MACHINE);
-            world.cluster().reason("Healthy") == "AllHealthy"
-                && machines
-                    .iter()
-                    .all(|m| m.is_ready() && !m["status"]["installer"].is_null())
-        };
-        world.until(5, "the cluster is adopted", is_healthy).await;
+        world.prepare();
         world
     }
 
@@ -185,75 +231,6 @@ impl World {
             self.run_agents();
             self.check_state();
             clock::seconds(2).await;
-        }
-    }
-
-    fn install(&self) {
-        for name in ["default", "kube-system", AGENT_NAMESPACE] {
-            self.api
-                .create(NAMESPACE, "", json!({"metadata": {"name": name}}));
-        }
-        let encode = |text: String| base64::engine::general_purpose::STANDARD.encode(text);
-        let far = clock::now() + Duration::from_hours(24 * 3650);
-        let talosconfig = encode(self.sim.talosconfig_for("os:admin", far).unwrap());
-        let [control_plane, worker] =
-            [Role::ControlPlane, Role::Worker].map(|role| encode(self.sim.configuration(role)));
-        for (purpose, data) in [
-            ("talos", json!({"talosconfig": talosconfig})),
-            (
-                "configuration",
-                json!({"controlplane.yaml": control_plane, "worker.yaml": worker}),
-            ),
-        ] {
-            let metadata = json!({"name": purpose, "labels": {CREDENTIALS: purpose}});
-            self.api.create(
-                SECRET,
-                "default",
-                json!({"metadata": metadata, "data": data}),
-            );
-        }
-        self.api.create(
-            SECRET,
-            AGENT_NAMESPACE,
-            json!({"metadata": {"name": "ichor-records"}}),
-        );
-        let mut agent = workload(AGENT_APP, Some(2));
-        agent["spec"]["template"]["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-        self.api.create(DEPLOYMENT, AGENT_NAMESPACE, agent);
-        self.api
-            .create(DAEMON_SET, "kube-system", workload("cni", None));
-        if self.topology != Topology::Single {
-            // Like a database: one replica on every Node, of which two must stay available.
-            let mut db = workload("db", Some(3));
-            db["spec"]["template"]["metadata"]["annotations"] = json!({"one-per-node": "true"});
-            let spec = json!({"selector": db["spec"]["selector"], "maxUnavailable": 1});
-            self.api.create(
-                BUDGET,
-                "default",
-                json!({"metadata": {"name": "db"}, "spec": spec}),
-            );
-            self.api.create(DEPLOYMENT, "default", db);
-        }
-        let spec = json!({
-            "controlPlane": {"count": if self.topology == Topology::Single { 1 } else { 3 }},
-            "talos": {"credentialsSecretRef": {"name": "talos"}, "configSecretRef": {"name": "configuration"}},
-            "configuration": {"settle": "10s"},
-            "upgrades": {"backup": "Skip"},
-            "rollout": {"allowDowntime": self.topology == Topology::Single},
-        });
-        self.api.create(
-            CLUSTER,
-            "default",
-            json!({"metadata": {"name": "demo"}, "spec": spec}),
-        );
-        let authority =
-            encode("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into());
-        for machine in self.sim.nodes() {
-            machine.slow(Duration::from_millis(2));
-            machine.set_kubeconfig(&ADMIN_KUBECONFIG.replace("AUTHORITY", &authority));
-            if machine.now().configured {
-                self.declare(&machine.name, true);
-            }
         }
     }
 
@@ -309,6 +286,13 @@ impl World {
         )
     }
 
+    /// Every stored version of the objects of one kind, oldest first. Leases are not recorded.
+    pub fn versions(&self, resource: Resource) -> Vec<Stored> {
+        let writes = self.writes.lock().unwrap();
+        let selected = writes.iter().filter(|change| change.resource == resource);
+        selected.filter_map(|change| change.new.clone()).collect()
+    }
+
     pub fn unfinished_operations(&self) -> Vec<Stored> {
         let mut operations = self.api.list(OPERATION);
         operations
@@ -330,17 +314,9 @@ impl World {
         self.calls.lock().unwrap().get(name).copied().unwrap_or(0)
     }
 
-    /// Redirects each new connection of an agent for which `router` returns an address.
-    pub fn route(&self, router: impl FnMut(&Self, &str) -> Option<Ipv4Addr> + Send + 'static) {
-        *self.router.lock().unwrap() = Some(Box::new(router));
-    }
-
-    fn dial(&self, host: &str) -> std::io::Result<tokio::io::DuplexStream> {
-        let mut router = self.router.lock().unwrap();
-        match router.as_mut().and_then(|router| router(self, host)) {
-            Some(address) => self.sim.dial(&address.to_string()),
-            None => self.sim.dial(host),
-        }
+    /// How many etcd snapshots the machines were asked for.
+    pub fn snapshots(&self) -> usize {
+        self.snapshots.load(Ordering::Relaxed)
     }
 
     pub fn faults(&self) -> MutexGuard<'_, Faults> {
@@ -375,10 +351,14 @@ impl World {
         }
     }
 
-    fn client_while(&self, is_online: impl Fn() -> bool + Send + Sync + 'static) -> kube::Client {
+    fn client_while(
+        &self,
+        user: User,
+        is_online: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> kube::Client {
         let has_api = self.has_api.clone();
         self.api
-            .client(move || has_api.load(Ordering::Relaxed) && is_online())
+            .client(user, move || has_api.load(Ordering::Relaxed) && is_online())
     }
 
     /// Adds a line to the record that a failure prints.
@@ -398,15 +378,19 @@ impl World {
         self.journal.lock().unwrap().clone()
     }
 
-    pub fn violate(&self, invariant: impl Into<String>) {
-        let (invariant, mut violations) = (invariant.into(), self.violations.lock().unwrap());
-        if !violations.contains(&invariant) {
-            self.note(format_args!("VIOLATION: {invariant}"));
-            violations.push(invariant);
+    pub fn violate(&self, invariant: Invariant, detail: impl Into<String>) {
+        let violation = Violation {
+            invariant,
+            detail: detail.into(),
+        };
+        let mut violations = self.violations.lock().unwrap();
+        if !violations.contains(&violation) {
+            self.note(format_args!("VIOLATION: {violation:?}"));
+            violations.push(violation);
         }
     }
 
-    pub fn violations(&self) -> Vec<String> {
+    pub fn violations(&self) -> Vec<Violation> {
         self.violations.lock().unwrap().clone()
     }
 
@@ -427,13 +411,3 @@ impl World {
         assert!(has_held, "{}timed out waiting until {what}", self.journal());
     }
 }
-
-/// The agent takes only the credentials from it, which the in-memory API ignores.
-const ADMIN_KUBECONFIG: &str = "
-apiVersion: v1
-kind: Config
-current-context: admin
-contexts: [{name: admin, context: {cluster: demo, user: admin}}]
-clusters: [{name: demo, cluster: {server: 'https://demo.invalid:6443', certificate-authority-data: AUTHORITY}}]
-users: [{name: admin, user: {token: admin}}]
-";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::World;
+use super::{Invariant, Topology, World};
 use crate::api::{items, text};
 use crate::clock;
 
@@ -44,11 +44,12 @@ impl World {
             };
             if idle > STUCK || now > began + STUCK * 8 || done.len() > 8 {
                 let code = self.run_command("kubectl ichor why").await.code;
-                self.violate(match (code, unfinished) {
-                    (_, None) => work,
-                    (0, _) => format!("why exits with 0 while work is stuck: {work}"),
-                    _ => format!("the advice of why does not resolve that {work}"),
-                });
+                let invariant = match (code, unfinished) {
+                    (_, None) => Invariant::StatusIsCurrent,
+                    (0, _) => Invariant::WhyReportsStuckWork,
+                    _ => Invariant::AdviceResolves,
+                };
+                self.violate(invariant, work);
             } else if idle > PATIENCE && now > asked_at + Duration::from_mins(2) {
                 asked_at = now;
                 if let Some(step) = self.advice(&done).await {
@@ -58,6 +59,16 @@ impl World {
             }
         }
         done
+    }
+
+    /// Checks the commands that were needed after a fault that ends by itself.
+    pub fn check_transient(&self, commands: &[Intervention]) {
+        // A boot of every control plane looks like a restore, after which pending work needs consent.
+        let is_consent =
+            |step: &Intervention| step.reason == "Restored" && self.topology == Topology::Single;
+        if let Some(step) = commands.iter().find(|step| !is_consent(step)) {
+            self.violate(Invariant::TransientNeedsNoCommand, &step.reason);
+        }
     }
 
     /// The first command that has not been tried twice. A command that only reads is skipped.
@@ -89,7 +100,7 @@ impl World {
         })
     }
 
-    async fn follow(&self, step: &Intervention) {
+    pub(super) async fn follow(&self, step: &Intervention) {
         self.run_command("kubectl ichor why").await;
         let words: Vec<&str> = step.command.split(' ').collect();
         let target = words
@@ -102,14 +113,11 @@ impl World {
                 .is_some_and(|m| m.is_deleted())
             && !(self.sim.etcd_view().unwrap().voters.len() > 3 && step.reason.starts_with("Even"))
         {
-            self.violate("why advises skipping or removing a healthy machine");
+            self.violate(Invariant::AdviceSparesHealthyMachines, &step.command);
         }
         for command in step.command.split(" && ") {
             if self.run_command(command).await.code != 0 {
-                self.violate(format!(
-                    "the command that why prints for {} is refused",
-                    step.reason
-                ));
+                self.violate(Invariant::AdviceIsAccepted, &step.reason);
             }
         }
         self.monitor().progressed_at = clock::elapsed();

@@ -7,8 +7,8 @@ use ichor_api::names;
 use ichor_tests::sim::{Call, Node, Role};
 use serde_json::Value;
 
-use super::{Phase, World};
-use crate::api::resources::{CLUSTER, MACHINE, NODE, OPERATION};
+use super::{Invariant, Phase, World};
+use crate::api::resources::{CLUSTER, EVENT, MACHINE, NODE, OPERATION, PATCH};
 use crate::api::{Change, Stored, items, text};
 use crate::clock;
 
@@ -38,6 +38,14 @@ struct Disruption {
     boot_id: Option<String>,
     /// A component needs a moment to stop.
     not_before: Duration,
+}
+
+/// What a machine contributes to the cluster just before a disruption.
+#[derive(Clone, Copy)]
+struct Service {
+    is_healthy: bool,
+    votes: bool,
+    serves_api: bool,
 }
 
 /// The minor version in a version or an image.
@@ -99,6 +107,14 @@ impl World {
             && (machine.role == Role::Worker || (machine.serves_api() && self.votes(&machine.name)))
     }
 
+    fn service(&self, machine: &Node) -> Service {
+        Service {
+            is_healthy: self.is_healthy(machine),
+            votes: self.votes(&machine.name),
+            serves_api: machine.serves_api(),
+        }
+    }
+
     fn votes(&self, name: &str) -> bool {
         let voters = self.sim.etcd_view().unwrap().voters;
         voters
@@ -155,7 +171,7 @@ impl World {
             {
                 monitor
                     .boots
-                    .insert(machine.name.clone(), (boot_id, machine.config()));
+                    .insert(machine.name.clone(), (boot_id, machine.active_config()));
             }
         }
     }
@@ -172,7 +188,7 @@ impl World {
         let applies = method == "ApplyConfiguration" && call.request["dry_run"] != true;
         let prepares = matches!(method, "Pull" | "EtcdForfeitLeadership");
         if (is_once || leaves || applies || prepares) && self.is_observing() {
-            self.violate(format!("{method} was sent while Observing is True"));
+            self.violate(Invariant::NoCallWhileObserving, method);
         }
         if !(is_once || leaves || applies) {
             return;
@@ -194,25 +210,30 @@ impl World {
                 .insert((name.clone(), boot_id.clone(), method.to_owned()))
         };
         if is_once && !is_first {
-            self.violate(format!("{method} was sent twice in one boot"));
+            self.violate(Invariant::OncePerBoot, method);
         }
         match method {
             "Reboot" | "Shutdown" => {
                 if method == "Reboot" && !self.is_reboot_useful(machine) {
-                    self.violate("a reboot achieves nothing");
+                    self.violate(Invariant::RebootIsUseful, name);
                 }
-                self.disrupt(machine, Some(boot_id), true, self.is_healthy(machine));
+                self.disrupt(machine, Some(boot_id), true, self.service(machine));
             }
             "Reset" | "EtcdLeaveCluster" => {
                 if !self.object(MACHINE, name).is_some_and(|m| m.is_deleted()) {
-                    self.violate(format!(
-                        "{method} was sent to a machine that nobody removes"
-                    ));
+                    self.violate(Invariant::RemovalIsRequested, method);
                 }
-                self.disrupt(machine, Some(boot_id), true, self.is_healthy(machine));
+                self.disrupt(machine, Some(boot_id), true, self.service(machine));
             }
             "EtcdRemoveMemberByID" if !self.api.list(MACHINE).iter().any(|m| m.is_deleted()) => {
-                self.violate("an etcd member was removed although nobody removes a machine");
+                self.violate(Invariant::MemberRemovalIsRequested, name);
+            }
+            "Upgrade"
+                if machine.role == Role::ControlPlane
+                    && minor(&machine.pulled().pop().unwrap())
+                        > minor(&machine.system().version) =>
+            {
+                self.check_backup(name);
             }
             "ApplyConfiguration" if machine.now().configured => self.on_apply(machine),
             _ => {}
@@ -222,29 +243,49 @@ impl World {
     /// Compares the configuration before and after the call, which the machine carries out at once.
     fn on_apply(&self, machine: &Node) {
         let settings = |machine: &Node| {
-            let documents = machine.active_config();
-            let relevant = |kind: &str| {
-                documents
-                    .split("\n---")
-                    .find(|d| d.contains(kind))
-                    .map(str::to_owned)
-            };
+            let documents = ichor_tests::sim::documents(&machine.active_config());
+            // Talos 1.14 has a document for each component, and Talos 1.13 a field.
             [
-                relevant("kind: KubeAPIServerConfig"),
-                relevant("kind: KubeletConfig"),
+                ("KubeAPIServerConfig", "/cluster/apiServer"),
+                ("KubeletConfig", "/machine/kubelet"),
             ]
+            .map(|(kind, field)| {
+                let parts = documents.iter().filter_map(|document| {
+                    document.pointer(if document["kind"] == kind { "" } else { field })
+                });
+                parts.cloned().collect::<Vec<_>>()
+            })
         };
-        let (before, was_healthy) = (settings(machine), self.is_healthy(machine));
+        let api_server = |machine: &Node| {
+            component_version(machine, "kube-apiserver")
+                .as_deref()
+                .map(minor)
+        };
+        let (before, service, old_minor) = (
+            settings(machine),
+            self.service(machine),
+            api_server(machine),
+        );
         let (world, name) = (self.this.upgrade().unwrap(), machine.name.clone());
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             let machine = world.machine(&name);
             let after = settings(machine);
             if after != before {
-                world.disrupt(machine, None, after[0] != before[0], was_healthy);
+                world.disrupt(machine, None, after[0] != before[0], service);
+            }
+            if old_minor.is_some() && api_server(machine) > old_minor {
+                world.check_backup(&name);
             }
             world.check_skew();
         });
+    }
+
+    /// A new minor version can change the data in etcd irreversibly.
+    fn check_backup(&self, machine: &str) {
+        if self.cluster()["spec"]["upgrades"]["backup"] != "Skip" && !self.bucket.has_manifest() {
+            self.violate(Invariant::BackupFirst, machine);
+        }
     }
 
     fn is_reboot_useful(&self, machine: &Node) -> bool {
@@ -284,7 +325,7 @@ impl World {
         machine: &Node,
         boot_id: Option<String>,
         stops_api_server: bool,
-        was_healthy: bool,
+        service: Service,
     ) {
         let (now, name) = (clock::elapsed(), &machine.name);
         let stops_etcd = boot_id.is_some();
@@ -305,7 +346,27 @@ impl World {
                 },
             )
             .is_none();
-        if !was_healthy || !is_new {
+        let voters = self.sim.etcd_view().unwrap().voters;
+        let count = |seen: &BTreeMap<String, Duration>| {
+            let peers = voters.iter().filter(|(voter, _)| voter != name);
+            peers
+                .filter(|(voter, _)| seen.get(voter).is_some_and(|at| *at + UNNOTICED >= now))
+                .count()
+        };
+        if machine.role == Role::ControlPlane && voters.len() > 1 {
+            if stops_api_server && service.serves_api && count(&monitor.served_at) == 0 {
+                self.violate(Invariant::LastApiServer, name);
+            }
+            let leaves = self.object(MACHINE, name).is_some_and(|m| m.is_deleted());
+            if stops_etcd
+                && service.votes
+                && count(&monitor.voted_at) <= (voters.len() - usize::from(leaves)) / 2
+            {
+                self.violate(Invariant::Quorum, name);
+            }
+        }
+        // A machine that is already unavailable does not raise the number of those that are.
+        if !service.is_healthy || !is_new {
             return;
         }
         let others: Vec<Role> = monitor
@@ -319,28 +380,12 @@ impl World {
             .unwrap_or(1);
         if machine.role == Role::Worker && !others.contains(&Role::ControlPlane) {
             if others.len() as u64 >= limit {
-                self.violate("more workers are disrupted than maxUnavailable allows");
+                self.violate(Invariant::MaxUnavailable, name);
             }
         } else if machine.role == Role::ControlPlane && others.contains(&Role::ControlPlane) {
-            self.violate("two control planes are disrupted");
+            self.violate(Invariant::OneControlPlane, name);
         } else if !others.is_empty() {
-            self.violate("a control plane is disrupted together with a worker");
-        }
-        let voters = self.sim.etcd_view().unwrap().voters;
-        let count = |seen: &BTreeMap<String, Duration>| {
-            let peers = voters.iter().filter(|(voter, _)| voter != name);
-            peers
-                .filter(|(voter, _)| seen.get(voter).is_some_and(|at| *at + UNNOTICED >= now))
-                .count()
-        };
-        if machine.role == Role::ControlPlane && voters.len() > 1 {
-            if stops_api_server && count(&monitor.served_at) == 0 {
-                self.violate("the last API server is disrupted");
-            }
-            let leaves = self.object(MACHINE, name).is_some_and(|m| m.is_deleted());
-            if stops_etcd && count(&monitor.voted_at) <= (voters.len() - usize::from(leaves)) / 2 {
-                self.violate("etcd's quorum is broken");
-            }
+            self.violate(Invariant::ControlPlaneAlone, name);
         }
     }
 
@@ -361,7 +406,10 @@ impl World {
             .chain(versions("kube-controller-manager"))
             .any(|minor| minor > oldest || minor + 3 < oldest)
         {
-            self.violate("the Kubernetes components exceed the supported version skew");
+            self.violate(
+                Invariant::VersionSkew,
+                format!("the oldest API server is 1.{oldest}"),
+            );
         }
     }
 
@@ -382,7 +430,7 @@ impl World {
             && change.new.as_ref().map(settings) != Some(settings(old))
             && self.is_observing()
         {
-            self.violate("a Node was changed while Observing is True");
+            self.violate(Invariant::NoNodeChangeWhileObserving, old.name());
         }
         if change.resource == CLUSTER
             && old.condition("Observing")["status"] != "True"
@@ -393,7 +441,7 @@ impl World {
                 .iter()
                 .any(|node| node["spec"]["unschedulable"] == true)
             {
-                self.violate("Observing became True while a Node is cordoned");
+                self.violate(Invariant::NoCordonWhenObserving, old.name());
             }
             let is_between_images =
                 |m: &Node| m.now().configured && m.boot_slots()[0] != m.system();
@@ -403,7 +451,7 @@ impl World {
                 .iter()
                 .any(|m| m.is_on_trial() || is_between_images(m))
             {
-                self.violate("Observing became True during a trial or an installation");
+                self.violate(Invariant::NoOpenStepWhenObserving, old.name());
             }
         }
     }
@@ -475,24 +523,51 @@ impl World {
             .filter(|entry| entry["skipped"] != true)
         {
             let machine = self.machine(text(&entry["name"]));
-            let is_true = match (upgrade["talos"].as_str(), upgrade["kubernetes"].as_str()) {
-                (Some(version), _) => machine
-                    .installations()
-                    .iter()
-                    .any(|image| image.ends_with(version)),
-                (_, Some(version)) => {
+            let (invariant, is_true) = if let Some(version) = upgrade["kubernetes"].as_str() {
+                let images = machine.kubernetes_images();
+                (
+                    Invariant::KubernetesSuccess,
                     !machine.now().configured
-                        || !text(&status["message"]).starts_with("Kubernetes was upgraded")
-                        || component_version(machine, "kubelet").as_deref() == Some(version)
-                }
-                _ => {
-                    self.calls("Reboot").contains(&machine.name)
-                        || !machine.now().powered
-                        || entry["bootID"] != machine.now().boot_id
-                }
+                        || images
+                            .values()
+                            .all(|image| image.contains(&format!(":{version}"))),
+                )
+            } else if !upgrade.is_null() || !operation["spec"]["rollback"].is_null() {
+                let installed = machine.installations().pop().unwrap_or_default();
+                let target = upgrade["talos"]
+                    .as_str()
+                    .or(upgrade["image"].as_str())
+                    .unwrap_or(&installed);
+                (
+                    Invariant::TalosSuccess,
+                    target.contains(&machine.system().version),
+                )
+            } else {
+                let state = machine.now();
+                (
+                    Invariant::RebootSuccess,
+                    !state.powered || entry["bootID"] != state.boot_id,
+                )
             };
             if !is_true {
-                self.violate("an operation reports a success that is not true");
+                self.violate(invariant, &machine.name);
+            }
+        }
+    }
+
+    /// Searches the agent's log, the output of commands, the Events and all versions of Ichor's objects.
+    pub fn check_secrets(&self, log: &str) {
+        let objects = [CLUSTER, MACHINE, OPERATION, PATCH, EVENT]
+            .map(|kind| self.versions(kind))
+            .concat();
+        let journal = self.journal();
+        for text in objects
+            .iter()
+            .map(|object| object.json())
+            .chain([log, &journal])
+        {
+            if let Some(found) = ichor_tests::secrets::told(text) {
+                self.violate(Invariant::NoSecret, found);
             }
         }
     }

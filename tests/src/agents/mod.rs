@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_agent::failpoint::POINTS;
 use ichor_api::names;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -50,6 +49,8 @@ pub struct AgentOptions {
     pub program: PathBuf,
     /// Additional arguments for `ichor-agent run`.
     pub args: Vec<String>,
+    /// Additional environment variables.
+    pub env: Vec<(String, String)>,
     /// Whether to log every reconcile.
     pub log_reconciles: bool,
     /// URL of the API server, as the agent sees it: the fault proxy.
@@ -317,11 +318,11 @@ impl Agents {
     /// [`start_again`](Self::start_again) or [`start_new_pods`](Self::start_new_pods). Without
     /// `pod`, selects the holder of the leader election Lease.
     pub async fn failpoint(&self, point: &str, pod: Option<&str>) -> Result<String> {
-        if !POINTS.contains(&point) {
+        if !ichor_failpoint::names().contains(&point) {
             return Err(BedError::Unknown {
                 kind: "fail point",
                 name: point.to_owned(),
-                known: POINTS.join(", "),
+                known: ichor_failpoint::names().join(", "),
             });
         }
         let leader = match pod {

@@ -105,6 +105,7 @@ impl Replica {
             .env_remove("KUBECONFIG")
             .env("ICHOR_WARNING_TIMEOUT", "2s")
             .envs(self.env.clone())
+            .envs(options.env.clone())
             .env_remove("ICHOR_FAILPOINT");
         if options.log_reconciles {
             let level = std::env::var("ICHOR_LOG").unwrap_or_else(|_| "info".to_owned());

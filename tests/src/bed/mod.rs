@@ -8,6 +8,7 @@ mod restore;
 pub mod workloads;
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,6 +106,7 @@ impl Bed {
         })?;
         // Another provider may already be installed; either works.
         let _ = rustls::crypto::ring::default_provider().install_default();
+        note_start();
         let say = Arc::clone(&options.progress);
         let programs = ControlPlanePrograms::find(|line| say(line)).await?;
         let agent_program = match options.agents {
@@ -351,6 +353,7 @@ impl Bed {
             AgentOptions {
                 program: copy,
                 args: self.options.agent_args.clone(),
+                env: self.options.agent_env.clone(),
                 log_reconciles: self.options.log_reconciles,
                 api_server: self.proxy.url().to_owned(),
                 authority: self.plane.authority().pem(),
@@ -624,14 +627,22 @@ fn kubeconfig(plane: &ControlPlane, proxy: &ApiProxy) -> Result<String> {
     ])
 }
 
+/// Appends a line to the file `ICHOR_BED_STARTS`, with which `make test` limits the number of beds.
+fn note_start() {
+    if let Some(path) = std::env::var_os("ICHOR_BED_STARTS") {
+        let test = format!("{}\n", std::thread::current().name().unwrap_or_default());
+        let file = fs::File::options().create(true).append(true).open(path);
+        if let Err(error) = file.and_then(|mut file| file.write_all(test.as_bytes())) {
+            eprintln!("failed to record the start of a bed: {error}");
+        }
+    }
+}
+
 async fn agent_program(options: &BedOptions) -> Result<PathBuf> {
     if let Some(program) = &options.agent_program {
         return Ok(program.clone());
     }
-    let features = &options.agent_features;
-    // A prebuilt agent lacks the features that a test requests.
-    let at_hand = features.is_empty().then_some("ICHOR_AGENT");
-    own_program("ichor-agent", features, at_hand, |line| {
+    own_program("ichor-agent", "ICHOR_AGENT", |line| {
         (options.progress)(line);
     })
     .await

@@ -56,8 +56,8 @@ pub struct BedOptions {
     pub log_reconciles: bool,
     /// A prebuilt agent binary. Without one, the agent is built.
     pub agent_program: Option<PathBuf>,
-    /// Features that the agent is built with, besides those of this workspace.
-    pub agent_features: Vec<String>,
+    /// Additional environment variables of the agents.
+    pub agent_env: Vec<(String, String)>,
     /// Which nodes run the agent's pods.
     pub agent_placement: AgentPlacement,
     /// How long a Node can miss heartbeats before it becomes `Unknown`.
@@ -98,7 +98,7 @@ impl Default for BedOptions {
             agent_args: Vec::new(),
             log_reconciles: true,
             agent_program: None,
-            agent_features: Vec::new(),
+            agent_env: Vec::new(),
             agent_placement: AgentPlacement::Aside,
             node_monitor_grace: Duration::from_secs(5),
             kubelet: KubeletOptions::default(),
@@ -116,6 +116,50 @@ impl Default for BedOptions {
 }
 
 impl BedOptions {
+    /// Equal for options that describe the same cluster.
+    pub(crate) fn sharing_key(&self) -> String {
+        let Self {
+            control_planes,
+            workers,
+            real,
+            talos,
+            etcd,
+            agents,
+            agent_args,
+            log_reconciles,
+            agent_program,
+            agent_env,
+            agent_placement,
+            node_monitor_grace,
+            kubelet,
+            timings,
+            users,
+            gitops,
+            gitops_parts,
+            install,
+            declare,
+            wait_for_adoption,
+            state: _,
+            progress: _,
+        } = self;
+        let users: Vec<_> = users
+            .iter()
+            .map(|user| (&user.name, &user.groups))
+            .collect();
+        let real = real.as_ref().map(|(lab, nodes)| (Arc::as_ptr(lab), nodes));
+        let machines = (control_planes, workers, real, talos, kubelet, timings);
+        let kubernetes = (etcd, node_monitor_grace, users, gitops, gitops_parts);
+        let agents = (
+            agents,
+            agent_args,
+            agent_env,
+            agent_program,
+            agent_placement,
+        );
+        let setup = (log_reconciles, install, declare, wait_for_adoption);
+        format!("{machines:?} {kubernetes:?} {agents:?} {setup:?}")
+    }
+
     /// The cluster's `spec.controlPlane.count`: the largest of 1, 3 and 5 that does not exceed the
     /// number of control planes. Two control planes give 3, as in a growing cluster.
     pub fn declared_count(&self) -> i32 {

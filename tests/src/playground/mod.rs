@@ -78,11 +78,15 @@ impl Playground {
     /// commands.
     pub async fn up(options: BedOptions) -> Result<Self> {
         let progress = Arc::clone(&options.progress);
-        let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
+        let plugin = own_program("kubectl-ichor", "KUBECTL_ICHOR", |line| {
             progress(line);
         })
         .await?;
-        let bed = Arc::new(Bed::start(options).await?);
+        Self::on(Arc::new(Bed::start(options).await?), &plugin).await
+    }
+
+    /// Turns a running bed into a playground with this plugin.
+    pub async fn on(bed: Arc<Bed>, plugin: &Path) -> Result<Self> {
         let git = match bed.gitops() {
             Err(_) => None,
             Ok(gitops) => {
@@ -101,7 +105,7 @@ impl Playground {
                 })
             }
         };
-        let path = programs(&bed, &plugin, git.as_ref()).await?;
+        let path = programs(&bed, plugin, git.as_ref()).await?;
         let server = Server::start(Arc::clone(&bed))?;
         let ready = Ready {
             kubeconfig: bed.kubeconfig().to_owned(),

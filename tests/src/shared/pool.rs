@@ -4,11 +4,17 @@ use std::cmp::Reverse;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// Identifies the tests that share a resource. They run one at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct Group {
-    pub id: usize,
+    pub id: u64,
     /// Whether the group starts before the others.
     pub slow: bool,
+}
+
+impl PartialEq for Group {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
 }
 
 /// A place in the queue. A ticket without a group gets an empty slot.
@@ -152,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    fn group(id: usize) -> Group {
+    fn group(id: u64) -> Group {
         Group { id, slow: id == 3 }
     }
 

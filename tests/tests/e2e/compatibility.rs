@@ -3,102 +3,28 @@
 //! Each test brings the machines into a situation, replaces the objects with those in
 //! `tests/releases`, and starts a new agent on them.
 
-mod fixture;
-mod previous;
 mod stored_files;
 mod stored_work;
-mod version_skew;
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use ichor_api::conditions::{CONFIG_APPLIED, JOINED, NODE_READY};
+use ichor_api::conditions::{CONFIG_APPLIED, JOINED};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation, names};
+use ichor_stage::compatibility::fixture::{load, upgrade};
+use ichor_stage::compatibility::{
+    LOCK, create, kubectl, object, patch, until_phase, until_reconciled, until_unpatched,
+};
+use ichor_stage::{on_stage, patches};
 use ichor_talos::ApplyMode;
-use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_tests::bed::objects::CLUSTER;
 use ichor_tests::proxy::faults::{Fault, Matcher};
 use ichor_tests::secrets::MARK;
-use ichor_tests::shared::SharedBed;
-use ichor_tests::sim::Node;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use self::fixture::{load, upgrade};
-use crate::common::{self, Ran, Stage, on_stage, patches};
-
-// These tests replace the encryption key and change a CRD.
-static BED: SharedBed = SharedBed::slow(common::options);
-
-const LOCK: (&str, &str) = ("Lease", "ichor-demo");
-
-async fn kubectl(stage: &Stage, args: &[&str]) -> Ran {
-    let ran = stage.kubectl(args).await;
-    assert_eq!(ran.code, 0, "{args:?}: {ran:?}");
-    ran
-}
-
-async fn create(stage: &Stage, objects: &[Value], flags: &[&str]) {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-    fs::write(&file, list.to_string()).unwrap();
-    let args = [
-        "create",
-        "--validate=strict",
-        "-n",
-        NAMESPACE,
-        "-f",
-        file.path().to_str().unwrap(),
-    ];
-    kubectl(stage, &[&args, flags].concat()).await;
-}
-
-fn object(kind: &str, name: &str, mut spec: Value) -> Value {
-    spec["clusterRef"] = json!({"name": CLUSTER});
-    json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
-}
-
-fn patch(name: &str, machine: &str, text: &str) -> Value {
-    object(
-        "TalosConfigPatch",
-        name,
-        json!({"target": {"machines": [machine]}, "patch": text}),
-    )
-}
-
-async fn until_phase(stage: &Stage, name: &str, phase: OperationPhase) {
-    let reached = |o: &TalosOperation| {
-        (o.phase() == phase)
-            .then_some(())
-            .ok_or(format!("{:?}", o.status))
-    };
-    stage
-        .history
-        .operations
-        .until(stage, name, phase.as_str(), reached)
-        .await;
-}
-
-/// Waits for the new agent to reconcile the machine: neither release wrote `NodeReady`.
-async fn until_reconciled(stage: &Stage, name: &str) {
-    stage
-        .until_condition(name, NODE_READY, ConditionStatus::True, "KubeletReady")
-        .await;
-    stage.observed_after(Timestamp::now()).await;
-}
-
-async fn until_unpatched(stage: &Stage, name: &str) {
-    let reverted = |m: &TalosMachine| {
-        let entries = &m.status.as_ref().unwrap().configuration;
-        entries
-            .is_empty()
-            .then_some(())
-            .ok_or(format!("{entries:?}"))
-    };
-    stage
-        .until_machine(name, "have no patched entry", reverted)
-        .await;
-}
+use crate::beds;
 
 /// Serves each release's schemas under a separate API group, so that the API server validates.
 #[test]
@@ -110,8 +36,8 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
             .map(|entry| entry.unwrap().path())
             .collect::<Vec<_>>()
     };
-    on_stage(&BED, async |stage| {
-        for release in directory(&fixture::releases())
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+        for release in directory(&ichor_stage::compatibility::fixture::releases())
             .iter()
             .filter(|path| path.is_dir())
         {
@@ -143,15 +69,21 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
 
             let name = |found: &regex::Captures<'_>| found[1].to_lowercase();
             let mut objects = Vec::new();
-            for file in directory(release)
-                .iter()
-                .filter(|file| file.is_file() && !file.ends_with("schemas.json"))
-            {
-                for mut old in fixture::read(file, &[]) {
+            let clusters = release.join("clusters");
+            let files = directory(if clusters.exists() {
+                &clusters
+            } else {
+                release
+            });
+            for file in files.iter().filter(|file| {
+                file.extension() == Some("json".as_ref()) && !file.ends_with("schemas.json")
+            }) {
+                for mut old in ichor_stage::compatibility::fixture::read(file, &[]) {
                     let kind = old["kind"].as_str().unwrap().to_owned();
                     if schemas.contains_key(&kind) {
                         old["apiVersion"] = json!(format!("{group}/v1"));
                         old["kind"] = json!(format!("Old{kind}"));
+                        old["metadata"]["resourceVersion"].take();
                         let text = old.to_string();
                         objects.push(
                             serde_json::from_str(&placeholder.replace_all(&text, name)).unwrap(),
@@ -167,7 +99,7 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
 
 /// The old agent sent the etcd leave, and stopped with the lock held before it recorded the result.
 fn finishes_a_removal(release: &str) {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         let [a, old, c] = &stage.voters;
         stage.join_spare().await;
         stage.stop_at("leave-after-call", old).await;
@@ -211,7 +143,7 @@ fn a_removal_of_b68d1e0_finishes() {
 
 #[test]
 fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         stage.blocked_pod("worker-2").await;
         stage
             .patch("worker-2", json!({"spec": {"drain": {"timeout": 1}}}))
@@ -269,7 +201,7 @@ fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
 
 #[test]
 fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         let service = |key: &str| {
             format!(
                 "---\napiVersion: v1alpha1\nkind: ExtensionServiceConfig\nname: vpn\nenvironment: [KEY={MARK}-{key}]\n"
@@ -354,116 +286,8 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
 }
 
 #[test]
-#[ignore = "make proof: reboots a control plane twice"]
-fn a_change_that_b68d1e0_staged_takes_effect_and_can_be_reverted() {
-    on_stage(&BED, async |stage| {
-        let name = stage.voters[0].as_str();
-        let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
-        let is_active = || {
-            stage
-                .machine_of(name)
-                .active_config()
-                .contains("snapshot-count")
-        };
-        let reboot = async |operation: &str| {
-            let node = json!({"node": {"machineRef": {"name": name}, "action": "Reboot"}});
-            create(stage, &[object("TalosOperation", operation, node)], &[]).await;
-            until_phase(stage, operation, OperationPhase::Complete).await;
-        };
-        create(stage, &[patch("etcd", name, text)], &[]).await;
-        patches::until(stage, "etcd", "RebootPending").await;
-        let staged = async || {
-            stage
-                .machine_of(name)
-                .config()
-                .contains("snapshot-count")
-                .then_some(())
-                .ok_or_else(String::new)
-        };
-        stage.wait("the change to be staged", staged).await;
-        stage.until_unlocked().await;
-        load(
-            stage,
-            "b68d1e0",
-            "staged",
-            &[("TalosConfigPatch", "etcd"), ("TalosMachine", name)],
-        )
-        .await;
-
-        upgrade(stage).await;
-        until_reconciled(stage, name).await;
-        assert!(!is_active());
-        reboot("activate").await;
-        patches::until(stage, "etcd", "Applied").await;
-        assert!(is_active());
-        assert_eq!(stage.calls_of("ApplyConfiguration").len(), 1);
-
-        kubectl(stage, &["delete", "tcp", "etcd"]).await;
-        stage
-            .until_condition(
-                name,
-                CONFIG_APPLIED,
-                ConditionStatus::False,
-                "RebootPending",
-            )
-            .await;
-        reboot("revert").await;
-        until_unpatched(stage, name).await;
-        assert!(!is_active());
-    });
-}
-
-/// The exception that the upgrade guide documents: only the canary keeps the change.
-#[test]
-#[ignore = "make proof: reboots every control plane"]
-fn a_change_that_b68d1e0_staged_everywhere_is_withdrawn_until_the_canary_has_booted() {
-    static BED: SharedBed = SharedBed::new(previous::current);
-    BED.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
-        let spec = json!({"target": {"role": "controlplane"}, "patch": text});
-        create(stage, &[object("TalosConfigPatch", "etcd", spec)], &[]).await;
-        let having = |config: fn(&Node) -> String| {
-            let names = stage.voters.iter().map(String::as_str);
-            let has_it = |name: &&str| config(stage.machine_of(name)).contains("snapshot-count");
-            names.filter(has_it).collect::<Vec<_>>()
-        };
-        let until_one_has_it = async || {
-            let one = async || match having(Node::config)[..] {
-                [one] => Ok(one),
-                ref all => Err(format!("{all:?}")),
-            };
-            stage.wait("one machine to have the change", one).await
-        };
-        until_one_has_it().await;
-        stage.until_unlocked().await;
-        bed.agents().unwrap().kill(None).await.unwrap();
-        for name in &stage.voters {
-            let node = stage.machine_of(name);
-            let staged = "\n    etcd:\n        extraArgs: {snapshot-count: \"20000\"}\n";
-            node.reconfigure(node.active_config().replace("\n    etcd:\n", staged), ApplyMode::Staged);
-            let boot = [("${cpA.bootID}".to_owned(), node.now().boot_id)];
-            let old = fixture::read(&fixture::releases().join("b68d1e0/staged.json"), &boot);
-            let status = json!({"status": {"configuration": old[1]["status"]["configuration"], "pendingBootChanges": null}});
-            kubectl(stage, &["patch", "tm", name, "--subresource=status", "--type=merge", "-p", &status.to_string()]).await;
-        }
-        assert_eq!(having(Node::config), stage.voters);
-
-        upgrade(stage).await;
-        until_one_has_it().await;
-        stage.until_unlocked().await;
-        assert_eq!((having(Node::active_config), stage.calls_of("Reboot").len()), (vec![], 0));
-        patches::until(stage, "etcd", "RebootPending").await;
-        let diff = stage.kubectl(&["ichor", "config", "diff"]).await;
-        assert!(stage.voters.iter().all(|name| diff.stdout.contains(name)), "{diff:?}");
-        kubectl(stage, &["ichor", "reboot", "--pending", "-w"]).await;
-        assert_eq!(having(Node::active_config), stage.voters);
-    });
-}
-
-#[test]
 fn requests_that_either_release_declined_stay_inactive() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         // Admission needs a running agent, which must not start the operations.
         let faults = stage.bed.proxy().faults();
         let unavailable = Fault::Status {
@@ -528,7 +352,7 @@ fn requests_that_either_release_declined_stay_inactive() {
 
 #[test]
 fn a_cluster_with_a_text_alarm_of_2bda4db_is_read_and_updated() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         let path = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/etcd/properties/alarms/items";
         let set_schema = async |schema: &Value| {
             let patch = json!([{"op": "replace", "path": path, "value": schema}]).to_string();

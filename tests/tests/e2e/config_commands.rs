@@ -1,19 +1,17 @@
 //! Tests a migration from the import to the adoption, with files as Windows PowerShell saves them.
 
+use ichor_stage::patches::{delete, until, until_unpatched};
+use ichor_stage::{SOON, on_stage};
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::objects::{NAMESPACE, TALOSCONFIG};
 use ichor_tests::secrets::MARK;
-use ichor_tests::shared::SharedBed;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use crate::common::patches::{delete, until, until_unpatched};
-use crate::common::{self, SOON, on_stage};
-
-static BED: SharedBed = SharedBed::new(common::options);
+use crate::beds;
 
 fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}")
@@ -24,7 +22,7 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[test]
 fn an_imported_talconfig_is_adopted_without_changing_a_machine() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SHARED_ETCD, async |stage| {
         let talosconfig = ByteString(utf16(&stage.bed.sim().talosconfig().unwrap()));
         let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), NAMESPACE);
         let data = Patch::Merge(json!({"data": {"talosconfig": talosconfig}}));

@@ -1,5 +1,7 @@
 //! Tests drains against a real API server, with the agent's shipped permissions.
 
+use crate::beds::FLUX as BED;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,8 +14,7 @@ use ichor_lock::testing::{MemoryStore, ScriptedView};
 use ichor_lock::{
     BootClock, DisruptiveLock, Durations, LockManager, Operation, acquire_disruptive,
 };
-use ichor_tests::bed::{Bed, BedOptions};
-use ichor_tests::shared::SharedBed;
+use ichor_tests::bed::Bed;
 use ichor_tests::workload::{Workload, agent_client};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -25,13 +26,6 @@ use serde_json::{Value, json};
 mod around;
 mod budgets;
 mod pods;
-
-static BED: SharedBed = SharedBed::new(|| BedOptions {
-    control_planes: 1,
-    workers: 0,
-    agents: 0,
-    ..BedOptions::default()
-});
 
 const SOON: Duration = Duration::from_secs(120);
 

@@ -1,6 +1,3 @@
 //! Tests unexpected machines and manually edited objects.
 
 mod objects;
-mod who;
-
-use crate::common::BED;

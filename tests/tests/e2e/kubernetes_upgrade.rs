@@ -1,87 +1,28 @@
 //! Tests Kubernetes upgrades. Each test first resets the machines to their original version.
 
-mod faults;
-
-use ichor_api::TalosOperation;
 use ichor_api::kubernetes::{KubernetesStep, UnappliedReason};
 use ichor_api::operation::OperationPhase;
+use ichor_stage::kubernetes_upgrade::{
+    MACHINES, OLD, configured, edit, on_old_version, request, system,
+};
+use ichor_stage::rollout::{until, until_complete, until_reason};
 use ichor_talos::ApplyMode;
-use ichor_tests::bed::BedOptions;
-use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
-use ichor_tests::shared::SharedBed;
 use ichor_tests::sim::installer::ImageFault;
-use ichor_tests::sim::{Node, configuration};
 use kube::Api;
 use kube::api::PostParams;
 use serde_json::json;
 
-use crate::common::{self, Stage};
-use crate::rollout::{kubectl, until, until_complete, until_reason};
+use crate::beds;
 
-const OLD: &str = "v1.36.3";
 const NEW: &str = "v1.37.0";
-const MACHINES: [&str; 5] = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"];
-
-static BED: SharedBed = SharedBed::slow(|| {
-    let mut options = BedOptions {
-        workers: 2,
-        ..common::options()
-    };
-    options
-        .agent_args
-        .extend(["--hold-after=20m", "--configuration-boot=90s"].map(str::to_owned));
-    options
-});
-
-fn on_old_version(test: impl AsyncFnOnce(&Stage)) {
-    BED.run(async |bed| {
-        let stage = Stage::unrestored(bed).await;
-        stage
-            .patch_cluster(json!({"spec": {"upgrades": {"backup": "Skip"}}}))
-            .await;
-        for name in MACHINES {
-            let node = stage.machine_of(name);
-            node.reconfigure(configuration(node.role), ApplyMode::Now);
-        }
-        test(&stage).await;
-    });
-}
-
-fn edit(node: &std::sync::Arc<Node>, from: &str, to: &str) {
-    assert!(node.config().contains(from), "{from}");
-    node.reconfigure(node.config().replace(from, to), ApplyMode::Now);
-}
-
-async fn request(stage: &Stage, name: &str, version: &str) {
-    let spec = json!({"clusterRef": {"name": CLUSTER}, "upgrade": {"kubernetes": version}});
-    let operation = TalosOperation::new(name, serde_json::from_value(spec).unwrap());
-    let api = Api::namespaced(stage.admin.clone(), NAMESPACE);
-    api.create(&PostParams::default(), &operation)
-        .await
-        .unwrap();
-}
-
-/// The receiver of each configuration, in order.
-fn configured(stage: &Stage) -> Vec<String> {
-    stage
-        .calls_of("ApplyConfiguration")
-        .into_iter()
-        .map(|call| call.node)
-        .collect()
-}
-
 /// The calls of a complete upgrade: one for each machine and step.
 fn each_step_once() -> Vec<&'static str> {
     [&MACHINES[..3], &MACHINES[..3], &MACHINES].concat()
 }
 
-async fn system(stage: &Stage, line: &str) -> String {
-    kubectl(stage, &format!("-n kube-system {line}")).await
-}
-
 #[test]
 fn checks_and_pulls_come_first_and_then_every_component_in_order() {
-    on_old_version(async |stage| {
+    on_old_version(&beds::SHARED_ETCD, async |stage| {
         let [first, .., worker] = MACHINES.map(|name| stage.machine_of(name));
         edit(
             worker,

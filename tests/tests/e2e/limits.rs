@@ -1,21 +1,18 @@
 //! Tests that oversized patches are rejected by name on every path, within the agent's memory limit.
-#![cfg(target_os = "linux")]
 
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_machine_config::patch_text::limits::Limit;
-use ichor_tests::shared::SharedBed;
+use ichor_stage::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
+use ichor_stage::{SOON, Stage, denied, on_stage};
 use kube::api::PostParams;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
 
-use crate::common::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
-use crate::common::{self, SOON, Stage, denied, on_stage};
+use crate::beds;
 
 /// The memory limit of the shipped Deployment.
 const MEMORY_LIMIT: u64 = 256 << 20;
 const UDEV: &str = "apiVersion: v1alpha1\nkind: UdevRulesConfig\nrules: ";
-
-static BED: SharedBed = SharedBed::new(common::options);
 
 fn numbered(count: usize, item: impl Fn(usize) -> String) -> String {
     (0..count).map(item).collect()
@@ -144,7 +141,7 @@ fn assert_peak_memory(pid: i32) {
 
 #[test]
 fn the_agent_survives_oversized_patches_within_its_memory_limit() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SHARED_ETCD, async |stage| {
         let (inputs, agents) = (oversized(), stage.bed.agents().unwrap());
         stage
             .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
@@ -197,7 +194,7 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
 
 #[test]
 fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SHARED_ETCD, async |stage| {
         let file = stage.bed.state().join("import.yaml");
         let import = async |text: &str| {
             std::fs::write(&file, text).unwrap();

@@ -1,6 +1,8 @@
 //! Tests overrides of objects that Flux manages, with a real API server and the shipped webhook
 //! and RBAC.
 
+use crate::beds::FLUX as BED;
+
 #[path = "overriding/flux.rs"]
 mod flux;
 #[path = "overriding/hands.rs"]
@@ -16,10 +18,5 @@ mod stage;
 #[path = "overriding/writes.rs"]
 mod writes;
 
-use ichor_tests::gitops::Manager;
-use ichor_tests::shared::SharedBed;
-
 /// The manager as it appears in denials and notices.
 const MANAGER: &str = "Flux (Kustomization flux-system/infra)";
-
-static BED: SharedBed = SharedBed::new(|| stage::options(Manager::Flux));

@@ -1,32 +1,18 @@
 //! Every override leaves an Event and an entry in `override list`, with the shipped admission
 //! policy, webhook configuration and RBAC.
 
+use crate::beds::FLUX as BED;
+
 use ichor_api::names;
-use ichor_tests::bed::BedOptions;
 use ichor_tests::bed::objects::NAMESPACE;
-use ichor_tests::shared::SharedBed;
 use k8s_openapi::api::events::v1::Event;
 use kube::Api;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use crate::common::{self, Ran, Stage};
+use ichor_stage::{Ran, Stage};
 
 const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
-
-static BED: SharedBed = SharedBed::slow(|| {
-    let mut options = BedOptions {
-        control_planes: 1,
-        workers: 1,
-        ..common::options()
-    };
-    let flags = [
-        "--override-exempt-users=pipeline",
-        "--argocd-namespace=gitops",
-    ];
-    options.agent_args.extend(flags.map(str::to_owned));
-    options
-});
 
 fn on_cluster(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| test(&Stage::unrestored(bed).await).await);
@@ -199,6 +185,14 @@ fn a_strict_approval_of_an_unmanaged_machine_is_recorded() {
             recorded(stage, "new", "spec.approved: true").await["verb"],
             "approve"
         );
+
+        stage
+            .patch_cluster(json!({"spec": {"approval": null}}))
+            .await;
+        stage
+            .annotate("new", names::ALLOW_DELETE, Some("true"))
+            .await;
+        run(stage, "delete tm/new --timeout=1m").await;
     });
 }
 
@@ -277,6 +271,7 @@ fn the_agents_flags_add_gitops_accounts_to_the_shipped_ones() {
         let server = "system:serviceaccount:gitops:argocd-server";
         allow_writes(stage, server).await;
         refused(stage, &prune(server), "tracked").await;
+        run(stage, "delete tcp/pruned").await;
     });
 }
 
@@ -323,5 +318,6 @@ fn the_agent_serves_a_webhook_configuration_with_a_former_path() {
                 .all(|error| error.contains("[rule: tracked]")),
             "{refusals:?}"
         );
+        run(stage, "delete tcp/former").await;
     });
 }

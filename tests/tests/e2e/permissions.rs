@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 
 use self::table::{Needs, table};
-use crate::common::{BED, Stage, on_stage};
+use ichor_stage::{Stage, on_stage};
 
 const WRITER: &str = "writer";
 const HOLDER: &str = "writer-with-override";
@@ -158,7 +158,7 @@ async fn try_to_set(
 
 #[test]
 fn admission_decides_as_the_table_says() {
-    on_stage(&BED, async |stage| {
+    on_stage(&crate::beds::SEPARATE_ETCD, async |stage| {
         grant(stage).await;
         let clusters = format!("{OBJECTS}/talosclusters");
         send(
@@ -311,7 +311,7 @@ async fn history_of(stage: &Stage, name: &str) -> Value {
 
 #[test]
 fn sensitive_writes_are_refused_or_attributed() {
-    on_stage(&BED, async |stage| {
+    on_stage(&crate::beds::SEPARATE_ETCD, async |stage| {
         grant(stage).await;
         let backups = Backups::enable(stage.bed).await.unwrap();
         backups_cannot_be_redirected_without_override(stage, &backups).await;

@@ -2,5 +2,3 @@
 
 mod order;
 mod refusals;
-
-use crate::common::BED;

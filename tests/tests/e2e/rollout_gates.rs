@@ -2,21 +2,10 @@
 
 mod admission;
 mod health;
-mod recovery;
-mod windows;
 
 use ichor_api::TalosOperation;
-use ichor_tests::shared::SharedBed;
+use ichor_stage::{Ran, Stage};
 use serde_json::{Value, json};
-
-use crate::common::{self, Ran, Stage};
-
-static BED: SharedBed = SharedBed::new(|| {
-    let mut options = common::options();
-    // A held rollout must not pause while a test inspects it.
-    options.agent_args.push("--hold-after=2h".to_owned());
-    options
-});
 
 /// Runs kubectl with the words of `line`, followed by `more`.
 async fn kubectl(stage: &Stage, line: &str, more: &[&str]) -> Ran {

@@ -1,7 +1,3 @@
 //! Tests the deletion of a cluster or its namespace, and abandoned removals.
 
 mod abandoned;
-mod cluster;
-mod namespace;
-
-use crate::common::BED;

@@ -13,16 +13,16 @@ use ichor_tests::process::{Process, Supervisor};
 use ichor_tests::shared::SharedBed;
 use serde_json::json;
 
-use crate::common::{self, Stage, on_stage};
+use ichor_stage::{Stage, on_stage};
 
 // Each test leaves its cluster restored.
-static GARAGE: SharedBed = SharedBed::slow(options);
-static MINIO: SharedBed = SharedBed::slow(options);
+static GARAGE: SharedBed = SharedBed::own(options);
+static MINIO: SharedBed = SharedBed::own(options);
 
 fn options() -> BedOptions {
     BedOptions {
         etcd: EtcdMode::Shared,
-        ..common::options()
+        ..ichor_stage::options()
     }
 }
 
@@ -58,7 +58,6 @@ async fn until_succeeds(stage: &Stage, server: &Process, command: impl Fn() -> C
 }
 
 #[test]
-#[ignore = "make proof: needs Garage, age and zstd"]
 fn the_standard_tools_restore_a_backup_from_garage() {
     let program = fetch("garage");
     on_stage(&GARAGE, async |stage| {
@@ -110,7 +109,6 @@ fn the_standard_tools_restore_a_backup_from_garage() {
 }
 
 #[test]
-#[ignore = "make proof: needs MinIO, age, zstd, curl and openssl"]
 fn the_standard_tools_restore_a_backup_from_minio_with_object_lock_and_a_self_signed_certificate() {
     const RETENTION: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
         <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
@@ -185,7 +183,7 @@ fn the_standard_tools_restore_a_backup_from_minio_with_object_lock_and_a_self_si
 
 /// Runs `ichor-agent restore --dry-run`, and returns its output.
 async fn rehearse(stage: &Stage, directory: &Path, config: &Config, from: &str) -> String {
-    let agent = own_program("ichor-agent", &[], Some("ICHOR_AGENT"), |line| {
+    let agent = own_program("ichor-agent", "ICHOR_AGENT", |line| {
         eprintln!("{line}");
     });
     let talosconfig = stage.bed.sim().talosconfig().unwrap();

@@ -128,7 +128,6 @@ fn documented(page: &str, heading: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "make proof: builds the image, and needs root"]
 fn image_and_manifest_install_and_uninstall_ichor() {
     assert!(
         rustix::process::geteuid().is_root(),
@@ -215,7 +214,6 @@ fn objects(manifest: &str) -> BTreeMap<String, Value> {
 }
 
 #[test]
-#[ignore = "make proof: builds Helm"]
 fn chart_renders_the_same_objects_as_the_manifests() {
     let person = Runtime::new().unwrap().block_on(Person::new());
     let helm = tools();
@@ -270,7 +268,6 @@ fn chart_renders_the_same_objects_as_the_manifests() {
 const BEFORE: &str = "dd2b3b4";
 
 #[test]
-#[ignore = "make proof: builds Helm"]
 fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
     let helm = tools();
     Runtime::new().unwrap().block_on(async {
@@ -313,7 +310,6 @@ fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
 }
 
 #[test]
-#[ignore = "make proof: builds krew"]
 fn krew_installs_upgrades_and_removes_the_plugin() {
     Runtime::new().unwrap().block_on(async {
         let person = Person::new().await;
@@ -339,7 +335,6 @@ fn krew_installs_upgrades_and_removes_the_plugin() {
 }
 
 #[test]
-#[ignore = "make proof: builds actionlint"]
 fn workflows_pass_actionlint() {
     let lint = Command::new(format!("{}/actionlint", tools()))
         .current_dir(workspace_root())

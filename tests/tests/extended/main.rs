@@ -6,8 +6,6 @@
     reason = "the same cases run for Argo CD and Flux"
 )]
 
-#[path = "../common/mod.rs"]
-mod common;
 #[path = "../sim/support.rs"]
 #[allow(dead_code, reason = "shared with the simulator tests")]
 mod support;

@@ -10,12 +10,11 @@ use picture::Series;
 use prometheus::Prometheus;
 use serde_json::Value;
 
-use crate::common;
-use crate::common::on_stage;
+use ichor_stage::on_stage;
 
-static BED: SharedBed = SharedBed::new(|| BedOptions {
+static BED: SharedBed = SharedBed::own(|| BedOptions {
     workers: 3,
-    ..common::options()
+    ..ichor_stage::options()
 });
 
 /// Parses a YAML or JSON file in `deploy/monitoring`.
@@ -25,7 +24,6 @@ fn shipped(name: &str) -> Value {
 }
 
 #[tokio::test]
-#[ignore = "make proof: builds promtool"]
 async fn alerts_fire_as_expected_and_suggest_a_command() {
     let promtool = build_script("promtool", |line| eprintln!("{line}"))
         .await
@@ -47,7 +45,6 @@ async fn alerts_fire_as_expected_and_suggest_a_command() {
 
 /// With `UPDATE=1`, regenerates the dashboard image in the docs.
 #[test]
-#[ignore = "make proof: builds Prometheus"]
 fn dashboard_shows_a_blocked_removal() {
     on_stage(&BED, async |stage| {
         let prometheus = Prometheus::start(stage).await;

@@ -40,7 +40,7 @@ async fn machines_start_with_the_configurations_that_talos_generates() {
         let newest = generated[role].last_chunk::<2>().unwrap();
         for (version, text) in ["v1.13", "v1.14"].into_iter().zip(newest) {
             let path = format!(
-                "{}/src/sim/config/{version}-{role}.yaml",
+                "{}/fake-talos/src/config/{version}-{role}.yaml",
                 env!("CARGO_MANIFEST_DIR")
             );
             let expected = normalized(text);

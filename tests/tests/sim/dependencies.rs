@@ -20,12 +20,19 @@ const BANNED: &[&str] = &[
 const WRAPPERS: &[(&str, &[&str])] = &[
     (
         "ichor-talos",
-        &["ichor-agent", "ichor-simulation", "ichor-tests"],
+        &[
+            "ichor-agent",
+            "ichor-fake-talos",
+            "ichor-simulation",
+            "ichor-stage",
+            "ichor-tests",
+        ],
     ),
     (
         "ichor-lock",
         &[
             "ichor-agent",
+            "ichor-bench",
             "ichor-talos",
             "ichor-simulation",
             "ichor-tests",

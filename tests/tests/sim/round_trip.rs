@@ -275,11 +275,6 @@ async fn round_trips(seeds: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn imported_clusters_are_adopted_and_render_to_their_originals() {
-    round_trips(0..12).await;
-}
-
-#[tokio::test]
-#[ignore = "make proof: 300 clusters take minutes"]
-async fn three_hundred_imported_clusters_render_to_their_originals() {
-    round_trips(12..312).await;
+    let is_long = std::env::var_os("ICHOR_LONG").is_some();
+    round_trips(if is_long { 12..312 } else { 0..12 }).await;
 }

@@ -7,7 +7,6 @@ use ichor_backup::layers::Recipients;
 use ichor_backup::store::Config;
 use ichor_gates::window::next_time;
 use ichor_text::printable;
-use jiff::Timestamp;
 
 use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
@@ -63,7 +62,7 @@ pub(super) fn validate(request: &Request) -> Result<(), Refusal> {
         return Ok(());
     };
     if let Some(schedule) = &spec.schedule {
-        next_time(schedule, spec.time_zone.as_deref(), Timestamp::now()).map_err(invalid)?;
+        next_time(schedule, spec.time_zone.as_deref(), ichor_clock::now()).map_err(invalid)?;
     } else if spec.time_zone.is_some() {
         return Err(invalid("timeZone requires a schedule"));
     }

@@ -9,7 +9,6 @@ use ichor_api::TalosCluster;
 use ichor_api::rollout::{HealthCheck, RolloutSpec};
 use ichor_gates::health::{self, Collection};
 use ichor_gates::window;
-use jiff::Timestamp;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
 
 use crate::access::override_permission;
@@ -32,7 +31,7 @@ pub(super) async fn judge(
     let empty = RolloutSpec::default();
     let (before, after) = (old.map_or(&empty, TalosCluster::rollout), new.rollout());
     for (index, window) in added(&before.windows, &after.windows) {
-        window::closed_until(window, Timestamp::now())
+        window::closed_until(window, ichor_clock::now())
             .map_err(|error| invalid(WINDOW, "windows", index, error))?;
     }
     // Checks that ran against another cluster were never authorized for this one.

@@ -7,7 +7,6 @@ use ichor_api::common::one_line;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 
 use super::persisted::persisted;
 use super::store::{Warning, audit};
@@ -125,7 +124,7 @@ pub(super) async fn record(
         uid: uid.clone(),
         detail: one_line(&detail, DETAIL),
         user: request.user_info.username.clone(),
-        time: Time(Timestamp::now()),
+        time: Time(ichor_clock::now()),
     };
     let records: Vec<_> = actions.into_iter().map(record).collect();
     let summaries: Vec<_> = records.iter().map(AuditRecord::summary).collect();

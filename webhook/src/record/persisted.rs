@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::SignedDuration;
 use kube::api::{Api, DynamicObject, WatchEvent, WatchParams};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -80,7 +80,7 @@ async fn poll(
             .as_ref()
             .is_some_and(objects::is_being_deleted);
     // Anyone who can reach the webhook could otherwise claim an earlier deletion.
-    let earliest = Timestamp::now() - CLOCKS;
+    let earliest = ichor_clock::now() - CLOCKS;
     let is_written = |object: &DynamicObject| {
         if is_deletion {
             let deleted = object.metadata.deletion_timestamp.as_ref();

@@ -9,7 +9,6 @@ use ichor_api::operation::OperationAdmission;
 use ichor_k8s::event::{NewEvent, Writer};
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use serde_json::{Value, json};
 
@@ -75,7 +74,7 @@ impl Warning<'_> {
             reason: self.reason,
             note: &printable(self.note),
         };
-        let (related, now) = (self.related.as_ref(), Timestamp::now());
+        let (related, now) = (self.related.as_ref(), ichor_clock::now());
         let mut backoff = Backoff::default();
         loop {
             match writer.create(&event, &self.regarding, related, now).await {

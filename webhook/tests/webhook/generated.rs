@@ -175,12 +175,7 @@ async fn prove(reviews: u64) {
 }
 
 #[tokio::test]
-async fn twenty_thousand_reviews_match_the_oracle() {
-    prove(20_000).await;
-}
-
-#[tokio::test]
-#[ignore = "make proof: a million reviews"]
-async fn a_million_reviews_match_the_oracle() {
-    prove(1_000_000).await;
+async fn generated_reviews_match_the_oracle() {
+    let is_long = std::env::var_os("ICHOR_LONG").is_some();
+    prove(if is_long { 1_000_000 } else { 20_000 }).await;
 }

@@ -72,7 +72,7 @@ impl<'a> Bucket<'a> {
         );
         (config.access_key_id, config.secret_access_key) =
             ctx.credentials.bucket(&namespace, secret).await?;
-        let store = Store::new(&config)?;
+        let store = (ctx.open_bucket)(&config)?;
         let talos = ctx.credentials.talos(cluster).await?;
         let owner = Owner {
             prefix: cluster.backup_prefix(),

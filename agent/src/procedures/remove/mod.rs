@@ -10,7 +10,6 @@ mod drain;
 mod execute;
 pub mod facts;
 mod identity;
-#[cfg(feature = "lying-etcd-rule")]
 mod lie;
 mod members;
 mod observe;

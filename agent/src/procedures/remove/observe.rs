@@ -139,8 +139,9 @@ pub(super) async fn observe(
         .unwrap_or_default();
     if let Some(observation) = &mut observation {
         etcd::note(ctx, &cluster_uid, observation).await;
-        #[cfg(feature = "lying-etcd-rule")]
-        super::lie::about(observation);
+        if ichor_failpoint::lies_about_etcd() {
+            super::lie::about(observation);
+        }
     }
     if matches!(&target, TargetFact::Credentials { .. })
         && let Some(cluster) = &cluster

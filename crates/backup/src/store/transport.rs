@@ -4,16 +4,18 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
+use futures::{TryFutureExt as _, TryStreamExt as _};
 use md5::{Digest as _, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequestBody;
 use reqwest::header::{CONTENT_LENGTH, HeaderMap};
-use reqwest::{Body, Client, Method, RequestBuilder, Response, Url};
+use reqwest::{Body, ClientBuilder, Method, Request, Response, Url};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::ReaderStream;
@@ -30,28 +32,34 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_
 const MAX_ERROR: usize = 64 << 10;
 const CHUNK: usize = 256 << 10;
 
+/// Delivers one signed request.
+pub type Http = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, Cause>> + Send + Sync>;
+
 pub(super) struct Transport {
-    client: Client,
+    requests: Http,
     /// Has no read timeout, which would include the time to send the body.
-    uploads: Client,
+    uploads: Http,
     credential: AwsCredential,
     region: String,
 }
 
 impl Transport {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
-        let failed = |error: reqwest::Error| failed("create the S3 client")(error.into());
-        let client = config.client()?.read_timeout(IDLE);
-        Ok(Self {
-            client: client.build().map_err(failed)?,
-            uploads: config.client()?.build().map_err(failed)?,
+        let requests = http(config.client()?.read_timeout(IDLE))?;
+        Ok(Self::over(config, requests, http(config.client()?)?))
+    }
+
+    pub(super) fn over(config: &Config, requests: Http, uploads: Http) -> Self {
+        Self {
+            requests,
+            uploads,
             credential: AwsCredential {
                 key_id: config.access_key_id.trim().to_owned(),
                 secret_key: config.secret_access_key.trim().to_owned(),
                 token: config.session_token.as_ref().map(|t| t.trim().to_owned()),
             },
             region: config.region().to_owned(),
-        })
+        }
     }
 
     /// Sends a request, and repeats it after a transient failure.
@@ -64,12 +72,10 @@ impl Transport {
         let md5 = body.as_ref().map(Md5::digest);
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
-            let headers = self.sign(&method, url, md5.as_ref().map(|md5| &md5[..]))?;
-            let mut request = self.client.request(method.clone(), url.clone());
-            if let Some(body) = &body {
-                request = request.body(body.clone());
-            }
-            match (execute(request.headers(headers)).await, delays.next()) {
+            let mut request = Request::new(method.clone(), url.clone());
+            *request.headers_mut() = self.sign(&method, url, md5.as_ref().map(|md5| &md5[..]))?;
+            *request.body_mut() = body.clone().map(Body::from);
+            match (execute(&self.requests, request).await, delays.next()) {
                 (Err(cause), Some(delay)) if cause.is_transient() => sleep(delay).await,
                 (result, _) => return result,
             }
@@ -83,14 +89,12 @@ impl Transport {
         let (progress, sent) = watch::channel(0);
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK)
             .inspect_ok(move |chunk| progress.send_modify(|sent| *sent += chunk.len() as u64));
-        let request = self
-            .uploads
-            .put(url.clone())
-            .headers(self.sign(&Method::PUT, url, Some(&md5))?)
-            .header(CONTENT_LENGTH, size)
-            .body(Body::wrap_stream(chunks));
+        let mut request = Request::new(Method::PUT, url.clone());
+        *request.headers_mut() = self.sign(&Method::PUT, url, Some(&md5))?;
+        request.headers_mut().insert(CONTENT_LENGTH, size.into());
+        *request.body_mut() = Some(Body::wrap_stream(chunks));
         tokio::select! {
-            result = execute(request) => result.map(drop),
+            result = execute(&self.uploads, request) => result.map(drop),
             () = stalled(sent) => Err(Cause::Stalled),
         }
     }
@@ -113,8 +117,17 @@ impl Transport {
     }
 }
 
-async fn execute(request: RequestBuilder) -> Result<Response, Cause> {
-    let response = request.send().await?;
+fn http(client: ClientBuilder) -> Result<Http, Error> {
+    let client = client
+        .build()
+        .map_err(|error| failed("create the S3 client")(error.into()))?;
+    Ok(Arc::new(move |request| {
+        Box::pin(client.execute(request).err_into())
+    }))
+}
+
+async fn execute(http: &Http, request: Request) -> Result<Response, Cause> {
+    let response = http(request).await?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);

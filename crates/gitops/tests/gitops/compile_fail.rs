@@ -60,9 +60,3 @@ fn every_compile_fail_program_has_a_passing_twin() {
     assert_eq!(programs("compile_fail"), twins);
     assert_eq!(programs("compile_pass"), twins);
 }
-
-#[test]
-#[ignore = "make proof: trybuild compiles the dependencies again"]
-fn unknown_ownership_cannot_be_ignored() {
-    trybuild::TestCases::new().compile_fail("tests/compile_fail/*.rs");
-}

@@ -9,7 +9,10 @@ use crate::support::{Files, options, run};
 const HOSTS: [(&str, &str); 2] = [("cp-1", "controlplane"), ("w-1", "worker")];
 
 fn generated(minor: u8, role: &str) -> String {
-    std::fs::read_to_string(format!("../../tests/src/sim/config/v1.{minor}-{role}.yaml")).unwrap()
+    std::fs::read_to_string(format!(
+        "../../tests/fake-talos/src/config/v1.{minor}-{role}.yaml"
+    ))
+    .unwrap()
 }
 
 fn base(minor: u8) -> Files {

@@ -10,4 +10,3 @@ mod chaos;
 mod decide;
 mod hold;
 mod model;
-mod witness;

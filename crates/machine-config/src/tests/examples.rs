@@ -26,7 +26,9 @@ fn example(name: &str) -> (String, Machine) {
     } else {
         "v1.13"
     };
-    let mut machine = Machine::new(&read(&format!("src/sim/config/{version}-controlplane")));
+    let mut machine = Machine::new(&read(&format!(
+        "fake-talos/src/config/{version}-controlplane"
+    )));
     machine.version = version;
     (text, machine)
 }

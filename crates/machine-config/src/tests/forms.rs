@@ -15,7 +15,9 @@ const MOUNT: &str =
 const NO_SECTION: &str = "machine: {kubelet: {$patch: delete}}";
 
 fn generated(version: &str) -> Machine {
-    Machine::new(&read(&format!("src/sim/config/{version}-controlplane")))
+    Machine::new(&read(&format!(
+        "fake-talos/src/config/{version}-controlplane"
+    )))
 }
 
 fn to_section() -> String {

@@ -69,9 +69,3 @@ fn every_program_that_must_not_compile_has_a_twin_that_does() {
     assert_eq!(programs("compile_fail"), twins);
     assert_eq!(programs("compile_pass"), twins);
 }
-
-#[test]
-#[ignore = "make proof: trybuild compiles the dependencies again"]
-fn counts_without_a_direct_read_fail_to_compile() {
-    trybuild::TestCases::new().compile_fail("tests/compile_fail/*.rs");
-}

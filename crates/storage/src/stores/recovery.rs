@@ -80,7 +80,7 @@ impl Recovery {
                         let pods = reader
                             .list::<Pod>(text(cluster, "/metadata/namespace"), None)
                             .await?;
-                        recovery.add_ceph(cluster, &pods, Timestamp::now());
+                        recovery.add_ceph(cluster, &pods, ichor_clock::now());
                     }
                 }
                 Store::Mayastor => recovery.add_mayastor(&found),

@@ -1,12 +1,13 @@
 //! Annotates and deletes a TalosMachine, handling conflicts and lost responses. If the deletion
 //! fails, the machine's deletion protection is restored.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_api::{TalosMachine, names};
 use ichor_text::shell::Command;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{Annotations, Remove, replaced};
 use crate::error::{Error, Request};

@@ -1,12 +1,13 @@
 //! Waits until a replacement runs with its TalosConfigPatches.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_api::cluster::Reboots;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_machine_config::wanted;
 use ichor_text::printable;
+use tokio::time::Instant;
 
 use crate::commands::config;
 use crate::error::Error;

@@ -3,13 +3,14 @@
 //! Only the agent can read the join configuration and reach the machine. The plugin requests the
 //! check with an annotation and reads the result from the status. No result counts as a failure.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_api::conditions::JOINING;
 use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosMachine, names};
 use ichor_text::printable;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::in_maintenance;
 use crate::commands::remove::{admitted, is_in_git};

@@ -310,11 +310,6 @@ async fn many(seeds: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn proposals_to_random_repositories_change_only_the_target_field() {
-    many(0..25).await;
-}
-
-#[tokio::test]
-#[ignore = "make proof: two thousand of them"]
-async fn proposals_to_two_thousand_repositories_change_only_the_target_field() {
-    many(25..2100).await;
+    let is_long = std::env::var_os("ICHOR_LONG").is_some();
+    many(if is_long { 25..2100 } else { 0..25 }).await;
 }

@@ -10,8 +10,12 @@ use super::{
     CONTROL_PLANES, SYSCTL, create, create_from_secret, delete, document, example, having, machine,
     until, until_not_applied, until_unpatched,
 };
-use crate::api::items;
+use crate::api::resources::PATCH;
+use crate::api::{User, items};
+use crate::clock;
+use crate::scenarios::operations::{most_cordoned, rebooted};
 use crate::scenarios::scenario;
+use crate::scenarios::steps::{assert_mentions, assert_unchanged, on_workers};
 use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
 
@@ -26,13 +30,6 @@ cluster:
     extraVolumes:
       - {hostPath: /var/lib/oidc, mountPath: /etc/oidc, readonly: true}
 ";
-
-/// The machine of each Reboot call, sorted.
-fn rebooted(world: &World) -> Vec<String> {
-    let mut names = world.calls("Reboot");
-    names.sort();
-    names
-}
 
 async fn stage_etcd_argument(world: &World) -> String {
     create(world, "etcd", "controlplane", ETCD);
@@ -208,5 +205,65 @@ fn a_pending_reboot_of_one_machine_applies_its_change_while_an_upgrade_is_due() 
         until(world, "env", "RebootPending").await;
         world.types("kubectl ichor reboot --pending -w").await;
         assert!(world.booted_config("worker-1").contains("BOOT_A"));
+    });
+}
+
+#[test]
+fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
+    on_cluster(Single, 0, V1_13, async |world| {
+        let command = "kubectl ichor reboot cp-1 --override";
+        create(world, "oidc", "controlplane", AUTHENTICATION);
+        assert_mentions(&until(world, "oidc", "RebootPending").await, &[command]);
+        assert_eq!(items(&status(world, "cp-1")["heldChanges"]).len(), 2);
+        assert_eq!(world.trials(), [""; 0]);
+        for view in ["why", "why tcp/oidc", "config diff"] {
+            let output = world
+                .run_command(&format!("kubectl ichor {view}"))
+                .await
+                .stdout;
+            assert_mentions(
+                output
+                    .lines()
+                    .rfind(|line| line.contains("kubectl ichor reboot"))
+                    .unwrap(),
+                &[command],
+            );
+        }
+        world.types(command).await;
+        until(world, "oidc", "Applied").await;
+        assert!(having(world, "authentication-config") == ["cp-1"] && world.serves_api());
+        assert_eq!((rebooted(world).len(), world.trials().len()), (1, 1));
+    });
+}
+
+#[test]
+fn a_single_node_reboots_automatically_only_with_allow_downtime() {
+    on_workers(0, async |world| {
+        world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}, "rollout": null}));
+        stage_etcd_argument(world).await;
+        clock::minutes(2).await;
+        assert_unchanged(world);
+        world.edit_cluster(json!({"rollout": {"allowDowntime": true}}));
+        until(world, "etcd", "Applied").await;
+        assert_eq!(
+            [world.calls("ApplyConfiguration"), rebooted(world)],
+            [["cp-1"]; 2]
+        );
+        assert_eq!(most_cordoned(world), 0);
+    });
+}
+
+#[test]
+fn admission_rejects_values_that_etcd_cannot_parse() {
+    on_workers(0, async |world| {
+        for (name, value) in [("quota-backend-bytes", "8Gi"), ("election-timeout", "2s")] {
+            let patch = format!("cluster: {{etcd: {{extraArgs: {{{name}: {value}}}}}}}");
+            let spec = json!({"target": {"role": "controlplane"}, "patch": patch});
+            let refusal = world
+                .submit(User::Admin, PATCH, "invalid", spec)
+                .await
+                .unwrap_err();
+            assert_mentions(&refusal.to_string(), &["denied", name]);
+        }
     });
 }

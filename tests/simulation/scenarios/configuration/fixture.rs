@@ -44,7 +44,8 @@ fn agent_pods(world: &World) -> Vec<Stored> {
     pods
 }
 
-async fn pin_agents(world: &World) {
+/// Moves both agents to `cp-1`.
+pub async fn pin_agents(world: &World) {
     let agent = world.api.get(DEPLOYMENT, AGENT_NAMESPACE, AGENT_APP);
     let pod = json!({"spec": {"nodeSelector": {"kubernetes.io/hostname": "cp-1"}}});
     let patch = json!({"spec": {"template": pod}});
@@ -123,7 +124,10 @@ impl History {
         let (group, version) = resource.api_version.split_once('/').unwrap();
         let kind = GroupVersionKind::gvk(group, version, resource.kind);
         let kind = ApiResource::from_gvk_with_plural(&kind, resource.plural);
-        let api = kube::Api::<DynamicObject>::all_with(world.api.client(|| true), &kind);
+        let api = kube::Api::<DynamicObject>::all_with(
+            world.api.client(crate::api::User::Admin, || true),
+            &kind,
+        );
         let versions = Rc::new(RefCell::new(Vec::new()));
         let recorded = Rc::clone(&versions);
         let objects = watcher(api, watcher::Config::default()).touched_objects();

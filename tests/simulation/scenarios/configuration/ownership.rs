@@ -121,7 +121,7 @@ fn a_secret_that_both_releases_read_alike_follows_talos_when_it_is_edited() {
         // The status that b68d1e0 wrote.
         let ready = json!({
             "type": "Ready", "status": "False", "reason": "Pending", "message": "",
-            "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
+            "observedGeneration": 1, "lastTransitionTime": "2020-01-01T00:00:00Z",
         });
         world.edit(PATCH, "old", json!({"status": {"conditions": [ready]}}));
         until(world, "old", "Applied").await;

@@ -13,6 +13,7 @@ use super::{
     has_entry, having, replace, until, until_not_applied, until_unpatched,
 };
 use crate::api::resources::{MACHINE, NODE, PATCH};
+use crate::scenarios::steps::on_workers;
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::World;
 
@@ -298,5 +299,14 @@ fn a_pause_holds_only_trials_which_then_keep_the_worker_limit_and_zones() {
             assert!(restarting.len() <= most, "{restarting:?}");
         }
         remove(world, "mixed").await;
+    });
+}
+
+#[test]
+fn a_wrong_node_ip_subnet_is_reverted_although_the_node_stays_ready() {
+    on_workers(2, async |world| {
+        let patch = document("KubeNodeConfig", "nodeIP: {validSubnets: [192.0.2.0/24]}");
+        assert_reverted(world, "worker", &patch).await;
+        remove(world, "wrong").await;
     });
 }

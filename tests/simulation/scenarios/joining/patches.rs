@@ -8,7 +8,7 @@ use crate::api::items;
 use crate::api::resources::{MACHINE, NODE, PATCH};
 use crate::cases::procedures::remove;
 use crate::scenarios::steps::{
-    condition, delete, healthy, manifest, put_secret, unlocked, with_workers,
+    condition, delete, healthy, manifest, on_workers, put_secret, unlocked, with_workers,
 };
 use crate::world::World;
 
@@ -222,5 +222,42 @@ fn a_new_machine_joins_with_its_own_address_and_never_with_that_of_another() {
         reports(world, WORKER, "Applied").await;
         assert!(world.machine(WORKER).config().contains("192.0.2.14/24"));
         assert_eq!(world.calls("ApplyConfiguration")[sent..], [WORKER]);
+    });
+}
+
+#[test]
+fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
+    on_workers(2, async |world| {
+        let trim = "{apiVersion: v1alpha1, kind: FilesystemTrimConfig, interval: 24h}";
+        let login = format!(
+            "{{apiVersion: v1alpha1, kind: RegistryAuthConfig, name: a.example, password: {MARK}}}"
+        );
+        put_secret(world, "login", "configuration", "patch", &login);
+        world.create_patch(
+            "own",
+            WORKER,
+            &json!({"machine": {"sysctls": {"vm.swappiness": 10}}}),
+        );
+        apply(world, "trim", json!({"patch": trim})).await;
+        apply(
+            world,
+            "login",
+            json!({"patchFrom": {"secretKeyRef": {"name": "login", "key": "patch"}}}),
+        )
+        .await;
+        let earlier = world.calls("ApplyConfiguration").len();
+        wipe(world).await;
+        rejoin(world);
+        config_applied(world, "True", "Applied").await;
+        assert_eq!(world.calls("ApplyConfiguration")[earlier..], [WORKER]);
+        let has = || {
+            ["24h", MARK, "swappiness", "168h"]
+                .map(|part| world.machine(WORKER).config().contains(part))
+        };
+        assert_eq!(has(), [true, true, true, false]);
+        delete(world, PATCH, "trim");
+        delete(world, PATCH, "login");
+        unpatch(world, "own").await;
+        assert_eq!(has(), [false, false, false, true]);
     });
 }

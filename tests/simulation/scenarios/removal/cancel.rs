@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ichor_agent::Settings;
+use ichor_api::names;
 use ichor_api::names::{ALLOW_DELETE, CANCEL_REMOVAL, CONTINUE_REMOVAL};
 use ichor_tests::sim::SimOptions;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use super::{
 };
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
+use crate::scenarios::steps::assert_unchanged;
 
 #[test]
 fn canceled_removal_preserves_an_external_cordon() {
@@ -94,5 +96,29 @@ fn plugin_writes_nothing_for_a_blocked_removal_without_wait() {
             join_spare(world)
         );
         world.gone(MACHINE, "cp-3").await;
+    });
+}
+
+#[test]
+fn cancel_before_the_leave_restores_the_node() {
+    removal(0, async |world| {
+        join_spare(world).await;
+        let before = machine(world, "cp-3");
+        remove_blocked(world, "cp-3").await;
+        let marks = || {
+            let node = world.object(NODE, "cp-3").unwrap();
+            let is_annotated = !node["metadata"]["annotations"][names::CORDONED_BY].is_null();
+            [
+                is_cordoned(world, "cp-3"),
+                is_annotated,
+                node.condition("DrainInProgress")["status"] == "True",
+            ]
+        };
+        assert_eq!(marks(), [true; 3]);
+        world.types("kubectl ichor remove cp-3 --cancel").await;
+        managed_again(world, &before).await;
+        unlocked(world).await;
+        assert_eq!(marks(), [false; 3]);
+        assert_unchanged(world);
     });
 }

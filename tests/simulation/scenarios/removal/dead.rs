@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ichor_api::names;
 use ichor_api::names::SKIP_RESET;
 use ichor_talos::Stage;
 use ichor_tests::sim::Fault;
 use serde_json::json;
 
 use super::{
-    LOCK, assert_mentions, blocked, changes, delete, free, join_spare, machine, not_wiped, removal,
-    remove_blocked, run_pod, stays, unlocked,
+    LOCK, assert_mentions, blocked, changes, cluster_is, delete, free, join_spare, machine,
+    members, not_wiped, removal, remove_blocked, run_pod, stays, unlocked,
 };
-use crate::api::resources::{LEASE, MACHINE, NODE, POD};
-use crate::api::text;
+use crate::api::resources::{CLUSTER, LEASE, MACHINE, NODE, POD};
+use crate::api::{RequestFault, text};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::World;
@@ -194,5 +195,46 @@ fn unreachable_talos_api_on_a_ready_node_blocks_without_the_lock() {
         }
         world.machine("cp-3").slow(Duration::from_millis(2));
         world.gone(MACHINE, "cp-3").await;
+    });
+}
+
+#[test]
+fn unreachable_node_is_removed_through_a_peer_and_waits_for_skip_reset() {
+    removal(0, async |world| {
+        join_spare(world).await;
+        run_pod(world, "web", "cp-3", json!({})).await;
+        // Connections time out instead of being refused.
+        world.machine("cp-3").cut();
+        world
+            .api
+            .intercept(|_| Some(RequestFault::Delay(Duration::from_millis(100))));
+        remove(world, "cp-3");
+        assert_mentions(
+            &blocked(world, "cp-3", "SkipResetNeeded").await,
+            &[names::SKIP_RESET],
+        );
+        unlocked(world).await;
+        assert!(world.object(POD, "web").is_none_or(|pod| pod.is_deleted()));
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+        world.annotate(MACHINE, "cp-3", names::SKIP_RESET, "true");
+        world.gone(MACHINE, "cp-3").await;
+        assert!(world.object(NODE, "cp-3").is_none());
+        assert_eq!(not_wiped(world), ["cp-3"]);
+
+        world.machine("cp-3").heal();
+        assert_mentions(
+            &cluster_is(world, "Healthy", "False", "NotWipedSeenAgain").await,
+            &["cp-3"],
+        );
+        world.annotate(
+            CLUSTER,
+            "demo",
+            names::FORGET,
+            world.machine("cp-3").hardware_uuid.as_str(),
+        );
+        world
+            .until(2, "the record is gone", || not_wiped(world).is_empty())
+            .await;
+        assert_eq!(changes(world), ["EtcdRemoveMemberByID of cp-1"]);
     });
 }

@@ -1,5 +1,6 @@
 //! A blocked drain names its cause and forces no eviction.
 
+use ichor_talos::Stage;
 use serde_json::json;
 
 use super::{
@@ -7,10 +8,12 @@ use super::{
     is_cordoned, join_spare, machine, removal, remove_blocked, run_pod, stays, uncordoned,
     unlocked,
 };
-use crate::api::resources::{DEPLOYMENT, MACHINE, NODE, POD};
+use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, POD};
 use crate::api::text;
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::configuration::fixture::status;
+use crate::scenarios::steps::{assert_unchanged, prints};
 use crate::world::workload;
 
 #[test]
@@ -148,5 +151,55 @@ fn pdb_still_blocks_after_the_node_is_deleted() {
         free(world, "worker-1");
         world.gone(MACHINE, "worker-1").await;
         assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn nothing_is_sent_to_talos_while_a_pdb_blocks() {
+    removal(0, async |world| {
+        join_spare(world).await;
+        run_pod(world, "free", "cp-3", json!({})).await;
+        remove_blocked(world, "cp-3").await;
+        let (uid, named) = (
+            machine(world, "cp-3").uid().to_owned(),
+            ["default/on-cp-3", "budget-cp-3"],
+        );
+        assert_mentions(&blocked(world, "cp-3", "DrainFailed").await, &named);
+        stays("the removal keeps its lock and cordon", || {
+            holder(world).contains(&uid) && is_cordoned(world, "cp-3")
+        })
+        .await;
+        assert_unchanged(world);
+        let drain = status(world, "cp-3")["drain"].take();
+        assert_eq!(
+            ["total", "evicted", "remaining"].map(|key| &drain[key]),
+            [2, 1, 1]
+        );
+        let budget = &drain["pods"][0]["budget"];
+        assert_eq!(
+            ["allowed", "current", "desired"].map(|key| &budget[key]),
+            [0, 1, 1]
+        );
+        prints(world, "kubectl ichor drain status cp-3", 0, &named).await;
+        free(world, "cp-3");
+        world.gone(MACHINE, "cp-3").await;
+        let mut warnings = world.api.list(EVENT);
+        warnings.retain(|event| event["type"] == "Warning" && event["regarding"]["uid"] == uid);
+        let [warning] = warnings.try_into().unwrap();
+        assert_mentions(text(&warning["note"]), &named);
+    });
+}
+
+#[test]
+fn worker_is_drained_and_reset_without_an_etcd_leave() {
+    removal(1, async |world| {
+        run_pod(world, "web", "worker-1", json!({})).await;
+        remove(world, "worker-1");
+        world.reach("call-Reset", "worker-1").await;
+        assert!(world.object(POD, "web").is_none());
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+        assert_eq!(world.machine("worker-1").now().stage, Stage::Maintenance);
+        unlocked(world).await;
     });
 }

@@ -6,13 +6,14 @@ use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use super::{
-    LOCK, assert_mentions, blocked, changes, cluster_is, free, holder, machine, managed_again,
-    not_wiped, removal, remove_blocked, uncordoned, unlocked,
+    LOCK, assert_mentions, blocked, changes, cluster_is, delete, free, holder, machine,
+    managed_again, not_wiped, removal, remove_blocked, uncordoned, unlocked,
 };
 use crate::api::resources::{CLUSTER, LEASE, MACHINE};
 use crate::api::{RequestFault, items};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::{assert_unchanged, on_workers};
 use crate::world::World;
 
 /// Fails the requests with this method whose path ends with `path`, and no others.
@@ -167,5 +168,23 @@ fn unreleased_lock_of_an_unreachable_machine_is_not_reported_as_abandoned() {
         end_faults(world);
         unlocked(world).await;
         assert!(abandoned(world).is_empty());
+    });
+}
+
+#[test]
+fn deleted_lease_is_recreated_before_any_talos_call() {
+    on_workers(2, async |world| {
+        remove_blocked(world, "worker-1").await;
+        delete(world, LEASE, LOCK);
+        world
+            .until(6, "the removal has a new Lease", || {
+                holder(world).contains(machine(world, "worker-1").uid())
+            })
+            .await;
+        assert_unchanged(world);
+        free(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+        unlocked(world).await;
     });
 }

@@ -4,18 +4,21 @@ use std::time::Duration;
 
 use http::Method;
 use ichor_agent::Settings;
+use ichor_api::names;
 use ichor_api::names::{CANCEL_REMOVAL, ETCD_MEMBER_ID};
 use ichor_tests::sim::SimOptions;
 use serde_json::json;
 
 use super::{
     approve_spare_in_maintenance, assert_mentions, blocked, blocked_saying, changes, cluster_is,
-    join_spare, machine, managed_again, removal, removal_with, uncordoned, unlocked,
+    join_spare, machine, managed_again, members, removal, removal_with, uncordoned, unlocked,
 };
 use crate::api::RequestFault;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::operations::most_cordoned;
+use crate::scenarios::steps::{assert_unchanged, prints};
 use crate::world::World;
 
 /// Asserts that the blocked removal holds no lock and has changed nothing, including etcd's leader.
@@ -172,5 +175,24 @@ fn worker_removal_waits_for_a_control_plane_transition() {
         remove(world, "cp-4");
         world.gone(MACHINE, "cp-4").await;
         world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+#[test]
+fn removal_below_the_declared_count_waits_for_a_fourth_control_plane() {
+    removal(0, async |world| {
+        remove(world, "cp-3");
+        assert_mentions(
+            &blocked(world, "cp-3", "BelowDeclaredCount").await,
+            &["2 of 3", "spec.controlPlane.count is 3"],
+        );
+        unlocked(world).await;
+        assert_eq!(most_cordoned(world), 0);
+        assert_unchanged(world);
+        world.annotate(MACHINE, "cp-2", names::ALLOW_DELETE, "true");
+        prints(world, "kubectl delete tm cp-2", 1, &["denied", "1 of 2"]).await;
+        join_spare(world).await;
+        world.gone(MACHINE, "cp-3").await;
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
     });
 }

@@ -15,6 +15,8 @@ use super::{
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::on_workers;
+use crate::world::Resumed::BySamePod;
 use crate::world::World;
 
 const RESET: &str = "reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL";
@@ -189,5 +191,77 @@ fn machine_that_never_joined_is_released_without_talos_calls() {
         assert_eq!(changes(world), [""; 0]);
         assert_eq!(world.machine("cp-4").now().stage, Stage::Maintenance);
         assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-3"]);
+    });
+}
+
+#[test]
+fn locked_reset_is_retried_because_it_never_started() {
+    on_workers(2, async |world| {
+        world.machine("worker-1").lock_next_reset();
+        remove(world, "worker-1");
+        world.reach("call-Reset", "worker-1").await;
+        world.on_fault("worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"; 2]);
+        assert_eq!(world.machine("worker-1").now().stage, Stage::Maintenance);
+    });
+}
+
+/// Removes `cp-3`, which boots with its configuration after it has left etcd. Its etcd has not started.
+async fn reboot_after_the_leave(world: &World) {
+    join_spare(world).await;
+    remove(world, "cp-3");
+    world.stop_at("after-leave-confirmed").await;
+    let node = world.machine("cp-3");
+    node.etcd_stop();
+    node.power_cycle().await;
+    world
+        .until(2, "cp-3 has booted", || node.now().in_cluster)
+        .await;
+    world.start_agents(BySamePod);
+    blocked(world, "cp-3", "Rejoining").await;
+    unlocked(world).await;
+}
+
+#[test]
+fn node_that_reboots_between_leave_and_reset_leaves_again() {
+    removal(0, async |world| {
+        reboot_after_the_leave(world).await;
+        world.stop_agents();
+        world.machine("cp-3").etcd_start();
+        world
+            .until(2, "cp-3 votes", || world.is_healthy(world.machine("cp-3")))
+            .await;
+        world.start_agents(BySamePod);
+        world.gone(MACHINE, "cp-3").await;
+        assert_eq!(
+            changes(world),
+            [
+                "EtcdLeaveCluster of cp-3",
+                "EtcdLeaveCluster of cp-3",
+                "Reset of cp-3"
+            ]
+        );
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+    });
+}
+
+/// A learner cannot leave through its own machine.
+#[test]
+fn node_that_rejoins_as_a_learner_is_removed_through_a_peer() {
+    removal(0, async |world| {
+        reboot_after_the_leave(world).await;
+        world.machine("cp-3").hold_learner(true);
+        world.machine("cp-3").etcd_start();
+        world.gone(MACHINE, "cp-3").await;
+        assert_eq!(
+            changes(world),
+            [
+                "EtcdLeaveCluster of cp-3",
+                "EtcdRemoveMemberByID of cp-1",
+                "Reset of cp-3"
+            ]
+        );
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
     });
 }

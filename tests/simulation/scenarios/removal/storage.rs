@@ -1,59 +1,34 @@
 //! A storage system that cannot confirm another copy blocks a removal. The tests create the
 //! objects that each system would write.
 
+use std::time::Duration;
+
+use ichor_api::names;
 use serde_json::{Value, json};
 
-use super::{assert_mentions, blocked, changes, machine, managed_again, removal, run_pod};
-use crate::api::resources::{CEPH_CLUSTER, CLAIM, DISK_POOL, Resource, VOLUME};
-use crate::api::{items, text};
+use super::{
+    assert_mentions, blocked, changes, machine, managed_again, removal, run_pod, stays, unlocked,
+};
+use crate::api::resources::{CEPH_CLUSTER, DISK_POOL, LONGHORN_REPLICA, MACHINE};
+use crate::api::text;
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::configuration::fixture::status;
+use crate::scenarios::steps::{
+    assert_unchanged, bind_local_volume, bind_volume, create, holder, is_cordoned, on_workers,
+    planned, prints, store,
+};
 use crate::world::World;
 
-fn create(world: &World, resource: Resource, spec: Value, status: Value) {
-    let namespace = if resource.is_namespaced {
-        "default"
-    } else {
-        ""
-    };
-    let object = json!({"metadata": {"name": "stored"}, "spec": spec});
-    let object = world.api.create(resource, namespace, object);
-    world
-        .api
-        .patch(resource, &object, &json!({"status": status}));
-}
-
-/// The exit code of `plan remove`, and the result of the rule `local-data`.
-async fn plan(world: &World, name: &str) -> (u8, Value) {
-    let output = world
-        .run_command(&format!("kubectl ichor plan remove {name} -o json"))
-        .await;
-    let plan: Value = serde_json::from_str(&output.stdout).unwrap();
-    let check = items(&plan["checks"])
-        .iter()
-        .find(|check| check["rule"] == "local-data");
-    (output.code, check.unwrap().clone())
-}
-
-/// Asserts that a volume of `driver` blocks the plan and the removal of `worker-1`. Returns the
+/// Asserts that a volume with the source `csi` blocks the plan and the removal of `worker-1`. Returns the
 /// verdict for `worker-2`.
-async fn blocks(world: &World, store: &str, driver: &str) -> Value {
-    let volume = json!({
-        "csi": {"driver": driver, "volumeHandle": "stored"},
-        "claimRef": {"namespace": "default", "name": "stored"},
-    });
-    create(world, VOLUME, volume, json!({"phase": "Bound"}));
-    create(
-        world,
-        CLAIM,
-        json!({"volumeName": "stored"}),
-        json!({"phase": "Bound"}),
-    );
-
-    let (code, check) = plan(world, "worker-1").await;
+async fn blocks(world: &World, store: &str, mut csi: Value) -> Value {
+    csi["volumeHandle"] = "stored".into();
+    bind_volume(world, json!({"csi": csi}));
+    let (code, check) = planned(world, "remove worker-1", "local-data").await;
     assert_eq!((code, text(&check["verdict"])), (4, "Wait"));
     assert_mentions(text(&check["message"]), &[store]);
-    let (_, control) = plan(world, "worker-2").await;
+    let (_, control) = planned(world, "remove worker-2", "local-data").await;
     assert_eq!(
         world
             .run_command("kubectl ichor remove worker-1")
@@ -78,9 +53,14 @@ fn the_only_ceph_monitor_blocks_the_removal() {
     removal(2, async |world| {
         run_pod(world, "rook-ceph-mon", "worker-1", json!({})).await;
         let status = json!({"ceph": {"health": "HEALTH_OK", "lastChecked": clock::stamp()}});
-        create(world, CEPH_CLUSTER, json!({"mon": {"count": 1}}), status);
+        store(world, CEPH_CLUSTER, json!({"mon": {"count": 1}}), status);
         assert_eq!(
-            blocks(world, "Ceph", "rook-ceph.rbd.csi.ceph.com").await,
+            blocks(
+                world,
+                "Ceph",
+                json!({"driver": "rook-ceph.rbd.csi.ceph.com"})
+            )
+            .await,
             "Proceed"
         );
     });
@@ -90,9 +70,14 @@ fn the_only_ceph_monitor_blocks_the_removal() {
 fn a_mayastor_volume_without_a_replica_count_blocks_the_removal() {
     removal(2, async |world| {
         let status = json!({"used": 9, "pool_status": "Online"});
-        create(world, DISK_POOL, json!({"node": "worker-1"}), status);
+        store(world, DISK_POOL, json!({"node": "worker-1"}), status);
         assert_eq!(
-            blocks(world, "Mayastor", "io.openebs.csi-mayastor").await,
+            blocks(
+                world,
+                "Mayastor",
+                json!({"driver": "io.openebs.csi-mayastor"})
+            )
+            .await,
             "Proceed"
         );
     });
@@ -102,8 +87,108 @@ fn a_mayastor_volume_without_a_replica_count_blocks_the_removal() {
 fn a_longhorn_volume_without_replica_objects_blocks_every_removal() {
     removal(2, async |world| {
         assert_eq!(
-            blocks(world, "Longhorn", "driver.longhorn.io").await,
+            blocks(world, "Longhorn", json!({"driver": "driver.longhorn.io"})).await,
             "Wait"
         );
+    });
+}
+
+#[test]
+fn a_ceph_that_rook_cannot_reach_blocks_the_removal() {
+    on_workers(2, async |world| {
+        run_pod(world, "rook-ceph-osd", "worker-1", json!({})).await;
+        let details = json!({"error": {"severity": "Urgent", "message": "timed out"}});
+        let ceph =
+            json!({"health": "HEALTH_ERR", "details": details, "lastChecked": clock::stamp()});
+        store(
+            world,
+            CEPH_CLUSTER,
+            json!({"mon": {"count": 1}}),
+            json!({"ceph": ceph}),
+        );
+        assert_eq!(
+            blocks(
+                world,
+                "Ceph",
+                json!({"driver": "rook-ceph.rbd.csi.ceph.com"})
+            )
+            .await,
+            "Proceed"
+        );
+    });
+}
+
+#[test]
+fn an_unreachable_mayastor_pool_blocks_the_removal() {
+    on_workers(2, async |world| {
+        store(
+            world,
+            DISK_POOL,
+            json!({"node": "worker-1"}),
+            json!({"used": 0, "pool_status": "Unknown"}),
+        );
+        let csi = json!({"driver": "io.openebs.csi-mayastor", "volumeAttributes": {"repl": "1"}});
+        assert_eq!(blocks(world, "Mayastor", csi).await, "Proceed");
+    });
+}
+
+#[test]
+fn a_longhorn_replica_on_a_deleted_node_does_not_allow_the_removal() {
+    on_workers(2, async |world| {
+        for node in ["worker-1", "deleted"] {
+            let spec = json!({"volumeName": "stored", "nodeID": node, "healthyAt": clock::stamp()});
+            create(world, LONGHORN_REPLICA, node, Value::Null, spec);
+        }
+        assert_eq!(
+            blocks(world, "Longhorn", json!({"driver": "driver.longhorn.io"})).await,
+            "Proceed"
+        );
+    });
+}
+
+#[test]
+fn local_data_is_reported_and_wiped_only_once_its_loss_is_accepted() {
+    on_workers(2, async |world| {
+        bind_local_volume(world, "worker-1");
+        let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "stored"}}]);
+        run_pod(
+            world,
+            "db-0",
+            "worker-1",
+            json!({"spec": {"volumes": volumes}}),
+        )
+        .await;
+        let named = ["local-data", "default/stored", "pod db-0"];
+        prints(
+            world,
+            "kubectl ichor plan remove worker-1 -o wide",
+            4,
+            &named,
+        )
+        .await;
+        remove(world, "worker-1");
+        assert_mentions(&blocked(world, "worker-1", "LocalData").await, &named);
+        unlocked(world).await;
+        // Accepting the loss is fresh consent, however long the removal was blocked.
+        assert!(!status(world, "worker-1")["removal"]["blockedSince"].is_null());
+        clock::skip_to_next(Duration::from_hours(24), Duration::ZERO);
+        world.annotate(
+            MACHINE,
+            "worker-1",
+            names::ACCEPT_DATA_LOSS,
+            "default/other",
+        );
+        stays("another claim is no consent", || {
+            holder(world).is_empty() && !is_cordoned(world, "worker-1")
+        })
+        .await;
+        let flag = "--accept-data-loss=default/stored";
+        prints(world, "kubectl ichor remove worker-1", 4, &[flag]).await;
+        assert_unchanged(world);
+        world
+            .types(&format!("kubectl ichor remove worker-1 {flag}"))
+            .await;
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
     });
 }

@@ -1,8 +1,11 @@
 //! Talos installations that are blocked, fail or are interrupted. None is ever repeated.
 
+mod installers;
+
 use std::time::Duration;
 
 use ichor_api::conditions::NODE_READY;
+use ichor_failpoint::{Procedure, points};
 use ichor_talos::ApplyMode;
 use ichor_tests::sim::Fault;
 use ichor_tests::sim::TalosVersion::V1_13;
@@ -16,6 +19,8 @@ use crate::clock;
 use crate::scenarios::configuration::fixture::{
     History, crash_agents, on_cluster, status, stays, until_unlocked,
 };
+use crate::scenarios::operations::most_cordoned;
+use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
 
@@ -200,7 +205,7 @@ fn a_cluster_upgrade_does_not_treat_a_broken_machine_as_a_repair() {
 #[test]
 fn a_broken_control_plane_gets_no_new_minor_version_without_a_backup() {
     on_cluster(AllPurpose, 0, V1_13, async |world| {
-        world.edit_cluster(json!({"upgrades": null}));
+        world.edit_cluster(json!({"backup": null}));
         break_kubelet(world, "cp-3").await;
         upgrade(world, "up", "cp-3", "v1.14.1");
         until_reason(world, "up", "BackupUnavailable").await;
@@ -292,4 +297,87 @@ fn later_operations_respect_the_installation_of_a_canceled_upgrade() {
             assert_upgraded_once(world, WORKER).await;
         });
     }
+}
+
+/// talm#175 and talos#9369
+#[test]
+fn a_fallback_boot_pauses_and_only_a_resume_installs_again() {
+    on_cluster(Single, 2, V1_13, async |world| {
+        set_fault(world, VERSION, Some(ImageFault::FallsBack));
+        world.create(
+            OPERATION,
+            "up",
+            json!({"upgrade": {"talos": VERSION, "target": {"role": "worker"}}}),
+        );
+        assert_eq!(
+            until_paused(world, "up", "FallbackBoot").await["state"],
+            "FellBack"
+        );
+        set_fault(world, VERSION, None);
+        stays(world, "the upgrade is paused", || {
+            world.calls("Upgrade") == [WORKER]
+        })
+        .await;
+        world.types("kubectl ichor resume up").await;
+        until_complete(world, "up").await;
+        assert_eq!(world.calls("Upgrade"), [WORKER, WORKER, "worker-2"]);
+    });
+}
+
+#[test]
+fn an_agent_that_dies_during_the_installation_finds_its_result_in_the_log() {
+    on_one_worker(async |world| {
+        crash_during_installation(world).await;
+        until_complete(world, "up").await;
+        assert_upgraded_once(world, WORKER).await;
+    });
+}
+
+#[test]
+fn killed_at_every_named_point_a_machine_is_installed_once() {
+    for (index, point) in points(&[Procedure::Installation, Procedure::Reboot])
+        .into_iter()
+        .enumerate()
+    {
+        let (topology, workers, name) = if index % 3 == 0 {
+            (AllPurpose, 0, "cp-3")
+        } else {
+            (Single, 1, WORKER)
+        };
+        on_cluster(topology, workers, V1_13, async |world| {
+            omit_kubelet_image(world, name);
+            upgrade(world, "up", name, VERSION);
+            world.stop_at(point).await;
+            world.start_agents([ByAnotherPod, BySamePod][index % 2]);
+            until_complete(world, "up").await;
+            assert_upgraded_once(world, name).await;
+        });
+    }
+}
+
+/// The agent then pins the running version before it installs Talos.
+fn omit_kubelet_image(world: &World, name: &str) {
+    let config = world.machine(name).config();
+    let omitted: String = config
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("/kubelet:v"))
+        .collect();
+    assert_ne!(omitted, config);
+    world.machine(name).reconfigure(omitted, ApplyMode::Now);
+}
+
+/// tuppr#65
+#[test]
+fn a_single_node_upgrades_under_its_own_agent_only_with_allow_downtime() {
+    on_cluster(Single, 0, V1_13, async |world| {
+        world.edit_cluster(json!({"talos": {"version": VERSION}, "rollout": null}));
+        stays(world, "nothing is installed", || {
+            world.recorded_calls().is_empty()
+        })
+        .await;
+        world.edit_cluster(json!({"rollout": {"allowDowntime": true}}));
+        world.settle().await;
+        assert_upgraded_once(world, "cp-1").await;
+        assert_eq!(most_cordoned(world), 0);
+    });
 }

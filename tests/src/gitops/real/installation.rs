@@ -100,7 +100,7 @@ impl Installation {
 
     /// Runs `ichor-agent` with `args`, under a ServiceAccount that the manifest created.
     pub async fn run(&mut self, account: &str, args: &[&str]) -> Result<()> {
-        let program = own_program("ichor-agent", &[], Some("ICHOR_AGENT"), |line| {
+        let program = own_program("ichor-agent", "ICHOR_AGENT", |line| {
             eprintln!("{line}");
         });
         let mut command = Command::new(program.await?);

@@ -4,11 +4,12 @@ use std::fs::File;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::Method;
-use ichor_backup::catalog::{self, Catalog, Owner};
+use ichor_backup::catalog;
+use ichor_backup::catalog::{Catalog, Owner};
 use ichor_backup::store::{Cause, Config, Error, Store};
+use ichor_stage::backup::store::start;
 use ichor_tests::s3::{Fault, S3Server};
 use ichor_tests::secrets::told;
 use jiff::{SignedDuration, Timestamp};
@@ -16,17 +17,7 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
 };
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
-
-async fn start() -> (TempDir, S3Server, Store) {
-    let directory = tempfile::tempdir().unwrap();
-    let server = S3Server::start(directory.path(), Ipv4Addr::LOCALHOST.into())
-        .await
-        .unwrap();
-    let store = Store::new(&server.config()).unwrap();
-    (directory, server, store)
-}
 
 async fn upload(store: &Store, key: &str) -> Result<(), Error> {
     let mut file = tempfile::tempfile().unwrap();
@@ -282,26 +273,4 @@ async fn https_trusts_only_the_configured_certificates() {
             }
         }
     }
-}
-
-#[tokio::test]
-#[ignore = "make proof: waits for two minutes"]
-async fn a_slow_upload_completes_and_a_stalled_one_fails() {
-    let attempt = async |fault, size| {
-        let (_directory, server, store) = start().await;
-        server.set_fault(Some(fault));
-        let file = tempfile::tempfile().unwrap();
-        file.set_len(size).unwrap();
-        let upload = tokio::time::timeout(Duration::from_mins(3), store.upload("k", file, size));
-        upload.await.unwrap().map_err(|error| error.to_string())
-    };
-    // The small upload fits in the socket buffers, and the large one does not.
-    let (slow, small, large) = tokio::join!(
-        attempt(Fault::Slow(11_000), 1 << 20),
-        attempt(Fault::Stall(Method::PUT), 4),
-        attempt(Fault::Stall(Method::PUT), 64 << 20),
-    );
-    assert_eq!(slow, Ok(()));
-    let stalled = Err(format!("failed to upload the backup: {}", Cause::Stalled));
-    assert_eq!([&small, &large], [&stalled; 2]);
 }

@@ -76,7 +76,6 @@ fn agent_pod_is_deleted_last_and_by_uid() {
 }
 
 #[test]
-#[ignore = "make proof: needs the validation of Events"]
 fn blocked_drain_event_is_truncated_and_created_once() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "telling").await.unwrap();

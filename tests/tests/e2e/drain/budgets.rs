@@ -16,20 +16,23 @@ use std::time::Duration;
 use super::{BED, Drain, SOON, blocked, delete, is_blocked, reasons, relax};
 
 #[test]
-#[ignore = "make proof: needs the real eviction API"]
-fn two_hundred_pods_under_one_pdb_are_each_evicted_once() {
+fn many_pods_under_one_pdb_are_each_evicted_once() {
+    let count = std::env::var_os("ICHOR_LONG").map_or(30, |_| 200);
     BED.run(async |bed| {
-        let workload = Workload::new(bed, "two-hundred").await.unwrap();
-        let pods = (0..200).map(|i| workload.pod(&format!("web-{i:03}"), "web"));
+        let workload = Workload::new(bed, "many-pods").await.unwrap();
+        let pods = (0..count).map(|i| workload.pod(&format!("web-{i:03}"), "web"));
         workload.run(pods).await.unwrap();
-        workload.budget("web", "web", 0, 200).await.unwrap();
+        workload.budget("web", "web", 0, count).await.unwrap();
         let mut drain = Drain::through(bed, &workload, bed.proxy().url()).await;
         let pass = drain.drained().await;
-        assert_eq!((pass.status.total, pass.status.evicted), (200, 200));
+        assert_eq!(
+            json!([pass.status.total, pass.status.evicted]),
+            json!([count, count])
+        );
         assert_eq!(workload.pods().await.unwrap(), Vec::<String>::new());
 
         let mine = bed.proxy().log().all().into_iter().filter(|r| {
-            r.path.contains("two-hundred")
+            r.path.contains("many-pods")
                 && !r.path.contains("poddisruptionbudgets")
                 && !r.verb.contains("watch")
         });
@@ -43,7 +46,8 @@ fn two_hundred_pods_under_one_pdb_are_each_evicted_once() {
             }
         }
         // A few responses may be lost.
-        assert!(admitted.len() > 190, "{}", admitted.len());
+        let lost = count - i32::try_from(admitted.len()).unwrap();
+        assert!(lost < 10, "{lost}");
         assert!(admitted.values().all(|n| *n == 1), "{admitted:?}");
         // The Node, the cordon and two pod lists for each pass. One pass is usually enough.
         assert!(others <= 40, "{others} other calls");
@@ -162,7 +166,6 @@ fn unready_pod_is_evicted_while_its_workload_is_healthy() {
 }
 
 #[test]
-#[ignore = "make proof: needs the real disruption controller"]
 fn a_deployment_moves_to_another_node_a_few_pods_at_a_time() {
     BED.run(async |bed| {
         let workload = Workload::with_role(bed, "rolling-1", NodeRole::Worker)

@@ -1,23 +1,20 @@
 //! A cluster without its old tool: the join Secret comes from the running machines.
 
+use ichor_stage::on_stage;
+use ichor_stage::patches::{delete, patches, until, until_unpatched};
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::objects::{CLUSTER, CONFIGURATIONS};
 use ichor_tests::docs;
-use ichor_tests::shared::SharedBed;
 use serde_json::json;
 
-use crate::common::patches::{delete, patches, until, until_unpatched};
-use crate::common::{self, on_stage};
-
-/// A bed of its own, because `replace` skips a machine that was reinstalled within the last hour.
-static BED: SharedBed = SharedBed::new(common::options);
+use crate::beds;
 
 const SHARED: &str = "---\napiVersion: v1alpha1\nkind: SysfsConfig\nparams: {shared: '1'}\n";
 const OWN: &str = "---\napiVersion: v1alpha1\nkind: LinkConfig\nname: eth7\naddresses: [{address: 198.51.100.1/24}]\n";
 
 #[test]
 fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
         let (folder, node) = (tempfile::tempdir().unwrap(), stage.machine_of("worker-1"));
         let original = node.config();
         let running = format!("{original}{SHARED}{OWN}");

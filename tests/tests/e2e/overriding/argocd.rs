@@ -45,7 +45,6 @@ async fn label(client: &Client, value: &str) -> kube::Result<TalosMachine> {
 }
 
 #[test]
-#[ignore = "make proof: needs admission, RBAC and Argo CD"]
 fn forbidden_argocd_cm_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
@@ -74,7 +73,6 @@ fn argocd_cm_error_returns_503_except_to_override_holders_and_exempt_accounts() 
 }
 
 #[test]
-#[ignore = "make proof: needs admission, RBAC and Argo CD"]
 fn override_works_without_a_forecast_if_the_application_is_unreadable() {
     on_stage(async |stage| {
         let bindings: Api<RoleBinding> = Api::namespaced(stage.admin.clone(), "argocd");
@@ -117,7 +115,7 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
             "applications.argoproj.io/infra",
         ];
         ichor_tests::wait::until(
-            crate::common::SOON,
+            ichor_stage::SOON,
             "the Application to be unreadable",
             async || {
                 let ran = stage.kubectl("editor", &can).await;
@@ -219,7 +217,6 @@ fn notice_reflects_the_application_sync_policy() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and Argo CD"]
 fn copied_tracking_id_does_not_imply_ownership() {
     on_stage(async |stage| {
         let id = "argocd.argoproj.io/tracking-id=infra:ichor.maesh.dev/TalosMachine:default/m1";

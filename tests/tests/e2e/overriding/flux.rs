@@ -6,10 +6,9 @@ use serde_json::json;
 
 use super::hands::json_of;
 use super::stage::on_stage;
-use crate::common::SOON;
+use ichor_stage::SOON;
 
 #[test]
-#[ignore = "make proof: needs admission and Flux"]
 fn kustomization_error_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let matcher = Matcher::parse("GET /kustomizations/infra").unwrap();
@@ -68,7 +67,6 @@ fn notice_reflects_the_kustomization_spec() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and Flux"]
 fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
     on_stage(async |stage| {
         let labels = [

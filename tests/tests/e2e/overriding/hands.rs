@@ -13,7 +13,7 @@ use kube::api::{ListParams, PostParams};
 use serde_json::{Value, json};
 
 use super::stage::Stage;
-use crate::common::{Ran, SOON};
+use ichor_stage::{Ran, SOON};
 
 /// The label on every binding that a test creates.
 pub const MADE_HERE: &str = "made-by=test";
@@ -62,7 +62,7 @@ impl Stage {
     async fn run(&self, first: &[&str], args: &[&str], input: Option<&str>) -> Ran {
         use tokio::io::AsyncWriteExt as _;
         let mut command = self.bed.kubectl();
-        let path = crate::common::path(self.bed);
+        let path = ichor_stage::path(self.bed);
         command.env("PATH", path).current_dir(self.bed.state());
         // For `kubectl edit`: the editor adds a label, and the copy of a denied edit is saved in
         // the bed's directory.

@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::hands::assert_needs_override;
 use super::stage::{Stage, on_stage};
-use crate::common::SOON;
+use ichor_stage::SOON;
 
-async fn label(stage: &Stage, user: &str, namespace: &str) -> crate::common::Ran {
+async fn label(stage: &Stage, user: &str, namespace: &str) -> ichor_stage::Ran {
     let value = format!("x={user}");
     stage
         .as_user(
@@ -20,7 +20,6 @@ async fn label(stage: &Stage, user: &str, namespace: &str) -> crate::common::Ran
 }
 
 #[test]
-#[ignore = "make proof: needs admission and RBAC"]
 fn wildcard_cluster_role_grants_override() {
     on_stage(async |stage| {
         stage
@@ -38,7 +37,6 @@ fn wildcard_cluster_role_grants_override() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and RBAC"]
 fn group_binding_grants_override_to_members() {
     on_stage(async |stage| {
         for role in ["ichor-editor", "ichor-override-role"] {
@@ -90,7 +88,6 @@ fn account_with_a_similar_name_is_not_exempt() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and RBAC"]
 fn role_binding_grants_override_only_in_its_namespace() {
     on_stage(async |stage| {
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

@@ -101,7 +101,6 @@ fn approve_opens_a_pull_request_and_override_also_writes() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and a GitOps sync"]
 fn unmerged_override_is_reverted_by_the_next_sync() {
     on_stage(async |stage| {
         stage.grant().await;

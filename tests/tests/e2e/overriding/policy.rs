@@ -20,7 +20,7 @@ async fn writer(stage: &Stage) {
     assert_eq!(stage.kubectl("admin", &make).await.code, 0);
     stage.bind("writer", "--user=local", Some("default")).await;
     let can = ["auth", "can-i", "patch", "talosclusters.ichor.maesh.dev"];
-    ichor_tests::wait::until(crate::common::SOON, "the binding to be known", async || {
+    ichor_tests::wait::until(ichor_stage::SOON, "the binding to be known", async || {
         let ran = stage.as_user("local", &can).await;
         if ran.code == 0 {
             Ok(())

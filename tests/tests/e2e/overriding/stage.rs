@@ -4,10 +4,9 @@
 use std::sync::OnceLock;
 
 use ichor_api::TalosMachine;
+use ichor_tests::bed::Bed;
 use ichor_tests::bed::objects::NAMESPACE;
-use ichor_tests::bed::{Bed, BedOptions};
-use ichor_tests::controlplane::users::User;
-use ichor_tests::gitops::{GitOps, Manager};
+use ichor_tests::gitops::GitOps;
 use ichor_tests::wait::until;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, RoleBinding};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -16,23 +15,8 @@ use serde_json::json;
 
 use super::BED;
 use super::hands::MADE_HERE;
-use crate::common::SOON;
-
-/// Additional users, each with one group.
-pub const USERS: [(&str, &str); 3] = [("root", "nobody"), ("sre", "oncall"), ("local", "nobody")];
-
-/// Options for one control plane, one worker and the machines in Git.
-pub fn options(gitops: Manager) -> BedOptions {
-    BedOptions {
-        control_planes: 1,
-        workers: 1,
-        gitops,
-        users: USERS
-            .map(|(name, group)| User::new(name, &[group]))
-            .to_vec(),
-        ..crate::common::options()
-    }
-}
+use crate::beds::USERS;
+use ichor_stage::SOON;
 
 pub struct Stage {
     pub bed: &'static Bed,

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::hands::assert_needs_override;
 use super::stage::{Stage, on_stage};
-use crate::common::Ran;
+use ichor_stage::Ran;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -113,7 +113,6 @@ fn every_write_without_override_is_denied_and_names_the_manager_and_verb() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission"]
 fn every_write_with_override_is_admitted_and_records_the_user() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -160,7 +159,6 @@ fn every_write_with_override_is_admitted_and_records_the_user() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and kubectl"]
 fn kubectl_edit_is_gated_and_recorded() {
     on_stage(async |stage| {
         // The tests' editor adds a label below `labels:`, so that key must exist.
@@ -182,7 +180,6 @@ fn kubectl_edit_is_gated_and_recorded() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission"]
 fn dry_run_is_not_recorded() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -269,7 +266,6 @@ fn deleting_a_git_managed_machine_requires_override() {
 }
 
 #[test]
-#[ignore = "make proof: needs admission and RBAC"]
 fn status_writes_need_only_rbac_and_cannot_bypass_the_gate() {
     on_stage(async |stage| {
         let editor = stage.bed.client("editor").await.unwrap();
@@ -309,16 +305,12 @@ fn status_writes_need_only_rbac_and_cannot_bypass_the_gate() {
             .await;
         let before = stage.written("m1").await;
         let recorded = stage.overrides().await.len();
-        ichor_tests::wait::until(
-            crate::common::SOON,
-            "the status to be writable",
-            async || {
-                let written = api
-                    .patch_status("m1", &PatchParams::default(), &patch)
-                    .await;
-                written.map(drop).map_err(|e| e.to_string())
-            },
-        )
+        ichor_tests::wait::until(ichor_stage::SOON, "the status to be writable", async || {
+            let written = api
+                .patch_status("m1", &PatchParams::default(), &patch)
+                .await;
+            written.map(drop).map_err(|e| e.to_string())
+        })
         .await
         .unwrap();
         // The status subresource changed nothing but the status.

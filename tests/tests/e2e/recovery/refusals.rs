@@ -2,24 +2,12 @@
 
 use std::fs;
 
-use age::secrecy::ExposeSecret as _;
-use age::x25519::Identity;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ichor_stage::recovery::fixture::{Fixture, destroy, scenario};
+use ichor_stage::recovery::refusals::encrypt;
 use ichor_talos::ApplyMode;
-use ichor_tests::s3::{BUCKET, S3Server};
 use serde_json::{Value, json};
-
-use super::fixture::{Fixture, destroy, scenario};
-use super::workstation::Workstation;
-
-/// Writes a new private key to the file `name`, and encrypts `plain` to it.
-#[allow(deprecated, reason = "talos-backup uses X25519 keys")]
-fn encrypt(workstation: &Workstation, name: &str, plain: &[u8]) -> Vec<u8> {
-    let identity = Identity::generate();
-    fs::write(workstation.path(name), identity.to_string().expose_secret()).unwrap();
-    age::encrypt(&identity.to_public(), plain).unwrap()
-}
 
 #[test]
 fn nothing_is_wiped_until_every_check_passes() {
@@ -132,82 +120,5 @@ fn nothing_is_wiped_until_every_check_passes() {
         let rescues =
             files.filter(|file| file.file_name().to_string_lossy().starts_with("rescue-"));
         assert_eq!(rescues.count(), 1, "repeated runs must not fill the disk");
-    });
-}
-
-#[test]
-#[ignore = "make proof: requires zstd"]
-fn every_talos_backup_format_is_read_from_a_bucket() {
-    scenario(async || {
-        let fixture = Fixture::start(1).await;
-        let workstation = &fixture.workstation;
-        let s3 = S3Server::start(&workstation.path("s3"), [127, 0, 0, 1].into())
-            .await
-            .unwrap();
-        let plain = fs::read(workstation.path("backup.snap")).unwrap();
-        let zstd = std::process::Command::new("zstd")
-            .arg("-c")
-            .arg(workstation.path("backup.snap"))
-            .output()
-            .unwrap()
-            .stdout;
-        let flags = format!(
-            "--from s3://{BUCKET}/prod/ --s3-endpoint {} -i key",
-            s3.endpoint
-        );
-        fs::create_dir_all(s3.path("prod")).unwrap();
-        for (day, extension, content, is_encrypted) in [
-            (1, "", &plain, false),
-            (2, ".zst", &zstd, false),
-            (3, ".age", &plain, true),
-            (4, ".zst.age", &zstd, true),
-        ] {
-            let key = format!("prod/prod-2026-01-0{day}T03:00:00+02:00.snap{extension}");
-            let encrypted = encrypt(workstation, "key", content);
-            fs::write(
-                s3.path(&key),
-                if is_encrypted { &encrypted } else { content },
-            )
-            .unwrap();
-            workstation.succeeds(&format!("{flags} --dry-run")).await;
-            assert_eq!(
-                fs::read(workstation.path("ichor-restore/source.snap")).unwrap(),
-                plain
-            );
-            // The next run fails unless it selects the newest object.
-            fs::write(s3.path(&key), "damaged").unwrap();
-        }
-        workstation
-            .is_refused(&format!("{flags} --rollback --yes"), "snapshot")
-            .await;
-        assert_eq!(fixture.changing_calls(), [""; 0]);
-    });
-}
-
-#[test]
-#[ignore = "make proof: the same consent in a terminal"]
-fn a_terminal_user_must_type_the_word() {
-    scenario(async || {
-        let fixture = Fixture::start(1).await;
-        let (program, address) = (
-            fixture.workstation.program.display(),
-            fixture.node("cp-1").address(),
-        );
-        let line = format!(
-            "env -i '{program}' restore --talosconfig talosconfig -n {address} --rollback --from backup.snap"
-        );
-        for (answer, code, data) in [("y\n", 1, "new"), ("restore\n", 0, "old")] {
-            let input = fixture.workstation.path("input");
-            fs::write(&input, answer).unwrap();
-            let output = tokio::process::Command::new("script")
-                .args(["-qec", &line, "/dev/null"])
-                .current_dir(fixture.workstation.path(""))
-                .stdin(fs::File::open(input).unwrap())
-                .output()
-                .await
-                .unwrap();
-            assert_eq!(output.status.code(), Some(code), "{output:?}");
-            fixture.assert_data(data).await;
-        }
     });
 }

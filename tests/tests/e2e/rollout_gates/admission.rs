@@ -1,10 +1,11 @@
 //! The schema, the admission policy and the webhook for rollouts, with a real API server and RBAC.
 
 use ichor_api::names;
+use ichor_stage::{Ran, WORK, on_stage};
 use serde_json::{Value, json};
 
-use super::{BED, apply, kubectl, merge, reboot_of_workers, succeeds, try_apply, until};
-use crate::common::{Ran, WORK, on_stage};
+use super::{apply, kubectl, merge, reboot_of_workers, succeeds, try_apply, until};
+use crate::beds;
 
 #[track_caller]
 fn assert_verdict(ran: &Ran, refusal: Option<&str>) {
@@ -21,7 +22,7 @@ fn check(kind: &str, namespace: Option<&str>, expression: &str) -> Value {
 
 #[test]
 fn rollout_settings_are_validated_and_authorized() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SHARED_ETCD, async |stage| {
         succeeds(
             stage,
             "create clusterrole planner --verb=get,list,patch --resource=talosclusters,pods,nodes",
@@ -83,7 +84,7 @@ fn rollout_settings_are_validated_and_authorized() {
 
 #[test]
 fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_override() {
-    on_stage(&BED, async |stage| {
+    on_stage(&beds::SHARED_ETCD, async |stage| {
         let mut operation = reboot_of_workers("steered");
         operation["metadata"]["annotations"] = json!({names::AUTOMATIC: ""});
         assert_verdict(

@@ -12,7 +12,6 @@ use serde_json::json;
 use super::{apply, install, reason, report, restart_agents, run, scenario, until_machines};
 
 #[test]
-#[ignore = "make cluster-test"]
 fn three_nodes_keep_a_valid_flag() {
     scenario(3, async |cluster| {
         prepare(cluster).await;
@@ -21,7 +20,6 @@ fn three_nodes_keep_a_valid_flag() {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn one_node_keeps_a_valid_flag_and_reverts_a_broken_kubelet() {
     scenario(1, async |cluster| {
         prepare(cluster).await;
@@ -36,7 +34,6 @@ fn one_node_keeps_a_valid_flag_and_reverts_a_broken_kubelet() {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn one_node_reverts_a_misspelled_flag() {
     scenario(1, async |cluster| {
         prepare(cluster).await;
@@ -71,7 +68,6 @@ config:
 ";
 
 #[test]
-#[ignore = "make cluster-test"]
 fn imported_patches_an_audit_policy_and_a_wrong_node_ip() {
     scenario(1, async |cluster| {
         prepare(cluster).await;

@@ -52,7 +52,6 @@ async fn has_document(cluster: &Cluster, node: usize) -> bool {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_worker_gets_kubelet_mounts_a_role_label_and_a_taint() {
     let layout = Layout {
         workers: 1,

@@ -19,7 +19,6 @@ use super::{
 const NEW: usize = 4;
 
 #[test]
-#[ignore = "make cluster-test"]
 fn control_planes_join_leave_and_lose_power() {
     scenario(3, async |cluster| {
         let addresses = [1, 2, 3].map(address).join(",");

@@ -30,7 +30,6 @@ environment: [KEY=CREDENTIAL]
 ";
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_running_node_is_imported_without_a_call_and_rendered_again() {
     scenario(1, async |cluster| {
         install(cluster).await;

@@ -15,7 +15,6 @@ use serde_json::json;
 use super::{apply, reason, report, run, scenario_with, until_machines};
 
 #[test]
-#[ignore = "make cluster-test"]
 fn nothing_changes_and_ichor_works_after_a_ca_rotation() {
     let layout = Layout {
         // So that there is a version to which Manage mode would upgrade.

@@ -18,7 +18,6 @@ fn boots(cluster: &Cluster) -> [usize; 3] {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_rollout_survives_a_power_loss_and_a_broken_etcd_argument_is_reverted() {
     scenario(3, async |cluster| {
         install(cluster).await;

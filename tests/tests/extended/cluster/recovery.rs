@@ -14,7 +14,6 @@ use super::{install, report, run, scenario};
 use crate::real_talos::recovery::start_empty;
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_backup_from_the_agents_pod_is_restored() {
     scenario(1, async |cluster| {
         install(cluster).await;

@@ -57,7 +57,6 @@ async fn until_up_to_date(cluster: &Cluster, count: usize) {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn one_commit_upgrades_three_nodes_under_a_database() {
     let layout = Layout {
         previous_kubernetes: true,
@@ -145,7 +144,6 @@ async fn assert_backup_came_first(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_single_node_upgrades_with_allow_downtime() {
     scenario_with(old_talos(1), async |cluster| {
         install(cluster).await;
@@ -167,7 +165,6 @@ fn a_single_node_upgrades_with_allow_downtime() {
 }
 
 #[test]
-#[ignore = "make cluster-test"]
 fn a_broken_pod_network_stops_at_the_first_worker_until_its_rollback() {
     let layout = Layout {
         workers: 2,

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::{agents, install, report, run, scenario_with};
 
 #[test]
-#[ignore = "make cluster-test"]
 fn one_minor_version_gives_the_same_configuration_as_talosctl() {
     let directory = |name| std::env::var(name).expect("use make cluster-test");
     let version = |name| {

@@ -79,7 +79,6 @@ fn with_installation(
 }
 
 #[test]
-#[ignore = "make proof: builds Flux"]
 fn flux_reports_no_drift() {
     with_installation(
         Manager::Flux,
@@ -116,7 +115,6 @@ fn flux_reports_no_drift() {
 }
 
 #[test]
-#[ignore = "make proof: builds Argo CD"]
 fn argo_cd_reports_no_drift() {
     let synced = "{.status.sync.status}=Synced";
     with_installation(Manager::ArgoCd, (APPLICATION, synced), |person| {

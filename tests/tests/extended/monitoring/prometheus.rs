@@ -1,11 +1,11 @@
 //! Runs Prometheus with the shipped rules, scraping the agent every second.
 
+use ichor_stage::Stage;
 use ichor_tests::net::free_port;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::common::Stage;
 use super::picture::Series;
 use super::{build_script, shipped};
 

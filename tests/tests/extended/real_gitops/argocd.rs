@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::scenarios::Scenarios;
 use super::stage::{Stage, on_stage};
-use crate::common::SOON;
+use ichor_stage::SOON;
 
 const SKIP_RECONCILE: &str = "argocd.argoproj.io/skip-reconcile";
 const REFRESH: &str = "argocd.argoproj.io/refresh";
@@ -445,7 +445,6 @@ async fn held_by_hand_and_merged(stage: &Stage) {
 }
 
 #[test]
-#[ignore = "make proof: Argo CD itself"]
 fn argocd_handles_overrides_as_forecast() {
     on_stage(async |stage| {
         let mut all = Scenarios::new(stage, "Argo CD");

@@ -81,7 +81,6 @@ async fn request_override_merge(stage: &Stage) {
 }
 
 #[test]
-#[ignore = "make proof: Gitea and the manager themselves"]
 fn one_line_pull_request_then_override_then_merge() {
     on_stage(async |stage| {
         let mut scenarios = Scenarios::new(stage, BESIDE);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::scenarios::Scenarios;
 use super::stage::{Stage, on_stage};
-use crate::common::SOON;
+use ichor_stage::SOON;
 
 const REQUESTED: &str = "reconcile.fluxcd.io/requestedAt";
 const RECONCILE: &str = "kustomize.toolkit.fluxcd.io/reconcile";
@@ -307,7 +307,6 @@ async fn resumed_before_the_merge_was_fetched(stage: &Stage) {
 }
 
 #[test]
-#[ignore = "make proof: Flux itself"]
 fn flux_handles_overrides_as_forecast() {
     on_stage(async |stage| {
         let mut all = Scenarios::new(stage, "Flux");

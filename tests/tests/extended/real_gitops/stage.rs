@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::hands::{MADE_HERE, json_of};
 use super::{BED, manager};
-use crate::common::SOON;
+use ichor_stage::SOON;
 
 /// Options for one control plane and the machines in Git.
 pub fn options(gitops: Manager) -> BedOptions {
@@ -30,7 +30,7 @@ pub fn options(gitops: Manager) -> BedOptions {
         gitops_parts: Parts::Real,
         // Show the progress of the long build and any missing prerequisites.
         progress: Arc::new(|line| eprintln!("{line}")),
-        ..crate::common::options()
+        ..ichor_stage::options()
     }
 }
 

@@ -12,11 +12,10 @@ use kube::api::{DeleteParams, PostParams};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::common::Stage;
 use crate::support::{Gate, SOON};
+use ichor_stage::Stage;
 
 #[test]
-#[ignore = "make proof: needs root, and builds Talos"]
 fn agent_removes_a_containerized_control_plane_up_to_the_wipe() {
     real_talos::isolated_test(play).unwrap();
 }

@@ -168,7 +168,6 @@ impl Tally {
 }
 
 #[test]
-#[ignore = "make proof: needs root, and builds Talos"]
 fn simulator_responses_match_real_nodes() {
     real_talos::isolated_test(hold_them).unwrap();
 }

@@ -16,13 +16,12 @@ use kube::Api;
 use serde_json::json;
 
 use super::agent::tried;
-use crate::common::Stage;
+use ichor_stage::Stage;
 
 /// Every step takes minutes with emulated CPUs.
 const LATE: Duration = Duration::from_mins(20);
 
 #[test]
-#[ignore = "by hand: make real-talos-metal"]
 fn real_machine_is_fully_removed_even_if_the_agent_crashes() {
     real_talos::isolated_test(play).unwrap();
 }
@@ -57,7 +56,6 @@ async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
 }
 
 #[test]
-#[ignore = "by hand: make real-talos-metal"]
 fn real_machine_reverts_a_network_change_that_disconnects_it() {
     real_talos::isolated_test(lose_and_find).unwrap();
 }
@@ -80,7 +78,6 @@ async fn lose_and_find() {
 }
 
 #[test]
-#[ignore = "by hand: make real-talos-metal"]
 fn a_real_machine_reboots() {
     real_talos::isolated_test(reboot).unwrap();
 }
@@ -176,7 +173,6 @@ async fn play() {
 }
 
 #[test]
-#[ignore = "by hand: make real-talos-metal"]
 fn a_real_machine_is_wiped_and_restored() {
     real_talos::isolated_test(super::recovery::wipe_and_restore).unwrap();
 }

@@ -1,8 +1,5 @@
 //! `ichor-agent restore` on real Talos, and the behavior of Talos that it relies on.
 
-#[path = "../../e2e/recovery/workstation.rs"]
-mod workstation;
-
 use std::time::Duration;
 
 use ichor_talos::recovery::ETCD_DIRECTORY;
@@ -11,8 +8,8 @@ use ichor_tests::real_talos::{RealTalos, address, isolated_test};
 use ichor_tests::wait::until;
 use serde_json::{Value, json};
 
-use self::workstation::Workstation;
 use crate::support::{CALL, Gate};
+use ichor_stage::recovery::workstation::Workstation;
 
 const LIMIT: Duration = Duration::from_mins(10);
 const KEY: &str = "a2V5";
@@ -85,7 +82,6 @@ async fn rescue(workstation: &Workstation, state: &str) -> String {
 }
 
 #[test]
-#[ignore = "make real-talos"]
 fn containers_are_rescued_and_restored() {
     isolated_test(async || {
         let real = RealTalos::start(2).await.unwrap();

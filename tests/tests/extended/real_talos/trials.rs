@@ -6,8 +6,8 @@ use ichor_tests::wait::until;
 use ichor_yaml_edit::File;
 use serde_json::json;
 
-use crate::common::SOON;
 use crate::support::Gate;
+use ichor_stage::SOON;
 
 const CONTROLLERS: [&str; 2] = [
     "k8s.KubeletSpecController",
@@ -15,7 +15,6 @@ const CONTROLLERS: [&str; 2] = [
 ];
 
 #[test]
-#[ignore = "make proof: needs root, and builds Talos"]
 fn a_wrong_node_ip_audit_policy_and_kubelet_field_are_detected() {
     real_talos::isolated_test(async || {
         let real = RealTalos::start(1).await.unwrap();

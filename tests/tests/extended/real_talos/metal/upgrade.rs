@@ -14,11 +14,10 @@ use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use super::{LATE, managing};
-use crate::common::{SOON, Stage};
 use crate::support::Gate;
+use ichor_stage::{SOON, Stage};
 
 #[test]
-#[ignore = "by hand: make real-talos-metal"]
 fn the_real_installer_upgrades_and_rolls_back_a_machine() {
     real_talos::isolated_test(upgrade).unwrap();
 }

@@ -1,0 +1,19 @@
+//! The wall clock, which a simulation can replace. Safety timers use the monotonic clock instead.
+
+use std::cell::Cell;
+
+use jiff::Timestamp;
+
+thread_local! {
+    static SOURCE: Cell<fn() -> Timestamp> = const { Cell::new(Timestamp::now) };
+}
+
+/// The wall-clock time. Code that runs in the simulation must not call `Timestamp::now`.
+pub fn now() -> Timestamp {
+    SOURCE.get()()
+}
+
+/// Replaces the wall clock of the current thread.
+pub fn set_source(source: fn() -> Timestamp) {
+    SOURCE.set(source);
+}

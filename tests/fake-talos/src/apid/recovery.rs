@@ -1,0 +1,150 @@
+//! The calls that rescue and restore etcd's data on a simulated machine.
+
+use futures::TryStreamExt as _;
+use ichor_talos::proto::common::Data;
+use ichor_talos::proto::machine::{
+    EtcdAlarmDisarmResponse, EtcdDefragmentResponse, EtcdRecoverResponse, FileInfo, ListRequest,
+};
+use serde_json::json;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::answers::{chunks, over, own};
+use super::{Access, Answers, Apid};
+use crate::Node;
+
+impl Apid {
+    pub(super) async fn list_directory(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<Answers<FileInfo>>, Status> {
+        let root = request.get_ref().root.clone();
+        self.call(
+            "List",
+            Access::Read,
+            &request,
+            json!({ "root": root }),
+            |caller| async move {
+                if caller.node.disk_is_broken() {
+                    return Err(Status::unknown(format!("lstat {root}: input/output error")));
+                }
+                let path = caller.node.host_path(&root).filter(|path| path.exists());
+                let path = path.ok_or_else(|| {
+                    Status::unknown(format!("lstat {root}: no such file or directory"))
+                })?;
+                let mut names = vec![".".to_owned()];
+                for entry in path.read_dir().into_iter().flatten() {
+                    names.push(entry?.file_name().to_string_lossy().into_owned());
+                }
+                let entries = names.into_iter().map(move |relative_name| {
+                    Ok(FileInfo {
+                        is_dir: path.join(&relative_name).is_dir(),
+                        relative_name,
+                        error: String::new(),
+                    })
+                });
+                let stream: Answers<FileInfo> = Box::pin(futures::stream::iter(entries));
+                Ok(stream)
+            },
+        )
+        .await
+    }
+
+    /// Like Talos, stores whatever it receives.
+    pub(super) async fn store_snapshot(
+        &self,
+        request: Request<Streaming<Data>>,
+    ) -> Result<Response<EtcdRecoverResponse>, Status> {
+        let (metadata, extensions, stream) = request.into_parts();
+        let snapshot = stream.map_ok(|chunk| chunk.bytes).try_concat().await?;
+        let request = Request::from_parts(metadata, extensions, ());
+        self.call(
+            "EtcdRecover",
+            Access::Admin,
+            &request,
+            json!({ "bytes": snapshot.len() }),
+            |caller| async move {
+                let etcd = &caller.control_plane()?.etcd;
+                let partial = etcd.data.with_extension("partial");
+                std::fs::create_dir_all(&etcd.data)?;
+                std::fs::write(&partial, snapshot)?;
+                std::fs::rename(partial, etcd.uploaded_snapshot())?;
+                Ok(EtcdRecoverResponse {})
+            },
+        )
+        .await
+    }
+
+    pub(super) async fn defragment(
+        &self,
+        request: Request<()>,
+    ) -> Result<Response<EtcdDefragmentResponse>, Status> {
+        self.call(
+            "EtcdDefragment",
+            Access::Operate,
+            &request,
+            json!({}),
+            |caller| async move {
+                let node = caller.control_plane()?;
+                let cluster = node.cluster().ok_or_else(over)?;
+                own(cluster.etcd.defragment(&node.client_url()).await).await?;
+                Ok(EtcdDefragmentResponse {})
+            },
+        )
+        .await
+    }
+
+    pub(super) async fn disarm(
+        &self,
+        request: Request<()>,
+    ) -> Result<Response<EtcdAlarmDisarmResponse>, Status> {
+        self.call(
+            "EtcdAlarmDisarm",
+            Access::Operate,
+            &request,
+            json!({}),
+            |caller| async move {
+                let node = caller.control_plane()?;
+                let (cluster, url) = (node.cluster().ok_or_else(over)?, node.client_url());
+                for alarm in own(cluster.etcd.alarms(&url).await).await? {
+                    own(cluster
+                        .etcd
+                        .alarm(&url, alarm.member_id, &alarm.alarm, false)
+                        .await)
+                    .await?;
+                }
+                Ok(EtcdAlarmDisarmResponse {})
+            },
+        )
+        .await
+    }
+}
+
+/// Reads a file under `/var`.
+pub(super) fn read(node: &Node, path: &str) -> Result<Answers<Data>, Status> {
+    let content = node
+        .host_path(path)
+        .and_then(|path| std::fs::read(path).ok());
+    let content = content
+        .ok_or_else(|| Status::not_found(format!("stat {path}: no such file or directory")))?;
+    Ok(chunks(&content))
+}
+
+/// The ID and YAML spec of each machine that discovery reports.
+pub(super) fn discovered(node: &Node) -> Vec<(String, String)> {
+    let cluster = node.cluster();
+    let nodes = cluster.iter().flat_map(|cluster| &cluster.nodes);
+    let running = nodes
+        .map(|node| node.now())
+        .filter(|state| state.powered && state.configured);
+    running
+        .map(|state| {
+            let spec = json!({
+                "nodeId": state.node_id,
+                "addresses": [state.address],
+                "hostname": state.name,
+                "machineType": state.role,
+            });
+            (state.name, spec.to_string())
+        })
+        .collect()
+}

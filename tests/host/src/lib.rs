@@ -1,0 +1,9 @@
+//! The host on which tests run: its programs, processes and deadlines.
+
+pub mod assets;
+pub mod error;
+pub mod process;
+pub mod secrets;
+pub mod wait;
+
+pub use error::{BedError, Result};

@@ -1,0 +1,199 @@
+//! A fault fails a backup with its cause, after retries, and nothing is pruned.
+
+use std::time::Duration;
+
+use super::operations::cancel;
+use super::steps::{assert_mentions, condition, etcd_leader, on_workers, prints, without_workers};
+use crate::api::resources::{CLUSTER, OPERATION, SECRET};
+use crate::api::{Stored, User, text};
+use crate::clock;
+use crate::world::{BucketFault, SNAPSHOT, World};
+
+use http::Method;
+use ichor_api::names;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+/// Due once when it is set, and not again during a test.
+const YEARLY: &str = "0 0 1 1 *";
+
+async fn run(world: &World, spec: Value) -> Stored {
+    world
+        .submit(User::Admin, OPERATION, "backup", spec)
+        .await
+        .unwrap();
+    world.end_of("backup").await;
+    let ended = world.object(OPERATION, "backup").unwrap();
+    cancel(world, "backup").await;
+    ended
+}
+
+async fn take(world: &World) -> Value {
+    let ended = run(world, json!({"etcdSnapshot": {}})).await;
+    assert_eq!(ended["status"]["phase"], "Complete");
+    ended["status"]["backup"].clone()
+}
+
+/// Takes two backups, of which pruning would delete one.
+async fn make_prunable(world: &World) {
+    take(world).await;
+    take(world).await;
+    world.edit_cluster(json!({"backup": {"keep": 1}}));
+}
+
+async fn backed_up(world: &World, state: &str, reason: &str) {
+    condition(world, CLUSTER, "demo", ["BackedUp", state, reason], "").await;
+}
+
+async fn assert_fails(world: &World, reason: &str) {
+    let before = world.bucket.keys();
+    assert_eq!(
+        run(world, json!({"etcdSnapshot": {}}))
+            .await
+            .reason("Failed"),
+        reason
+    );
+    assert_eq!(world.bucket.keys(), before);
+    backed_up(world, "False", reason).await;
+}
+
+#[test]
+fn a_truncated_or_damaged_snapshot_fails_at_backup_time() {
+    without_workers(async |world| {
+        make_prunable(world).await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for machine in world.sim.nodes() {
+            machine.replace_snapshot(Some(file.path().to_owned()));
+        }
+        let mut database = std::fs::read(SNAPSHOT).unwrap();
+        database.truncate(database.len() - 32);
+        std::fs::write(&file, &database[..database.len() / 2]).unwrap();
+        assert_fails(world, "SnapshotFailed").await;
+        assert!(world.snapshots() > 2 + 3, "no retry");
+
+        // Zero the root page. etcd would still send a valid hash.
+        let field =
+            |at: usize| u32::from_le_bytes(database[at..at + 4].try_into().unwrap()) as usize;
+        let (page_size, root) = (field(24), field(32));
+        database[root * page_size..][..page_size].fill(0);
+        database.extend(Sha256::digest(&database));
+        std::fs::write(&file, database).unwrap();
+        assert_fails(world, "DatabaseDamaged").await;
+        assert!(!world.events("DatabaseDamaged").is_empty());
+
+        // The leader is the last choice.
+        let leader = etcd_leader(world).await;
+        world
+            .machine(&leader)
+            .replace_snapshot(Some(SNAPSHOT.into()));
+        assert_eq!(take(world).await["machine"], leader);
+        assert_eq!(world.bucket.keys().len(), 2);
+    });
+}
+
+#[test]
+fn a_faulty_bucket_or_secret_fails_the_backup() {
+    on_workers(0, async |world| {
+        make_prunable(world).await;
+        world.bucket.set_fault(Some(BucketFault::Corrupt));
+        assert_fails(world, "ReadBackFailed").await;
+        let snapshots = world.snapshots();
+        world.bucket.set_fault(Some(BucketFault::Unreachable));
+        assert_fails(world, "BucketUnavailable").await;
+        assert_eq!(world.snapshots(), snapshots);
+        world
+            .bucket
+            .set_fault(Some(BucketFault::Refuse(Method::DELETE, 403)));
+        take(world).await;
+        backed_up(world, "True", "PruneFailed").await;
+        world.edit(SECRET, "backup", json!({"metadata": {"labels": null}}));
+        prints(
+            world,
+            "kubectl ichor backup create -w",
+            1,
+            &[names::CREDENTIALS],
+        )
+        .await;
+        backed_up(world, "False", "BackupCredentialsInvalid").await;
+    });
+}
+
+#[test]
+fn a_failed_upload_is_retried_before_the_next_scheduled_time() {
+    on_workers(0, async |world| {
+        world
+            .bucket
+            .set_fault(Some(BucketFault::Refuse(Method::PUT, 503)));
+        world.edit_cluster(json!({"backup": {"schedule": YEARLY}}));
+        backed_up(world, "False", "UploadFailed").await;
+        let due = || {
+            text(&world.cluster()["status"]["backup"]["dueAt"])
+                .parse::<jiff::Timestamp>()
+                .unwrap()
+        };
+        assert!(due() <= clock::now());
+        world.bucket.set_fault(None);
+        backed_up(world, "True", "Verified").await;
+        assert!(due() > clock::now());
+        assert_eq!(world.bucket.keys().len(), 2);
+    });
+}
+
+#[test]
+fn an_operation_cannot_choose_a_destination_or_restore() {
+    on_workers(0, async |world| {
+        let place = json!({"s3": {"endpoint": "https://s3.invalid", "bucket": "backups", "key": "exported"}});
+        for (spec, replacement) in [
+            (
+                json!({"etcdSnapshot": {"destination": place}}),
+                "kubectl ichor backup create",
+            ),
+            (
+                json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": place}}),
+                "ichor-agent restore",
+            ),
+        ] {
+            let ended = run(world, spec).await;
+            assert_eq!(ended.reason("Failed"), "NotActedOn");
+            assert_mentions(text(&ended["status"]["message"]), &[replacement]);
+        }
+        world.edit_cluster(json!({"backup": null}));
+        world
+            .until(2, "the status is removed", || {
+                world.cluster()["status"]["backup"].is_null()
+            })
+            .await;
+        assert_eq!(
+            run(world, json!({"etcdSnapshot": {}}))
+                .await
+                .reason("Failed"),
+            "BackupNotConfigured"
+        );
+        assert_eq!(world.snapshots(), 0);
+    });
+}
+
+#[test]
+fn nothing_is_uploaded_to_a_destination_that_was_replaced_meanwhile() {
+    on_workers(0, async |world| {
+        backed_up(world, "Unknown", "NoBackup").await;
+        let earlier = world.bucket.requests();
+        world
+            .bucket
+            .set_fault(Some(BucketFault::Slow(Duration::from_secs(10))));
+        world.edit_cluster(json!({"backup": {"schedule": YEARLY, "s3": {"prefix": "replaced"}}}));
+        world
+            .until(2, "the agent lists the bucket", || {
+                world.bucket.requests() > earlier
+            })
+            .await;
+        world.edit_cluster(json!({"backup": {"s3": {"prefix": null}}}));
+        world.bucket.set_fault(None);
+        backed_up(world, "True", "Verified").await;
+        let keys = world.bucket.keys();
+        assert!(
+            keys.len() == 2 && keys.iter().all(|key| key.starts_with("demo/")),
+            "{keys:?}"
+        );
+    });
+}

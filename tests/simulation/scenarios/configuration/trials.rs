@@ -1,0 +1,112 @@
+//! Trials of the components on which the agent itself depends.
+
+use ichor_tests::sim::TalosVersion::V1_14;
+
+use super::{create, delete, having, until, until_unpatched};
+use crate::api::resources::{LEASE, MACHINE};
+use crate::api::{RequestFault, Stored};
+use crate::clock;
+use crate::scenarios::configuration::fixture::on_cluster;
+use crate::scenarios::steps::{assert_mentions, fail_requests, on_workers};
+use crate::world::Resumed::BySamePod;
+use crate::world::Topology::AllPurpose;
+use crate::world::World;
+
+const EVENT_TTL: &str = "cluster: {apiServer: {extraArgs: {event-ttl: 2h}}}";
+
+#[test]
+fn a_correct_api_server_flag_is_kept_at_the_first_attempt() {
+    on_workers(0, async |world| {
+        create(world, "flag", "cp-1", EVENT_TTL);
+        until(world, "flag", "Applied").await;
+        assert_eq!(world.trials(), ["cp-1"]);
+        assert_eq!(having(world, "event-ttl"), ["cp-1"]);
+    });
+}
+
+async fn is_reverted(world: &World, patch: &str) {
+    let before = world.machine("cp-1").config();
+    create(world, "wrong", "cp-1", patch);
+    until(world, "wrong", "Refused").await;
+    assert_eq!(world.machine("cp-1").active_config(), before);
+    clock::minutes(2).await;
+    delete(world, "wrong");
+    until_unpatched(world).await;
+    assert_eq!(world.trials(), ["cp-1"]);
+}
+
+#[test]
+fn a_misspelled_api_server_flag_is_reverted_and_not_retried() {
+    on_workers(0, async |world| {
+        is_reverted(world, &EVENT_TTL.replace("event", "no-such-event")).await;
+    });
+}
+
+#[test]
+fn a_patch_that_breaks_the_kubelet_is_reverted_before_its_trial_expires() {
+    on_workers(0, async |world| {
+        is_reverted(world, "machine: {kubelet: {extraArgs: {max-pod: '9'}}}").await;
+        let [_staged, trial, revert] = world.recorded_calls().try_into().unwrap();
+        assert!(revert.time < trial.time + ichor_agent::Settings::default().configuration_trial);
+        let [cause] = world.events("TrialReverted").try_into().unwrap();
+        assert_mentions(&cause, &["kubelet"]);
+        let is_reported = |m: &Stored| m.reason("ConfigApplied") == "Sending" && !m.is_ready();
+        assert!(world.versions(MACHINE).iter().any(is_reported));
+    });
+}
+
+#[test]
+fn a_failed_read_does_not_release_the_lock_during_a_trial() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        create(world, "flag", "cp-1", EVENT_TTL);
+        world.reach("after-Trial", "cp-1").await;
+        world.machine("cp-1").hold_api_server(true);
+        let transitions =
+            || world.object(LEASE, "ichor-demo").unwrap()["spec"]["leaseTransitions"].clone();
+        let before = transitions();
+        let failed = fail_requests(
+            world,
+            &["GET .*/talosconfigpatches.*none"],
+            RequestFault::Status(500),
+            2,
+        );
+        world
+            .until(2, "two reads have failed", || failed() == 2)
+            .await;
+        world.machine("cp-1").hold_api_server(false);
+        until(world, "flag", "Applied").await;
+        assert_eq!((transitions(), world.trials().len()), (before, 1));
+    });
+}
+
+/// Restarts the agents during a trial of `flag`, and again at `point` of the call that ends the trial.
+fn crashes_during_trial(flag: &str, point: &'static str, expected: &str) {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        let patch = format!("cluster: {{controllerManager: {{extraArgs: {{{flag}: '2'}}}}}}");
+        create(world, "flag", "cp-1", &patch);
+        world.reach("after-Trial", "cp-1").await;
+        world.stop_agents();
+        world.start_agents(BySamePod);
+        world.stop_at(point).await;
+        world.start_agents(BySamePod);
+        until(world, "flag", expected).await;
+        delete(world, "flag");
+        until_unpatched(world).await;
+        assert_eq!(world.trials(), ["cp-1"]);
+    });
+}
+
+#[test]
+fn a_healthy_trial_is_kept_across_agent_restarts() {
+    crashes_during_trial("v", "configure-after-call", "Applied");
+}
+
+#[test]
+fn a_trial_is_not_retried_when_the_agent_dies_after_reverting_it() {
+    crashes_during_trial("no-such-flag", "configure-after-call", "Refused");
+}
+
+#[test]
+fn a_trial_is_not_retried_when_the_agent_dies_before_reverting_it() {
+    crashes_during_trial("no-such-flag", "configure-after-intent", "Refused");
+}

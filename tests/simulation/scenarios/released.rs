@@ -1,0 +1,123 @@
+//! An upgrade of Ichor starts no work that a release left paused, waiting or blocked.
+//!
+//! Each file in `tests/releases/*/clusters` holds a whole cluster, and the calls that the release's
+//! own agent made when it continued from that file. The current agent must make the same calls.
+
+mod situations;
+
+use std::path::PathBuf;
+
+use ichor_agent::Settings;
+use ichor_tests::sim::SimOptions;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::situations::Situation;
+use super::configuration::fixture::on_cluster;
+use crate::clock;
+use crate::clock::simulate;
+use crate::world::{SavedWorld, World};
+
+/// The releases that have such files. `ICHOR_CAPTURE` writes the missing files of the last one.
+const RELEASES: [&str; 1] = ["e004a3ce"];
+
+#[derive(Serialize, Deserialize)]
+struct Fixture {
+    calls: Calls,
+    cluster: Value,
+}
+
+/// The calls that changed a machine in each period, sorted.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Calls {
+    untouched: Vec<String>,
+    without_the_cause: Vec<String>,
+    after_the_command: Vec<String>,
+}
+
+fn check(situation: Situation, name: &str) {
+    let path = |release| -> PathBuf {
+        ichor_tests::assets::workspace_root()
+            .join(format!("tests/releases/{release}/clusters/{name}.json"))
+    };
+    let [.., newest] = RELEASES.map(path);
+    if std::env::var_os("ICHOR_CAPTURE").is_some() && !newest.exists() {
+        let cluster = capture(situation);
+        let fixture = json!(Fixture {
+            calls: replay(situation, &cluster),
+            cluster
+        });
+        // One line for each object.
+        let content = fixture
+            .to_string()
+            .replace(r#",{"apiVersion""#, ",\n{\"apiVersion\"");
+        std::fs::write(
+            newest,
+            content.replacen(r#","cluster":"#, ",\n\"cluster\":", 1) + "\n",
+        )
+        .unwrap();
+    }
+    for file in RELEASES.map(path) {
+        let fixture: Fixture = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        assert_eq!(replay(situation, &fixture.cluster), fixture.calls);
+    }
+}
+
+fn capture(situation: Situation) -> Value {
+    let (topology, workers, version) = situation.cluster();
+    let mut saved = Value::Null;
+    on_cluster(topology, workers, version, async |world| {
+        situation.set_fault(world, true).await;
+        Box::pin(situation.arrange(world)).await;
+        saved = json!(world.save().await);
+    });
+    saved
+}
+
+fn replay(situation: Situation, cluster: &Value) -> Calls {
+    let (topology, workers, version) = situation.cluster();
+    let change = |options: &mut SimOptions, _: &mut Settings| {
+        (options.workers, options.version, options.spare) = (workers, version, false);
+        options.named.clear();
+    };
+    simulate(async || {
+        let report = super::Report(World::without_objects(topology, change).await);
+        let world = &report.0;
+        situation.set_fault(world, true).await;
+        world.load(SavedWorld::deserialize(cluster).unwrap()).await;
+        let untouched = calls_until_idle(world, async {}).await;
+        assert!(world.leader().is_some());
+        let without_the_cause = calls_until_idle(world, situation.end_cause(world)).await;
+        let after_the_command = calls_until_idle(world, situation.command(world)).await;
+        assert_eq!(world.violations(), []);
+        let calls = Calls {
+            untouched,
+            without_the_cause,
+            after_the_command,
+        };
+        assert!(
+            calls.untouched.is_empty() && !world.recorded_calls().is_empty(),
+            "the work must wait, and then continue: {calls:?}"
+        );
+        calls
+    })
+}
+
+async fn calls_until_idle(world: &World, action: impl Future<Output = ()>) -> Vec<String> {
+    let earlier = world.recorded_calls().len();
+    Box::pin(action).await;
+    loop {
+        let seen = world.recorded_calls().len();
+        // Longer than the lock's Lease, and than a trial.
+        clock::minutes(7).await;
+        if world.recorded_calls().len() == seen {
+            break;
+        }
+    }
+    let mut calls: Vec<_> = world.recorded_calls()[earlier..]
+        .iter()
+        .map(|call| format!("{} of {}", call.method, call.node))
+        .collect();
+    calls.sort();
+    calls
+}

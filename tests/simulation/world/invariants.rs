@@ -1,0 +1,71 @@
+//! The properties that hold in every simulation. Each has a test that violates it.
+
+mod tests;
+
+use std::fmt;
+
+macro_rules! invariants {
+    ($($name:ident, $test:ident: $violation:literal;)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Invariant {
+            $($name,)+
+        }
+
+        impl Invariant {
+            fn violation(self) -> &'static str {
+                match self {
+                    $(Self::$name => $violation,)+
+                }
+            }
+        }
+
+        $(#[test]
+        fn $test() {
+            tests::assert_fires(Invariant::$name);
+        })+
+    };
+}
+
+invariants! {
+    NoCallWhileObserving, no_call_while_observing_fires: "a machine was changed while Observing is True";
+    NoNodeChangeWhileObserving, no_node_change_while_observing_fires: "a Node was changed while Observing is True";
+    NoCordonWhenObserving, no_cordon_when_observing_fires: "Observing became True while a Node is cordoned";
+    NoOpenStepWhenObserving, no_open_step_when_observing_fires: "Observing became True during a trial or an installation";
+    ObservingBegins, observing_begins_fires: "Observing never becomes True";
+    NoNewWorkInObserveMode, no_new_work_in_observe_mode_fires: "new work begins in Observe mode";
+    NoQueueInObserveMode, no_queue_in_observe_mode_fires: "a request stays queued in Observe mode";
+    OncePerBoot, once_per_boot_fires: "a call was sent twice in one boot";
+    RebootIsUseful, reboot_is_useful_fires: "a reboot achieves nothing";
+    RemovalIsRequested, removal_is_requested_fires: "a machine that nobody removes was wiped or left etcd";
+    MemberRemovalIsRequested, member_removal_is_requested_fires: "an etcd member was removed although nobody removes a machine";
+    MaxUnavailable, max_unavailable_fires: "more workers are disrupted than maxUnavailable allows";
+    OneControlPlane, one_control_plane_fires: "two control planes are disrupted";
+    ControlPlaneAlone, control_plane_alone_fires: "a control plane is disrupted together with a worker";
+    LastApiServer, last_api_server_fires: "the last API server is disrupted";
+    Quorum, quorum_fires: "etcd's quorum is broken";
+    VersionSkew, version_skew_fires: "the Kubernetes components exceed the supported version skew";
+    BackupFirst, backup_first_fires: "a control plane gets a new minor version without a backup";
+    TalosSuccess, talos_success_fires: "an upgraded machine does not run its target";
+    KubernetesSuccess, kubernetes_success_fires: "an upgraded Kubernetes component does not have its target";
+    RebootSuccess, reboot_success_fires: "a rebooted machine is still in the same boot";
+    NoSecret, no_secret_fires: "a secret is disclosed";
+    StatusIsCurrent, status_is_current_fires: "the status of a settled cluster is stale";
+    WhyReportsStuckWork, why_reports_stuck_work_fires: "why exits with 0 while work is stuck";
+    AdviceResolves, advice_resolves_fires: "the advice of why does not resolve the problem";
+    AdviceSparesHealthyMachines, advice_spares_healthy_machines_fires: "why advises skipping or removing a healthy machine";
+    AdviceIsAccepted, advice_is_accepted_fires: "the command that why prints is refused";
+    TransientNeedsNoCommand, transient_needs_no_command_fires: "a transient fault needs a command";
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct Violation {
+    pub invariant: Invariant,
+    /// The machine, call or reason that is concerned.
+    pub detail: String,
+}
+
+impl fmt::Debug for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.invariant.violation(), self.detail)
+    }
+}

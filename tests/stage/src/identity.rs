@@ -1,0 +1,3 @@
+//! Helpers for the tests of unexpected machines and invalid objects.
+
+pub mod objects;

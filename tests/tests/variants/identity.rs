@@ -1,0 +1,4 @@
+//! Tests unexpected machines and manually edited objects.
+
+mod objects;
+mod who;
