@@ -5,10 +5,12 @@ SHELL := bash
 CARGO ?= cargo
 # Runs only the tests whose names contain this text: make e2e FILTER=reboot::
 FILTER ?=
-# Options for the test harness: make e2e TEST_FLAGS=--include-ignored
+# Options for the test harness: make e2e TEST_FLAGS=--nocapture
 TEST_FLAGS ?=
+# The shards to run, instead of all: make proof SHARDS='backups manual'
+SHARDS ?=
 
-.PHONY: help test fmt lint deny programs unit sim simulation e2e extended demo proof bench crds generate control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs build unit sim simulation e2e variants extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
@@ -16,6 +18,7 @@ help:
 	@echo "make demo          Replace a control plane, override Git and upgrade, in a local test cluster"
 	@echo "make test          Run formatting checks, lints, unit tests and the main end-to-end tests"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
+	@echo "make proof-status  List the shards of make proof, and which have passed on this tree"
 	@echo "make deny          Check security advisories and licenses (requires cargo-deny)"
 	@echo "make cluster-test  Test Ichor as pods in a real Talos cluster (as root)"
 	@echo "make cluster       Start that cluster for manual use (as root)"
@@ -30,13 +33,14 @@ help:
 control-plane:
 	@tests/go/build.sh control-plane > /dev/null
 
-# What `make proof` needs beyond that; what is missing for it is named.
+# Builds Gitea, Argo CD and Flux.
 gitops:
 	@command -v redis-server > /dev/null || { echo "error: redis-server is not installed: Argo CD keeps its cache in Redis"; exit 1; }
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
 	@for part in gitea argocd flux; do tests/go/build-gitops.sh $$part > /dev/null || exit 1; done
 
-test: fmt lint unit sim simulation e2e
+test:
+	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit sim simulation e2e
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -53,22 +57,27 @@ deny:
 
 # Always select the whole workspace. For a subset, cargo resolves different features and
 # builds the dependencies again.
-PROGRAMS := $(CARGO) build --workspace --locked --bins
+PROGRAMS := $(CARGO) build --workspace --locked --bin ichor-agent --bin kubectl-ichor
 TESTS := $(CARGO) test --workspace --locked
-CRATE_TESTS := $(filter-out tests/%,$(wildcard $(foreach dir,* crates/*,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
-UNIT := --lib --bins $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
-PREBUILT := $(CURDIR)/target/debug/prebuilt
-WITH_PROGRAMS := ICHOR_AGENT="$(PREBUILT)/ichor-agent" KUBECTL_ICHOR="$(PREBUILT)/kubectl-ichor"
+# Binaries named *_proof belong to `make proof`.
+CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
+UNIT := --lib --bins --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+WITH_PROGRAMS := ICHOR_AGENT="$(CURDIR)/target/debug/ichor-agent" KUBECTL_ICHOR="$(CURDIR)/target/debug/kubectl-ichor"
 TIMES := $(CURDIR)/target/e2e-times.txt
+STARTS := $(CURDIR)/target/e2e-beds.txt
 
 # Fails if no test ran, and hides the harness's warning about tests that are queued for a bed.
 REPORT := 2>&1 | .ci/test-report.sh
 
-# Tests use their own links to the programs, because one test rebuilds the agent with other features.
 # Naming a test selects the tests' features, so that the workspace is not compiled twice.
 programs: control-plane
-	$(PROGRAMS) --test e2e
-	@mkdir -p "$(PREBUILT)" && ln -f target/debug/{ichor-agent,kubectl-ichor} "$(PREBUILT)"
+	@for program in conformance etcdutl; do tests/go/build.sh $$program > /dev/null || exit 1; done
+	$(PROGRAMS) --test crds
+
+# Compiles all tiers together, which keeps every core busy.
+build:
+	$(TESTS) --no-run $(UNIT) --test sim --test simulation --test e2e
+	@$(MAKE) --no-print-directory programs
 
 unit:
 	$(TESTS) --no-fail-fast $(UNIT) -- $(FILTER) $(TEST_FLAGS) $(REPORT)
@@ -79,52 +88,42 @@ sim: control-plane
 	$(TESTS) --test sim -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
 # The agent in virtual time. To run one case: make simulation CASE=NAME
-# The long tests are worth the time of an optimized build.
 simulation: control-plane
-	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation $(if $(findstring ignored,$(TEST_FLAGS)),--profile simulation) \
-		-- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+
+# These settings trade memory for less garbage collection in the API servers and kubectl.
+e2e variants proof: export GOGC := 400
+e2e variants proof: export GOMEMLIMIT := 800MiB
 
 # Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
-# The Go settings trade memory for less garbage collection in the API servers and kubectl.
-e2e: export GOGC := 400
-e2e: export GOMEMLIMIT := 800MiB
-e2e: programs
-	@tests/go/build.sh etcdutl > /dev/null
-	@rm -f "$(TIMES)"; touch "$(TIMES)"
-	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" $(TESTS) --test e2e -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
+e2e variants: programs
+	@: > "$(TIMES)"; : > "$(STARTS)"
+	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" ICHOR_BED_STARTS="$(STARTS)" \
+		$(TESTS) --test $@ -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	@echo "Slowest tests (see $(TIMES)):"; sort -rn "$(TIMES)" | sed -n 1,5p
+	@[ $@ != e2e ] || [ "$$(wc -l < "$(STARTS)")" -le 4 ] || { cat "$(STARTS)"; \
+		echo "error: these tests started more than four clusters. Use one from tests/tests/e2e/beds.rs"; exit 1; }
 
 # tests/cluster.mk runs the tests that need real Talos nodes.
-EXTENDED := $(WITH_PROGRAMS) $(TESTS) --test extended -- --include-ignored --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
+EXTENDED := $(WITH_PROGRAMS) $(TESTS) --test extended -- --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
 extended: programs gitops
 	$(EXTENDED) $(FILTER) $(REPORT)
 
 demo: control-plane
-	$(PROGRAMS)
+	$(PROGRAMS) --bin demo --bin playground
 	target/debug/demo
 
-# Runs one tier at a time and continues after a failure. Logs are in target/proof.
-PROOF_TIERS ?= unit sim simulation e2e extended real-talos cluster-test
 proof:
-	@rm -rf target/proof; mkdir -p target/proof; failed=; \
-	for tier in $(PROOF_TIERS); do \
-		ICHOR_BEDS=$${ICHOR_BEDS:-2} $(MAKE) --no-print-directory $$tier TEST_FLAGS='--ignored --show-output' 2>&1 \
-			| tee target/proof/$$tier.log || failed+=" $$tier"; \
-	done; \
-	echo; grep -h '^proof: ' $(PROOF_TIERS:%=target/proof/%.log); \
-	[ -z "$$failed" ] || { echo "error: these tiers failed:$$failed"; exit 1; }
+	@CARGO="$(CARGO)" tests/proof/run.sh run $(SHARDS)
 
-# Runs one ignored test in a process of its own: make proof-NAME
-PROOF_OF := --tests
-proof-%:
-	@mkdir -p target/proof
-	$(TESTS) $(PROOF_OF) -- --ignored --nocapture --test-threads=1 $* $(REPORT) | tee target/proof/$*.log
+proof-status:
+	@tests/proof/run.sh status
 
 include tests/cluster.mk
 
-# Against the very programs that ship: without fail points, optimised.
+# Measures release builds, which have no fail points.
 bench: control-plane
-	$(CARGO) build --release --locked -p ichor-agent -p kubectl-ichor -p ichor-tests --no-default-features \
+	$(CARGO) build --release --locked -p ichor-agent -p kubectl-ichor -p ichor-bench \
 		--bin ichor-agent --bin kubectl-ichor --bin bench
 	ICHOR_AGENT=$(CURDIR)/target/release/ichor-agent KUBECTL_ICHOR=$(CURDIR)/target/release/kubectl-ichor \
 		target/release/bench all

@@ -1,6 +1,6 @@
 # The tests that run real Talos nodes. They need root, and keep their logs in target/lab.
 
-.PHONY: lab lab-release cluster cluster-test real-talos real-talos-metal
+.PHONY: lab lab-talos lab-release cluster cluster-test real-talos real-talos-metal
 
 # The most clusters that `make cluster-test` runs at a time. The number of cores also limits them.
 CLUSTER_JOBS ?= 16
@@ -12,38 +12,34 @@ CLUSTER_NODES ?= 3
 CLUSTER_FLAGS ?=
 
 LAB := $(CURDIR)/target/lab
-LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test extended -- --ignored --nocapture --test-threads=1
-WITH_CLUSTER := ICHOR_RELEASE="$(LAB)/release" ICHOR_ADDONS="$$(tests/go/build-addons.sh)" \
-	ICHOR_KUBERNETES="$$(tests/go/build-cluster.sh)" ICHOR_PREVIOUS_KUBERNETES="$$(tests/go/build-cluster.sh 1.33.4)" \
-	ICHOR_PREVIOUS_TALOS="$$(tests/go/build-talos-release.sh 1.13)"
+LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test extended -- --nocapture --test-threads=1
+WITH_CLUSTER := source tests/go/cluster-env.sh &&
 
 # Checks the host before anything is built.
 lab:
 	@tests/go/talos/enter.sh
 
-lab-release: lab
-	@tests/go/build-cluster.sh > /dev/null
-	@tests/go/build-cluster.sh 1.33.4 > /dev/null
+# `make lint` skips the packages that import Talos or CoreDNS, because it would have to compile them.
+lab-talos: lab
 	@tests/go/build-talos.sh > /dev/null
-	@tests/go/build-talos-release.sh 1.13 > /dev/null
-	@tests/go/build-addons.sh > /dev/null
-	$(PROGRAMS) --test extended
+	cd tests/go/talos && CGO_ENABLED=0 go vet -trimpath -tags tcell_minimal,grpcnotrace ./lab ./talosctl
+
+lab-release: lab-talos
+	$(WITH_CLUSTER) cd tests/go/addons && CGO_ENABLED=0 go vet -trimpath ./coredns
+	$(PROGRAMS) --bin cluster --test extended
 	PATH="$$(tests/go/build-cluster.sh)/bin:$$PATH" tests/go/talos/release.sh "$(LAB)/release" $(CLUSTER_IMAGE)
 
 cluster: lab-release
 	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
 
 cluster-test: lab-release
-	$(WITH_CLUSTER) $(TESTS) --test extended -- --ignored --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
+	$(WITH_CLUSTER) $(TESTS) --test extended -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
-# `make lint` skips the packages that import Talos or CoreDNS, because it would have to compile them.
-real-talos: lab programs
-	cd tests/go/talos && CGO_ENABLED=0 go vet -trimpath -tags tcell_minimal,grpcnotrace ./lab ./talosctl
-	cd tests/go/addons && CGO_ENABLED=0 go vet -trimpath ./coredns
+real-talos: lab-talos programs
 	$(LAB_TESTS) real_talos::$(FILTER) --skip real_talos::metal:: $(REPORT)
 
-# A machine in an emulator, which can also reboot and wipe itself. Not part of `make proof`.
+# A machine in an emulator, which can also reboot and wipe itself.
 real-talos-metal: lab programs
 	image=$$(tests/go/build-talos-metal.sh) && installers=$$(tests/go/build-talos-installers.sh) && \
 		ICHOR_TALOS_METAL=$$image ICHOR_TALOS_INSTALLERS=$$installers $(LAB_TESTS) real_talos::metal::$(FILTER) $(REPORT)

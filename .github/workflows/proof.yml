@@ -9,13 +9,26 @@ permissions:
   contents: read
 
 jobs:
+  shards:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(tests/proof/run.sh names | jq -Rnc '[inputs]')" >> "$GITHUB_OUTPUT"
+
   proof:
+    needs: shards
     strategy:
       fail-fast: false
       matrix:
-        tiers: [unit sim, simulation, e2e, extended, real-talos cluster-test]
+        shard: ${{ fromJSON(needs.shards.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 350
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -29,18 +42,22 @@ jobs:
           save-if: false
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
-          path: ~/.cache/ichor
-          key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**', 'tests/releases/*/schemas.json') }}
+          # A scheduled run repeats every shard, so the results are not cached.
+          path: |
+            ~/.cache/ichor/*
+            !~/.cache/ichor/proof
+          key: proof-programs-${{ matrix.shard }}-${{ hashFiles('tests/go/**', 'tests/releases/*/schemas.json') }}
       - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
+      - if: startsWith(matrix.shard, 'qemu')
+        run: sudo apt-get install --yes mtools ovmf qemu-system-x86 systemd-boot-efi
       - name: Install micromamba, which fetches Garage, and Kubernetes for the real cluster
-        if: contains(matrix.tiers, 'cluster-test') || contains(matrix.tiers, 'extended')
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
       # The image and Talos tests create namespaces, which requires root.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make proof "PROOF_TIERS=$TIERS"
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make proof "SHARDS=$SHARD"
         env:
-          TIERS: ${{ matrix.tiers }}
+          SHARD: ${{ matrix.shard }}
           ICHOR_BEDS: 4
       - name: Make the caches and logs readable
         if: always()
@@ -48,8 +65,8 @@ jobs:
       - if: always()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: proof-logs-${{ strategy.job-index }}
+          name: proof-logs-${{ matrix.shard }}
           path: |
-            target/proof
+            ~/.cache/ichor/proof
             target/lab/cluster-*
             target/lab/real_talos-*
