@@ -13,8 +13,8 @@ use crate::api::text;
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::configuration::fixture::status;
-use crate::scenarios::steps::{assert_unchanged, prints};
-use crate::world::workload;
+use crate::scenarios::steps::{assert_unchanged, pods_of, prints};
+use crate::world::{World, workload};
 
 #[test]
 fn drain_timeout_releases_the_lock_keeps_the_cordon_and_resumes_when_unblocked() {
@@ -58,13 +58,37 @@ fn bare_pod_blocks_a_removal_until_deleted() {
     });
 }
 
+async fn pin_workload(world: &World) {
+    let mut pinned = workload("pinned", Some(1));
+    pinned["spec"]["template"]["spec"]["nodeName"] = "worker-1".into();
+    world.api.create(DEPLOYMENT, "default", pinned);
+    clock::seconds(5).await;
+}
+
+#[test]
+fn a_pinned_pod_that_returns_after_the_cordon_does_not_block_the_drain() {
+    removal(1, async |world| {
+        pin_workload(world).await;
+        let first = pods_of(world, "pinned").remove(0);
+        remove(world, "worker-1");
+        world.reach("call-Reset", "worker-1").await;
+        assert!(world.object(POD, first.name()).is_none());
+        assert!(!pods_of(world, "pinned").is_empty());
+        world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+/// Without managed fields, the agent cannot tell which pods were created after the cordon.
 #[test]
 fn workload_pinned_to_the_node_is_reported_as_returning() {
     removal(1, async |world| {
-        let mut pinned = workload("pinned", Some(1));
-        pinned["spec"]["template"]["spec"]["nodeName"] = "worker-1".into();
-        world.api.create(DEPLOYMENT, "default", pinned);
-        clock::seconds(5).await;
+        pin_workload(world).await;
+        world.edit(NODE, "worker-1", json!({"spec": {"unschedulable": true}}));
+        world.edit(
+            NODE,
+            "worker-1",
+            json!({"metadata": {"managedFields": null}}),
+        );
         remove(world, "worker-1");
         let message =
             || text(&machine(world, "worker-1").condition("Removal")["message"]).to_owned();
