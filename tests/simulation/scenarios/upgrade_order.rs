@@ -10,7 +10,7 @@ use super::closed_window;
 use super::configuration::fixture::{on_cluster, until_current};
 use super::operations::rebooted;
 use super::steps::{changes, prints, voters};
-use crate::api::resources::{CLUSTER, OPERATION, PATCH};
+use crate::api::resources::{BUDGET, CLUSTER, OPERATION, PATCH};
 use crate::api::{items, text};
 use crate::clock;
 use crate::world::Topology::{AllPurpose, Single};
@@ -96,6 +96,13 @@ fn one_change_upgrades_talos_then_kubernetes_and_then_reboots_for_patches() {
                 ]
             );
             assert_backups_came_first(world);
+            if topology == AllPurpose {
+                let budgets = world.versions(BUDGET);
+                let healthy = budgets
+                    .iter()
+                    .filter_map(|budget| budget["status"]["currentHealthy"].as_u64());
+                assert_eq!(healthy.skip_while(|count| *count < 3).min(), Some(2));
+            }
             prints(world, "kubectl ichor history", 0, &["v1.14.1", "v1.37.0"]).await;
         });
     }

@@ -158,7 +158,12 @@ fn local_data_is_reported_and_wiped_only_once_its_loss_is_accepted() {
             json!({"spec": {"volumes": volumes}}),
         )
         .await;
-        let named = ["local-data", "default/stored", "pod db-0"];
+        let named = [
+            "local-data",
+            "default/stored",
+            "PersistentVolume stored",
+            "pod db-0",
+        ];
         prints(
             world,
             "kubectl ichor plan remove worker-1 -o wide",
