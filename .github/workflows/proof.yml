@@ -59,6 +59,8 @@ jobs:
         env:
           SHARD: ${{ matrix.shard }}
           ICHOR_BEDS: 4
+          # After a failed download, an older Kubernetes would stay in the cache.
+          ICHOR_EXACT_KUBERNETES: 1
       - name: Make the caches and logs readable
         if: always()
         run: sudo chown --recursive "$USER" ~/.cache target

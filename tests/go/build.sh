@@ -66,6 +66,7 @@ release() {
 conda_forge() {
   local dir=$1 version=1.34.3 program
   command -v micromamba >/dev/null || return 1
+  [ -z "${ICHOR_EXACT_KUBERNETES:-}" ] || return 1
   say "downloading Kubernetes $version from conda-forge ..."
   rm -rf "$dir/conda"
   micromamba create -q -y -p "$dir/conda" --override-channels -c conda-forge --no-deps \

@@ -77,6 +77,8 @@ check_coverage() {
 # Runs the rows of a shard, and writes the seconds that its tests took to the file SHARD.seconds.
 execute() {
   local needs binary pattern variables selected flags started seconds=0 code=0
+  # With one of these, a shard would pass after it ran only a part, or rewrote its expected results.
+  unset ICHOR_CASE ICHOR_CASES ICHOR_SEED ICHOR_PAGE ICHOR_PART ICHOR_CAPTURE UPDATE
   while read -r _ needs binary pattern variables <&3; do
     prepare "$needs"
     check_coverage "$binary"
