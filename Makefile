@@ -95,6 +95,8 @@ simulation: control-plane
 e2e variants proof: export GOGC := 400
 e2e variants proof: export GOMEMLIMIT := 800MiB
 
+e2e: export ICHOR_BEDS ?= 4
+
 # Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
 e2e variants: programs
 	@: > "$(TIMES)"; : > "$(STARTS)"

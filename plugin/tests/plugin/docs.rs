@@ -59,6 +59,12 @@ fn every_documented_command_is_tested_or_exempt() {
     let tests = TYPING.map(read).concat();
     let tests = tests.split_whitespace().collect::<Vec<_>>().join(" ");
     let makefile = read("Makefile") + &read("tests/cluster.mk");
+    let targets: BTreeSet<&str> = makefile
+        .lines()
+        .filter(|line| line.starts_with(char::is_lowercase))
+        .filter_map(|line| line.split_once(':'))
+        .flat_map(|(names, _)| names.split(' '))
+        .collect();
     let mut named: BTreeSet<&str> = BTreeSet::new();
     for page in pages::pages() {
         let name = page.strip_prefix(pages::root()).unwrap().display();
@@ -77,7 +83,7 @@ fn every_documented_command_is_tested_or_exempt() {
                     .iter()
                     .any(|(path, under)| page.ends_with(path) && heading.starts_with(under))
                 || command.starts_with("kubectl ichor")
-                || target.is_some_and(|target| makefile.contains(&format!("\n{target}:")))
+                || target.is_some_and(|target| targets.contains(target))
                 || tests.contains(&format!(r#""{name}", "{heading}""#));
             assert!(known, "{name}, {heading}: no test types {command}");
         }

@@ -199,6 +199,14 @@ fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
     });
 }
 
+/// By default, the agent waits for minutes before it reverts the last patches of a cluster.
+async fn delete_patches(stage: &ichor_stage::Stage, [first, second]: [&str; 2]) {
+    stage
+        .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
+        .await;
+    kubectl(stage, &["delete", "tcp", first, second]).await;
+}
+
 #[test]
 fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
     on_stage(&beds::SEPARATE_ETCD, async |stage| {
@@ -277,7 +285,7 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
             .await;
         patches::until(stage, "vpn", "Applied").await;
         patches::until(stage, "tuning", "Applied").await;
-        kubectl(stage, &["delete", "tcp", "tuning", "vpn"]).await;
+        delete_patches(stage, ["tuning", "vpn"]).await;
         until_unpatched(stage, "worker-1").await;
         let parsed = |text: &str| serde_saphyr::from_multiple::<Value>(text).unwrap();
         assert_eq!(parsed(&node.config()), parsed(&own));
@@ -345,7 +353,7 @@ fn requests_that_either_release_declined_stay_inactive() {
         );
         patches::until(stage, "dormant", "NotActedOn").await;
         assert_eq!(stage.changing_calls(), ["ApplyConfiguration of worker-1"]);
-        kubectl(stage, &["delete", "tcp", "dormant", "later"]).await;
+        delete_patches(stage, ["dormant", "later"]).await;
         until_unpatched(stage, "worker-1").await;
     });
 }

@@ -1,4 +1,4 @@
-//! Tests against real third-party programs. Only `make proof` builds and runs them.
+//! Tests against real third-party programs. `make test` does not run them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 #![allow(

@@ -22,6 +22,7 @@ const WRAPPERS: &[(&str, &[&str])] = &[
         "ichor-talos",
         &[
             "ichor-agent",
+            "ichor-bench",
             "ichor-fake-talos",
             "ichor-simulation",
             "ichor-stage",
