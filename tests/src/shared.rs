@@ -55,7 +55,7 @@ impl SharedBed {
         }
     }
 
-    /// Declares a bed that starts anew for each test.
+    /// Declares a bed that is not shared: each test starts its own.
     pub const fn own(options: fn() -> BedOptions) -> Self {
         Self {
             is_private: true,
