@@ -106,7 +106,10 @@ pub const LIE_ABOUT_ETCD: &str = "ICHOR_LIE_ABOUT_ETCD";
 /// Whether [`LIE_ABOUT_ETCD`] is in effect, which it never is in a release.
 #[inline]
 pub fn lies_about_etcd() -> bool {
-    cfg!(feature = "enabled") && std::env::var_os(LIE_ABOUT_ETCD).is_some()
+    // A release build of the whole workspace has the feature, because the tests enable it.
+    cfg!(feature = "enabled")
+        && env!("PROFILE") == "debug"
+        && std::env::var_os(LIE_ABOUT_ETCD).is_some()
 }
 
 #[cfg(feature = "enabled")]

@@ -1,4 +1,4 @@
-//! Test-only feature that reports every etcd member as healthy. An end-to-end test uses it to show
+//! Test-only fault that reports every etcd member as healthy. An end-to-end test uses it to show
 //! that the cluster loses quorum without the live-etcd rule.
 
 use ichor_rules::etcd::{Health, LiveEtcd};
