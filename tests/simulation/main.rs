@@ -8,3 +8,7 @@ mod cases;
 mod clock;
 mod scenarios;
 mod world;
+
+/// The system's allocator would take an eighth of the run time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
