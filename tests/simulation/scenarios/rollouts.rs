@@ -1,5 +1,7 @@
 //! The order and the limits of rolling reboots.
 
+use std::collections::BTreeSet;
+
 use ichor_tests::sim::Fault;
 use serde_json::json;
 
@@ -11,11 +13,11 @@ use super::steps::{
     blocked, changes, cordoned, crash_agents, free, holder, on_workers, protect, unlocked,
     without_workers,
 };
-use crate::api::resources::OPERATION;
+use crate::api::resources::{OPERATION, POD};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::Resumed::BySamePod;
-use crate::world::World;
+use crate::world::{Topology, World};
 
 const WORKERS: [&str; 7] = [
     "worker-1", "worker-2", "worker-3", "worker-4", "worker-5", "worker-6", "worker-7",
@@ -177,5 +179,30 @@ fn the_cancellation_of_an_automatic_reboot_holds_until_it_is_resumed() {
         world.types("kubectl ichor resume tcl/demo").await;
         world.settle().await;
         assert_eq!(rebooted(world), ["cp-3"]);
+    });
+}
+
+#[test]
+fn a_budget_holds_while_two_workers_may_be_down() {
+    super::scenario(Topology::Dedicated, async |world| {
+        set_limit(world, 2);
+        let before = world.versions(POD).len();
+        world.create(
+            OPERATION,
+            "roll",
+            json!({"reboot": {"target": {"role": "worker"}}}),
+        );
+        until_complete(world, "roll").await;
+        assert_eq!(most_cordoned(world), 2);
+        let mut ready = BTreeSet::new();
+        let counts = world.versions(POD).into_iter().map(|pod| {
+            if pod.name().starts_with("db") && pod.is_ready() && !pod.is_deleted() {
+                ready.insert(pod.uid().to_owned());
+            } else {
+                ready.remove(pod.uid());
+            }
+            ready.len()
+        });
+        assert_eq!(counts.collect::<Vec<_>>()[before..].iter().min(), Some(&2));
     });
 }

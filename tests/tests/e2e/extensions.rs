@@ -94,6 +94,11 @@ async fn add_extension(playground: &Playground) {
         assert_eq!(system.kernel_args, [argument]);
         assert_eq!(system.extensions, ["iscsi-tools"]);
     }
+    let table = kubectl(playground, "get tcl").await;
+    let talos = sim.node("cp-1").unwrap().system().version;
+    for version in [talos.as_str(), ichor_stage::kubernetes_upgrade::OLD] {
+        assert!(table.contains(version), "{table}");
+    }
     let listed = kubectl(playground, "ichor extensions list").await;
     assert_eq!(
         listed.lines().nth(1),
