@@ -32,6 +32,8 @@ impl Bed {
         let home = self.home.path().display().to_string();
         let vars = [
             ("PATH", path),
+            // Garbage collection takes a third of a short run of kubectl.
+            ("GOGC", "off".to_owned()),
             ("HOME", home.clone()),
             ("TMPDIR", home),
             (

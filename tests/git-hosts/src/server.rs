@@ -153,9 +153,13 @@ pub fn certificates() -> Result<[String; 3], rcgen::Error> {
 pub fn git_config(folder: &Path, authority: &str, host: &str) -> std::io::Result<PathBuf> {
     let (pem, config) = (folder.join("git-authority.pem"), folder.join("gitconfig"));
     std::fs::write(&pem, authority)?;
+    // Without this empty directory, each Git command would parse all of the system's certificates.
+    let no_others = folder.join("git-other-authorities");
+    std::fs::create_dir_all(&no_others)?;
     let text = format!(
-        "[user]\n\tname = You\n\temail = you@example.com\n[include]\n\tpath = ~/.gitconfig\n[http \"https://{host}\"]\n\tsslCAInfo = {}\n[ichor]\n\thost = {host}\n",
-        pem.display()
+        "[user]\n\tname = You\n\temail = you@example.com\n[include]\n\tpath = ~/.gitconfig\n[http \"https://{host}\"]\n\tsslCAInfo = {}\n\tsslCAPath = {}\n[ichor]\n\thost = {host}\n",
+        pem.display(),
+        no_others.display()
     );
     std::fs::write(&config, text)?;
     Ok(config)

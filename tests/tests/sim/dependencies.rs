@@ -205,19 +205,15 @@ fn crate_dependencies_follow_the_layering() {
 /// Every crate reachable through the dependency kinds in `edges`, with its features.
 fn built(edges: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args([
-            "tree",
-            "--workspace",
-            "--locked",
-            "--prefix=none",
-            "--no-dedupe",
-        ])
+        .args(["tree", "--workspace", "--locked", "--prefix=none"])
         .args(["--format={p} {f}", "--edges", edges])
         .current_dir(ichor_tests::assets::workspace_root())
         .output()
         .expect("cargo tree runs");
     let text = String::from_utf8(output.stdout).expect("cargo tree prints text");
-    text.lines().map(str::to_owned).collect()
+    // The suffix marks a crate whose dependencies were already listed.
+    let crates = text.lines().map(|line| line.trim_end_matches(" (*)"));
+    crates.map(str::to_owned).collect()
 }
 
 #[test]

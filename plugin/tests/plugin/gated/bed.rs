@@ -363,6 +363,8 @@ impl Bed {
             ("KUBECONFIG", file.display().to_string()),
             ("PATH", format!("{}:{path}", ichor_git_hosts::kubectl())),
             ("HOME", folder.clone()),
+            // Garbage collection takes a third of a short run of kubectl.
+            ("GOGC", "off".to_owned()),
             (
                 "GIT_CONFIG_GLOBAL",
                 self.git.git_config().display().to_string(),
