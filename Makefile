@@ -80,7 +80,7 @@ build:
 	@$(MAKE) --no-print-directory programs
 
 unit:
-	$(TESTS) --no-fail-fast $(UNIT) -- $(FILTER) $(TEST_FLAGS) $(REPORT)
+	$(TESTS) --no-fail-fast $(UNIT) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	$(TESTS) --doc -- $(FILTER)
 
 sim: control-plane
@@ -98,9 +98,10 @@ e2e variants proof: export GOMEMLIMIT := 800MiB
 e2e: export ICHOR_BEDS ?= 4
 
 # Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
+# Among so many processes, the idle threads of a Go program only cost time.
 e2e variants: programs
 	@: > "$(TIMES)"; : > "$(STARTS)"
-	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" ICHOR_BED_STARTS="$(STARTS)" \
+	$(WITH_PROGRAMS) GOMAXPROCS=1 ICHOR_TEST_TIMES="$(TIMES)" ICHOR_BED_STARTS="$(STARTS)" \
 		$(TESTS) --test $@ -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	@echo "Slowest tests (see $(TIMES)):"; sort -rn "$(TIMES)" | sed -n 1,5p
 	@[ $@ != e2e ] || [ "$$(wc -l < "$(STARTS)")" -le 4 ] || { cat "$(STARTS)"; \

@@ -86,7 +86,8 @@ execute() {
     [ ${#selected[@]} -gt 0 ] || die "no test of $binary matches $pattern. Correct tests/proof/shards.txt"
     # These tests queue for a bed or for the lab, which limit how many run at a time.
     case $binary/$needs in
-    variants/* | */cluster) flags=(--test-threads=1000) ;;
+    variants/*) flags=(--test-threads=1000) variables+=" GOMAXPROCS=1" ;;
+    */cluster) flags=(--test-threads=1000) ;;
     extended/*) flags=(--test-threads=1) ;;
     *) flags=() ;;
     esac

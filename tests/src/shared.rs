@@ -29,7 +29,7 @@ thread_local! {
     static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
 }
 
-/// A bed that starts on first use, and stops when it is idle and another bed needs its slot.
+/// A bed that starts on first use, and stops when it is idle while another bed runs.
 pub struct SharedBed {
     options: fn() -> BedOptions,
     slow: bool,

@@ -473,10 +473,11 @@ impl EtcdService {
     /// Monitors a running process until it exits.
     async fn watch(&self, node: &Arc<Node>, process: Arc<Daemon>) {
         let started = Instant::now();
+        let mut pause = node.timings().etcd_check;
         loop {
             tokio::select! {
                 () = process.wait() => break,
-                () = sleep(node.timings().etcd_check) => self.check(node).await,
+                () = sleep(pause) => pause = self.check(node).await,
             }
         }
         let removed = process.was_removed();
@@ -490,9 +491,10 @@ impl EtcdService {
         self.set(State::Waiting, ENDED);
     }
 
-    async fn check(&self, node: &Arc<Node>) {
+    /// Runs one health check, and returns the time until the next.
+    async fn check(&self, node: &Arc<Node>) -> Duration {
         let Some(cluster) = node.cluster() else {
-            return;
+            return node.timings().etcd_check;
         };
         let url = node.client_url();
         let status = cluster.etcd.status(&url).await;
@@ -531,6 +533,11 @@ impl EtcdService {
             let _ = cluster.etcd.promote(&url, id).await;
         }
         node.touch();
+        if healthy && status.is_ok_and(|status| !status.learner) {
+            node.timings().etcd_recheck
+        } else {
+            node.timings().etcd_check
+        }
     }
 
     /// Removes this node's member, stops etcd and deletes its data. On failure, returns the

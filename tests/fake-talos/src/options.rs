@@ -51,6 +51,8 @@ pub struct Timings {
     pub leave_retry_for: Duration,
     /// The interval between etcd health checks, join attempts and promotion attempts (seconds).
     pub etcd_check: Duration,
+    /// Replaces `etcd_check` after a check has found a healthy voter (20 s).
+    pub etcd_recheck: Duration,
     /// Between a crash of etcd and its next start (5 s).
     pub etcd_restart: Duration,
     /// How long a preempting sequence waits for the previous one to stop (1 min).
@@ -69,6 +71,7 @@ impl Default for Timings {
             leave_retry: Duration::from_millis(500),
             leave_retry_for: Duration::from_mins(1),
             etcd_check: Duration::from_millis(250),
+            etcd_recheck: Duration::from_secs(1),
             etcd_restart: Duration::from_secs(1),
             takeover: Duration::from_secs(10),
             static_pod_restart: Duration::from_millis(1500),
@@ -170,6 +173,7 @@ impl SimOptions {
                 leave_retry: Duration::from_secs(10),
                 leave_retry_for: Duration::from_mins(5),
                 etcd_check: Duration::from_secs(5),
+                etcd_recheck: Duration::from_secs(5),
                 etcd_restart: Duration::from_secs(5),
                 takeover: Duration::from_mins(1),
                 static_pod_restart: Duration::from_secs(24),

@@ -145,8 +145,12 @@ impl<R> Lease<'_, R> {
 
 impl<R> Drop for Lease<'_, R> {
     fn drop(&mut self) {
-        let slot = &mut self.pool.state().slots[self.index];
-        slot.resource = self.resource.take();
+        let mut state = self.pool.state();
+        // An idle resource would slow the other slots down. Tests that run alone are not queued in advance.
+        let is_alone = state.slots.iter().filter(|slot| slot.leased).count() == 1;
+        let is_awaited = state.waiting(state.slots[self.index].group).count() > 0;
+        let slot = &mut state.slots[self.index];
+        slot.resource = self.resource.take_if(|_| is_alone || is_awaited);
         slot.leased = false;
         self.pool.changed.notify_all();
     }
@@ -180,6 +184,17 @@ mod tests {
         });
         let expected = [("f", 0), ("b", 0), ("c", 1), ("d", 1), ("a", 0), ("e", 1)];
         assert_eq!(order.into_inner().unwrap(), expected);
+    }
+
+    #[test]
+    fn an_idle_resource_is_kept_only_if_no_other_test_runs() {
+        let pool = Pool::new(2);
+        let lease = |id| pool.wait(&pool.enqueue(Some(group(id)), "a"));
+        lease(1).resource = Some(());
+        let (first, _second) = (lease(1), lease(2));
+        assert_eq!(first.resource, Some(()));
+        drop(first);
+        assert_eq!(lease(1).resource, None);
     }
 
     #[test]

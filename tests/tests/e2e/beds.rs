@@ -1,5 +1,7 @@
 //! The four clusters of `make test`. A test that needs another belongs in `variants`.
 
+use std::time::Duration;
+
 use ichor_tests::bed::{BedOptions, EtcdMode};
 use ichor_tests::controlplane::users::User;
 use ichor_tests::gitops::Manager;
@@ -45,10 +47,17 @@ fn managed_by(gitops: Manager) -> BedOptions {
     }
 }
 
-/// No step times out on a busy host.
+/// No step times out on a busy host, and polling leaves the CPU to the tests.
 fn patient() -> BedOptions {
     let mut options = ichor_stage::options();
+    options.kubelet.heartbeat = Duration::from_secs(3);
+    options.node_monitor_grace = Duration::from_secs(9);
+    options
+        .agent_args
+        .retain(|arg| !arg.starts_with("--wipe-poll"));
     let waits = [
+        "--observe-worker=4s",
+        "--wipe-poll=300ms",
         "--return-wait=5m",
         "--hold-after=20m",
         "--reset-not-started=5m",

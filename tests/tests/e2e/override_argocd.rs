@@ -13,6 +13,8 @@ mod holders;
 mod plugin;
 #[path = "overriding/policy.rs"]
 mod policy;
+#[path = "overriding/records.rs"]
+mod records;
 #[path = "overriding/stage.rs"]
 mod stage;
 #[path = "overriding/writes.rs"]

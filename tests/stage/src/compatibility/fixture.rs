@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use ichor_api::{TalosOperation, names};
 use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use jiff::Timestamp;
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, PostParams};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{
+    ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
+};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
@@ -186,6 +189,15 @@ pub async fn store(api: &Api<DynamicObject>, old: &Value) -> kube::Result<Dynami
 /// Starts the current agent in a new pod, as an upgrade does.
 pub async fn upgrade(stage: &Stage) {
     let agents = stage.bed.agents().unwrap();
+    agents.kill(None).await.unwrap();
+    // The new agent need not wait for the election Lease to expire. The cluster lock stays held.
+    let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE);
+    let released = Patch::Merge(json!({"spec": {"holderIdentity": null}}));
+    leases
+        .patch("ichor-agent", &PatchParams::default(), &released)
+        .await
+        .unwrap();
+
     agents.start_new_pods(None, SOON).await.unwrap();
     agents.wait_ready(1, SOON).await.unwrap();
 }
