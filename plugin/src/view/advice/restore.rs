@@ -1,7 +1,7 @@
 //! Advice after an etcd restore: held work, and machines that return with their old data.
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{RESTORED, RestoredReason};
+use ichor_api::conditions::{ClusterReason, READY, RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
@@ -62,6 +62,16 @@ impl Advisor<'_> {
     }
 
     pub(super) fn restored(&self) -> Advice {
+        let status = self.group.cluster.and_then(|c| c.status.as_ref());
+        let reason = |kind| Some(find_condition(&status?.conditions, kind)?.reason.as_str());
+        let hold = reason(RESTORED).and_then(RestoredReason::parse);
+        // Resuming would only skip the check for a restore: no work can run without credentials.
+        if hold == Some(RestoredReason::ControlPlanesUnreachable)
+            && reason(READY) == Some(ClusterReason::CredentialsInvalid.as_str())
+        {
+            return self.credentials();
+        }
+
         let mut steps: Vec<_> = self
             .group
             .held()
@@ -70,9 +80,7 @@ impl Advisor<'_> {
             .collect();
         // One step covers the configuration of all machines.
         steps.dedup();
-        let status = self.group.cluster.and_then(|c| c.status.as_ref());
-        let condition = status.and_then(|s| find_condition(&s.conditions, RESTORED));
-        let context = match condition.and_then(|c| RestoredReason::parse(&c.reason)) {
+        let context = match hold {
             Some(RestoredReason::ControlPlanesUnreachable) => {
                 "The held work continues automatically if the agent reaches the control planes and finds that etcd was not restored."
             }

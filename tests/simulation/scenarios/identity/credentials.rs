@@ -52,6 +52,9 @@ fn invalid_credentials_block_a_removal_and_report_the_cause() {
                 cause
             };
             condition(world, MACHINE, "worker-1", removal, part).await;
+            clock::minutes(1).await;
+            let why = world.run_command("kubectl ichor why worker-1").await.stdout;
+            assert_eq!(why.lines().last(), Some("  kubectl ichor doctor"), "{why}");
             assert_unchanged(world);
             unlocked(world).await;
         }
