@@ -37,6 +37,7 @@ mod workloads;
 
 use std::sync::Arc;
 
+use futures::future::LocalBoxFuture;
 use ichor_agent::Settings;
 use ichor_tests::sim::SimOptions;
 use serde_json::{Value, json};
@@ -68,6 +69,18 @@ fn scenario_with(
     change: impl FnOnce(&mut SimOptions, &mut Settings) + Send,
     test: impl AsyncFnOnce(&World) + Send,
 ) {
+    run_scenario(
+        topology,
+        Box::new(change),
+        Box::new(|world| Box::pin(async move { test(&world).await })),
+    );
+}
+
+type Change<'a> = Box<dyn FnOnce(&mut SimOptions, &mut Settings) + Send + 'a>;
+type Test<'a> = Box<dyn FnOnce(Arc<World>) -> LocalBoxFuture<'a, ()> + Send + 'a>;
+
+/// Takes boxes, so that the runtime and the cluster's startup are not compiled for every scenario.
+fn run_scenario(topology: Topology, change: Change<'_>, test: Test<'_>) {
     simulate(async || {
         let report = Report(World::with(topology, change).await);
         let log = tempfile::NamedTempFile::new().unwrap();
@@ -78,7 +91,7 @@ fn scenario_with(
         let _recording = std::env::var_os("RUST_LOG")
             .is_none()
             .then(|| tracing::subscriber::set_default(subscriber.finish()));
-        test(&report.0).await;
+        test(Arc::clone(&report.0)).await;
         report
             .0
             .check_secrets(&std::fs::read_to_string(&log).unwrap());
