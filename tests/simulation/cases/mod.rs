@@ -120,7 +120,18 @@ impl Case {
         let may_need_person = self.procedure.needs_person()
             || self.disturbance.is_some_and(Disturbance::needs_person);
         if !may_need_person {
-            world.check_transient(&commands);
+            // The user asked for a rollback and for the newer version, and has to choose between them.
+            let is_choice = |step: &Intervention| {
+                self.procedure == Request::Rollback
+                    && step.reason == "RolledBack"
+                    && !world.cluster()["spec"]["talos"]["version"].is_null()
+            };
+            let others: Vec<_> = commands
+                .iter()
+                .filter(|step| !is_choice(step))
+                .cloned()
+                .collect();
+            world.check_transient(&others);
         }
         world.check_secrets("");
         while let Ok(phase) = recorded.try_recv() {
