@@ -26,6 +26,7 @@ static BED: SharedBed = SharedBed::own(|| {
         "--settle-after=60s",
         "--quorum-lost-after=15s",
         "--hold-after=2h",
+        "--return-wait=5m",
     ];
     options.agent_args.extend(times.map(str::to_owned));
     options
