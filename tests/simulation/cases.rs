@@ -261,7 +261,7 @@ fn sample_keeps_the_invariants() {
         .filter(|names| !names.is_empty());
     let lines = named
         .as_deref()
-        .unwrap_or(include_str!("sample.txt"))
+        .unwrap_or(include_str!("cases/sample.txt"))
         .lines();
     let names = lines
         .filter(|line| !line.starts_with('#'))
