@@ -30,12 +30,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use self::pacing::Pacing;
-use crate::cluster::activity;
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
 use crate::runtime::lease::{self, LOCK_LABEL};
+use crate::status::activity;
 
 /// Reconcile triggers other than the controllers' watches.
 pub struct Wakes {

@@ -1,18 +1,15 @@
 //! Runs procedures, and implements the steps that they share: lock, drain, send, settle, wait and block.
 
-pub mod abandoned;
 mod backoff;
 mod blocked;
 pub mod clearance;
 pub mod drain;
 pub mod intent;
-pub mod join_config;
 pub mod lock;
 pub mod orphans;
 mod own_pods;
 pub mod procedure;
 pub mod pull;
-pub mod recreate;
 pub mod rollout;
 pub mod send;
 mod share;

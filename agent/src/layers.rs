@@ -4,10 +4,15 @@
 use std::path::Path;
 
 /// From lowest to highest.
-const LAYERS: [&str; 7] = [
+const LAYERS: [&str; 12] = [
     "runtime",
     "drain",
-    "cluster",
+    "error",
+    "status",
+    "probe",
+    "safeguards",
+    "cleanup",
+    "join_config",
     "engine",
     "procedures",
     "rollout",
@@ -47,9 +52,7 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
 #[test]
 fn layers_import_only_downward() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut paths = LAYERS.map(|layer| root.join(layer)).to_vec();
-    assert!(paths.iter().all(|path| path.is_dir()), "{paths:?}");
-    paths.push(root.join("controllers.rs"));
+    let mut paths = vec![root.clone()];
     while let Some(path) = paths.pop() {
         let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
         if path.is_dir() {

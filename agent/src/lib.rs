@@ -1,21 +1,25 @@
 //! Ichor's agent: controllers, lock renewal, drains and all Talos calls, with the
 //! admission webhook linked in.
 
-mod cluster;
+mod cleanup;
 mod controllers;
 pub mod drain;
 mod engine;
+mod error;
+mod join_config;
 #[cfg(test)]
 mod layers;
 mod leading;
+mod probe;
 mod procedures;
 pub mod restore;
 mod rollout;
 pub mod run;
 mod runtime;
+mod safeguards;
 mod state;
+mod status;
 
-pub use cluster::safeguards::Checked;
 pub use leading::lead;
 pub use procedures::remove;
 pub use rollout::schedule;
@@ -23,6 +27,7 @@ pub use runtime::instance::Instance;
 pub use runtime::replica::Replica;
 pub use runtime::settings::Settings;
 pub use runtime::{election, errors, failpoint, time};
+pub use safeguards::Checked;
 
 /// The decisions of a reboot, for the model checker.
 pub mod reboot {

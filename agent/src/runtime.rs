@@ -8,6 +8,7 @@ pub mod election;
 pub mod errors;
 pub mod http;
 pub mod instance;
+pub mod key;
 pub mod kubeconfig;
 pub mod lease;
 pub mod metrics;

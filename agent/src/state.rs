@@ -8,12 +8,12 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use tokio::sync::{Mutex, Notify, RwLock};
 
-use crate::cluster::etcd::EtcdTimers;
 use crate::controllers::Retries;
 use crate::engine::intent::IntentLog;
 use crate::engine::lock::LockState;
 use crate::engine::pull::Pull;
 use crate::engine::{Backoff, Pool};
+use crate::probe::etcd::EtcdTimers;
 use crate::procedures::{configure, join, kubernetes, reboot, remove};
 use crate::rollout::configuration::LastMatch;
 use crate::rollout::{AppliedManifests, LastNodes};
@@ -170,7 +170,7 @@ impl Context {
         })
     }
 
-    /// Shared by each admitted change to the cluster's machines. See [`crate::cluster::mode`].
+    /// Shared by each admitted change to the cluster's machines. See [`crate::safeguards::mode`].
     pub fn barrier(&self, namespace: &str, cluster: &str) -> Arc<RwLock<()>> {
         let key = format!("{namespace}/{cluster}");
         self.states.barriers.get(&key, RwLock::default)

@@ -21,7 +21,7 @@ use self::attempt::{Bucket, Request};
 use self::failure::Failure;
 use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 

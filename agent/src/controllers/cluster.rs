@@ -29,19 +29,20 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
-use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, History, Observation};
-use crate::cluster::installation::bounded;
-use crate::cluster::status::{Conditions, is_true, write};
-use crate::cluster::{activity, finalizers, overrides, restore};
-use crate::engine::abandoned::{self, Abandoned};
+use crate::cleanup::abandoned::{self, Abandoned};
+use crate::cleanup::recreate::recreate_all;
 use crate::engine::orphans::clear_vanished;
-use crate::engine::recreate::recreate_all;
+use crate::error::PassError;
+use crate::probe::etcd::{self, History, Observation};
+use crate::probe::installation::bounded;
 use crate::rollout;
 use crate::rollout::upgrade::planner::UpgradeCheck;
 use crate::runtime::commands::talosctl;
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::safeguards::restore;
+use crate::status::{Conditions, is_true, write};
+use crate::status::{activity, finalizers, overrides};
 
 /// Reconciles a cluster and returns the requeue delay.
 pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Duration>, PassError> {
@@ -89,7 +90,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             cluster
         }
     };
-    let machines = crate::cluster::machines::current(ctx, &namespace, &name).await?;
+    let machines = crate::probe::machines::current(ctx, &namespace, &name).await?;
     let mut machines: Vec<_> = machines.into_iter().map(Arc::unwrap_or_clone).collect();
     machines.extend(taken_back(&cluster, &machines));
     let ((observation, credentials), restored) = tokio::join!(

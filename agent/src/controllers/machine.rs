@@ -20,26 +20,27 @@ use ichor_talos::model::Disk;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{CallError, TalosClient};
 
-use crate::cluster::error::PassError;
-use crate::cluster::facts::Answer;
-use crate::cluster::installation::System;
-use crate::cluster::key::Key;
-use crate::cluster::mode::{self, Work};
-use crate::cluster::node::{self, NodeSeen, is_down, node};
-use crate::cluster::owner::{self, Owner};
-use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
-use crate::cluster::removal_status::set_progressing;
-use crate::cluster::status::{Conditions, is_true, write};
-use crate::cluster::{activity, control_plane, etcd, finalizers};
 use crate::drain;
 use crate::engine::Outcome;
-use crate::engine::join_config::rejoin;
 use crate::engine::orphans::forgotten_intent;
+use crate::error::PassError;
+use crate::join_config::rejoin;
+use crate::probe::facts::Answer;
+use crate::probe::installation::System;
+use crate::probe::node::{self, NodeSeen, is_down, node};
+use crate::probe::owner::{self, Owner};
+use crate::probe::{NoAnswer, may_reconfigure, node_name, who};
+use crate::probe::{control_plane, etcd};
 use crate::procedures::{join, remove};
 use crate::rollout;
 use crate::runtime::commands;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
+use crate::safeguards::mode::{self, Work};
+use crate::status::removal::set_progressing;
+use crate::status::{Conditions, is_true, write};
+use crate::status::{activity, finalizers};
 
 /// Reconciles a machine and returns the requeue delay.
 pub async fn reconcile(
@@ -500,7 +501,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         ctx.wake(machine);
     }
     let api_server_version = if control_plane && !lacks_admin {
-        crate::cluster::components::api_server_version(&client).await
+        crate::probe::components::api_server_version(&client).await
     } else {
         None
     };

@@ -16,14 +16,14 @@ use kube::runtime::controller::Controller;
 
 use self::admission::Verdict;
 use super::{changed, drive, on_error, pass, reset, watched};
-use crate::cluster::error::PassError;
-use crate::cluster::finalizers;
-use crate::cluster::status::write;
 use crate::engine::Outcome;
+use crate::error::PassError;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
 use crate::runtime::time;
+use crate::status::finalizers;
+use crate::status::write;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {

@@ -18,17 +18,17 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Preconditions};
 
 use self::decide::{Facts, Report, Step, is_marked, next};
-use crate::cluster::error::PassError;
-use crate::cluster::mode::{self, Work};
-use crate::cluster::restore::Hold;
-use crate::cluster::status::write;
-use crate::cluster::{events, finalizers};
 use crate::engine::Outcome;
+use crate::error::PassError;
 use crate::procedures::remove;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::time::{deadline, elapsed};
+use crate::safeguards::mode::{self, Work};
+use crate::safeguards::restore::Hold;
+use crate::status::write;
+use crate::status::{events, finalizers};
 
 /// The longest time for which the operation's status lags behind the removal.
 const POLL: Duration = Duration::from_secs(2);

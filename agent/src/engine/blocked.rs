@@ -28,8 +28,8 @@ impl Blocked {
     }
 }
 
-impl From<crate::cluster::components::ComponentError> for Blocked {
-    fn from(error: crate::cluster::components::ComponentError) -> Self {
+impl From<crate::probe::components::ComponentError> for Blocked {
+    fn from(error: crate::probe::components::ComponentError) -> Self {
         Self::check(error)
     }
 }

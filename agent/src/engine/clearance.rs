@@ -6,7 +6,7 @@ use ichor_rules::Rule;
 use ichor_rules::disruption::Disruption;
 
 use super::send::Unsent;
-use crate::cluster::safeguards::Checked;
+use crate::safeguards::Checked;
 
 /// What a procedure presents for a call, from its last observation.
 #[derive(Clone, Copy, Debug)]

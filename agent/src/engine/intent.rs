@@ -10,7 +10,7 @@ use ichor_lock::{DisruptiveLock, Operation};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::own_pods::has_terminated;
-use crate::cluster::facts::IntentFacts;
+use crate::probe::facts::IntentFacts;
 use crate::runtime::context::Context;
 use crate::runtime::time::deadline;
 use ichor_api::machine::Sender;

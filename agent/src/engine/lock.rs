@@ -12,11 +12,11 @@ use ichor_lock::{
 };
 
 use super::share::Share;
-use crate::cluster::mode::{self, Work};
-use crate::cluster::restore::Hold;
 use crate::engine::view::ClusterView;
 use crate::runtime::context::Context;
 use crate::runtime::time::minutes;
+use crate::safeguards::mode::{self, Work};
+use crate::safeguards::restore::Hold;
 
 /// One object's claim on the cluster lock, kept apart from the state of the machine that it works on.
 pub struct LockState {

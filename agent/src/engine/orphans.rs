@@ -4,11 +4,11 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_lock::{Holder, LeaseRecord, Operation};
 
 use super::view::ClusterView;
-use crate::cluster::activity;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::engine::abandoned::vanished_holder;
+use crate::cleanup::abandoned::vanished_holder;
+use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+use crate::status::activity;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_machine_config::on_record;
 

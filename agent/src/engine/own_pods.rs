@@ -8,8 +8,8 @@ use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
 
-use crate::cluster::error::PassError;
 use crate::drain::{self, AgentPod, DrainLimits};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 
 pub(crate) enum OwnPods {

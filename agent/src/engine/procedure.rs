@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Outcome;
 use super::steps::Run;
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 

@@ -8,8 +8,8 @@ use ichor_talos::{CallError, TalosClient};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cluster::mode::{self, Work};
 use crate::runtime::context::Context;
+use crate::safeguards::mode::{self, Work};
 
 /// Talos deletes an unused image after about an hour.
 const KEPT_FOR: Duration = Duration::from_mins(20);

@@ -5,8 +5,8 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::cluster::error::PassError;
 use crate::engine::Blocked;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::timers::Timers;
 use crate::runtime::waiters::Priority;

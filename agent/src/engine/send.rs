@@ -16,12 +16,12 @@ use ichor_talos::CallError;
 use super::clearance::{Clearance, admit, is_alone};
 use super::intent::{IntentLog, intent_key, new_intent};
 use super::steps::Run;
-use crate::cluster::error::PassError;
-use crate::cluster::mode::{self, Work};
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::settings::Settings;
+use crate::safeguards::mode::{self, Work};
+use crate::status::write;
 
 /// An irreversible call. `before` is the observation on which it was decided.
 pub(crate) trait Request: Sync {
@@ -265,7 +265,7 @@ fn notes(machine: &TalosMachine) -> BTreeMap<String, String> {
         ("uid", meta.uid.clone()),
         ("address", Some(machine.spec.address.clone())),
         ("hardware", hardware),
-        ("node", crate::cluster::probe::node_name(machine, None)),
+        ("node", crate::probe::node_name(machine, None)),
     ]
     .into_iter()
     .filter_map(|(key, value)| Some((key.to_owned(), value?)))

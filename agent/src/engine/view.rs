@@ -14,10 +14,10 @@ use ichor_rules::transition::transitioning;
 use ichor_talos::config::TalosConfig;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::cluster::etcd::{self, History};
-use crate::cluster::key::Key;
-use crate::cluster::removal_status::record_left;
+use crate::probe::etcd::{self, History};
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+use crate::status::removal::record_left;
 
 pub struct ClusterView<'c> {
     ctx: &'c Context,
@@ -178,7 +178,7 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
         return false;
     }
     let boot = intent.boot_id.clone();
-    let written = crate::cluster::status::write(&ctx.client, machine, |status| {
+    let written = crate::status::write(&ctx.client, machine, |status| {
         record_left(status, boot, Some(id));
     })
     .await;

@@ -327,8 +327,5 @@ async fn stuck_term_is_a_fatal_error() {
 async fn panic_in_a_reconcile_becomes_an_error() {
     let panics = async { panic!("a fault") };
     let ended = controllers::pass(panics).await;
-    assert!(matches!(
-        ended,
-        Err(crate::cluster::error::PassError::Panicked)
-    ));
+    assert!(matches!(ended, Err(crate::error::PassError::Panicked)));
 }

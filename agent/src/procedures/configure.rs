@@ -26,12 +26,12 @@ pub use self::report::{
     reverted, titles, waits_for,
 };
 pub use self::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 
 /// Runs the procedure until it ends or has to wait. Returns when to continue, if at all.
 pub async fn run(

@@ -23,15 +23,15 @@ use ichor_api::machine::TalosMachineStatus;
 use self::assess::was_configured;
 use self::execute::Join;
 pub use self::state::State;
-use crate::cluster::activity::needs_join;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::cluster::status::write;
+use crate::cleanup::abandoned;
 use crate::engine::Outcome;
-use crate::engine::abandoned;
 use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+use crate::status::activity::needs_join;
+use crate::status::write;
 
 /// Runs the join until it ends or has to wait. Returns when to continue, if at all.
 pub async fn run(

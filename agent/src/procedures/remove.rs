@@ -25,12 +25,12 @@ mod waiting;
 pub(crate) use self::cancel::cancel;
 use self::execute::Removal;
 pub(crate) use self::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 
 /// Runs the removal until it ends or has to wait.
 pub(crate) async fn run(ctx: &Context, key: &Key) -> Result<Outcome, PassError> {

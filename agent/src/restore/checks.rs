@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::error::Refusal;
 use super::members::host;
 use super::survey::Machine;
-use crate::cluster::authority::Authority;
+use crate::probe::authority::Authority;
 
 /// The values of an etcd flag in one configuration.
 fn etcd_flag<'a>(documents: &'a [Value], name: &'a str) -> impl Iterator<Item = String> + 'a {

@@ -9,11 +9,11 @@ use super::gates;
 use super::progress::{entries, is_active, skip_advice};
 use super::schedule::{Health, Schedule, Start, Wait};
 use super::survey::{Reads, Survey, may_repair};
-use crate::cluster::status::is_true;
 use crate::engine::Blocked;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::waiters::{Priority, Ticket};
+use crate::status::is_true;
 use ichor_api::reason::Reason;
 
 /// The live facts on which machines are started.

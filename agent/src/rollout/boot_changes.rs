@@ -20,16 +20,16 @@ use sha2::{Digest as _, Sha256};
 use super::cancel;
 use super::progress::entries;
 use super::requests::applies_configuration;
-use crate::cluster::activity::operations;
-use crate::cluster::error::PassError;
-use crate::cluster::key::lock_of;
-use crate::cluster::status::write;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
+use crate::error::PassError;
 use crate::procedures::configure::{command, lacks, reported_reason, reverted, titles};
 use crate::runtime::context::Context;
+use crate::runtime::key::lock_of;
 use crate::runtime::time::elapsed;
 use crate::runtime::timers::Timers;
+use crate::status::activity::operations;
+use crate::status::write;
 
 /// The name prefix of automatic reboots.
 const AUTOMATIC: &str = "configuration-";

@@ -13,11 +13,11 @@ use sha2::{Digest as _, Sha256};
 
 use super::boot_changes::is_for_configuration;
 use super::progress::{self, entries};
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time::hold_token;
+use crate::status::events;
+use crate::status::write;
 
 /// The length of `status.canceledRollouts`.
 const KEPT: usize = 5;

@@ -12,17 +12,17 @@ use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 
 use super::order::CanaryFirst;
-use crate::cluster::error::PassError;
-use crate::cluster::key::{Key, lock_of};
-use crate::cluster::mode;
-use crate::cluster::overwrite::overwritten;
-use crate::cluster::status::{is_true, write};
+use crate::error::PassError;
 use crate::procedures::configure::{
     self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason,
     waits_for,
 };
 use crate::runtime::context::Context;
+use crate::runtime::key::{Key, lock_of};
 use crate::runtime::waiters::{Priority, Ticket};
+use crate::safeguards::mode;
+use crate::status::overwrite::overwritten;
+use crate::status::{is_true, write};
 
 /// Whether the configuration procedure runs for a machine.
 #[derive(Debug, PartialEq, Eq)]

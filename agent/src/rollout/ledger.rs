@@ -4,8 +4,8 @@ use ichor_api::TalosOperation;
 use ichor_api::operation::TalosOperationStatus;
 use kube::{Api, ResourceExt as _};
 
-use crate::cluster::status::write;
 use crate::runtime::context::Context;
+use crate::status::write;
 
 /// Applies `change` to the latest status. Fails with a conflict if a user's request or the pause has
 /// changed since `seen` was read, or if `is_valid` rejects the latest object.

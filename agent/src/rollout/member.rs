@@ -15,15 +15,15 @@ use super::schedule::{Health, Start, State, Wait};
 use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
 use super::{boot_changes, gates, ledger, requests};
-use crate::cluster::error::PassError;
-use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
 use crate::state::TargetState;
+use crate::status::write;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 

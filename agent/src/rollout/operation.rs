@@ -9,14 +9,14 @@ use ichor_rules::mode;
 
 use super::member::Member;
 use super::{gates, progress, requests, runner, targets, upgrade};
-use crate::cluster::error::PassError;
-use crate::cluster::finalizers;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::status::finalizers;
 
 /// Runs the operation until it ends or has to wait.
 pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {

@@ -7,7 +7,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, RecordIndex, Said, is_newer, is_of, on_record as entries};
 
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::procedures::configure::{Order, reported_reason, reports_held_change};
 use crate::runtime::context::Context;
 

@@ -13,11 +13,11 @@ use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::cluster::status::Conditions;
 use crate::engine::Blocked;
 use crate::engine::rollout::Progress;
 use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
+use crate::status::Conditions;
 use ichor_api::reason::{Reason, Remedy, is_obstacle};
 
 pub fn pending(name: String) -> OperationMachine {

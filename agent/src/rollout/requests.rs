@@ -9,11 +9,11 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot;
 
 use super::progress;
-use crate::cluster::status::is_true;
 use crate::engine::rollout::{Pause, Progress, Subject};
 use crate::procedures::reboot::has_work;
 use crate::runtime::time::deadline;
 use crate::runtime::waiters::Priority;
+use crate::status::is_true;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;

@@ -20,20 +20,20 @@ use super::schedule::{Hold, Schedule, Start, State};
 use super::survey::{Reads, Survey, delay_left};
 use super::upgrade::{kubernetes, preflight};
 use super::{cancel, ledger, requests};
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::procedures::kubernetes::UpgradeComponents;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::time;
 use crate::runtime::waiters::Priority;
+use crate::status::events;
+use crate::status::write;
 use ichor_api::reason::Reason;
 
 /// The most machines that are skipped or failed in one round.

@@ -13,13 +13,13 @@ use kube::{Client, ResourceExt as _};
 
 use super::schedule::{Health, Hold, Machine, Schedule, State};
 use super::{gates, progress, requests};
-use crate::cluster::node::is_ready;
-use crate::cluster::status::is_true;
 use crate::engine::Blocked;
 use crate::engine::rollout::Pause;
+use crate::probe::node::is_ready;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::time::elapsed;
+use crate::status::is_true;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;
 use ichor_machine_config::disruption::disrupted;

@@ -9,13 +9,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::progress::describe;
-use crate::cluster::error::PassError;
-use crate::cluster::status::write;
 use crate::engine::Outcome;
+use crate::error::PassError;
 use crate::procedures::reboot::has_work;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::time;
+use crate::status::write;
 
 fn target(operation: &TalosOperation) -> Option<&MachineTarget> {
     match (&operation.spec.reboot, &operation.spec.rollback) {

@@ -25,9 +25,10 @@ use tokio::time::timeout;
 use super::failure::Failure;
 use super::source::{self, Source};
 use super::status::Outcome;
-use crate::cluster::{events, restore};
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::safeguards::restore;
+use crate::status::events;
 
 const TIMEOUT: Duration = Duration::from_hours(2);
 

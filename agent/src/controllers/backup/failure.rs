@@ -11,7 +11,7 @@ use ichor_k8s::reader::ReadError;
 use ichor_talos::CallError;
 use ichor_text::printable;
 
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::credentials::CredentialsError;
 
 #[derive(Debug, thiserror::Error)]

@@ -12,11 +12,11 @@ use kube::ResourceExt as _;
 use super::attempt::{Bucket, Request};
 use super::failure::Failure;
 use super::status::{self, Outcome};
-use crate::cluster::error::PassError;
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::status::write;
 
 const ATTEMPTS: u32 = 3;
 

@@ -17,9 +17,9 @@ use kube::ResourceExt as _;
 use tokio_stream::StreamExt as _;
 
 use super::failure::Failure;
-use crate::cluster::etcd::{self, History, Observation};
-use crate::cluster::restore::is_left_behind;
+use crate::probe::etcd::{self, History, Observation};
 use crate::runtime::context::Context;
+use crate::safeguards::restore::is_left_behind;
 
 /// How long a snapshot may stall.
 const IDLE: Duration = Duration::from_secs(60);

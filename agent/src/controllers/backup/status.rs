@@ -11,12 +11,12 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::failure::Failure;
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::status::{Conditions, write};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::time;
+use crate::status::events;
+use crate::status::{Conditions, write};
 
 pub(super) enum Outcome {
     /// The bucket was listed, and no backup was attempted.

@@ -7,15 +7,15 @@ use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine
 use ichor_k8s::reader::ReadError;
 use kube::ResourceExt as _;
 
-use crate::cluster::error::PassError;
-use crate::cluster::node::own_namespace;
-use crate::cluster::restore::{self, Assessment};
-use crate::cluster::status::write;
-use crate::cluster::{activity, events};
 use crate::controllers::config_patch::parser::Parser;
+use crate::error::PassError;
+use crate::probe::node::own_namespace;
 use crate::rollout;
 use crate::rollout::upgrade::planner;
 use crate::runtime::context::Context;
+use crate::safeguards::restore::{self, Assessment};
+use crate::status::write;
+use crate::status::{activity, events};
 
 /// One restore check, ready to be written to the cluster's status.
 pub(super) struct RestoreCheck {

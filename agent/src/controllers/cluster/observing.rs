@@ -15,14 +15,14 @@ use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
-use crate::cluster::activity::operations;
-use crate::cluster::error::PassError;
-use crate::cluster::mode;
-use crate::cluster::node::is_ready;
-use crate::cluster::status::{Conditions, write};
+use crate::error::PassError;
+use crate::probe::node::is_ready;
 use crate::rollout::operation::next_to_boot;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
+use crate::safeguards::mode;
+use crate::status::activity::operations;
+use crate::status::{Conditions, write};
 
 /// Why the agent cannot tell whether work is in progress.
 #[derive(Debug, thiserror::Error)]

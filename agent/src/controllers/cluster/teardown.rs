@@ -12,14 +12,14 @@ use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::Api;
 
-use crate::cluster::activity;
-use crate::cluster::error::PassError;
-use crate::cluster::finalizers;
-use crate::cluster::status::{Conditions, write};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::runtime::time;
+use crate::status::activity;
+use crate::status::finalizers;
+use crate::status::{Conditions, write};
 
 /// Runs one step of a teardown and returns the requeue delay.
 pub async fn reconcile(

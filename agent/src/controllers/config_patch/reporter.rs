@@ -14,9 +14,9 @@ use super::change::Change;
 use super::parser::Parser;
 use super::status::{self, MachineView};
 use super::uid;
-use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
+use crate::status::write;
 
 /// The number of `status.machines` items after which one round writes no more progress.
 const PROGRESS_ITEMS: usize = 256;

@@ -9,10 +9,10 @@ use ichor_api::operation::OperationAdmission;
 use ichor_api::{TalosCluster, TalosOperation};
 use kube::ResourceExt as _;
 
-use crate::cluster::error::PassError;
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
+use crate::status::write;
 
 /// How long the webhook has to write `status.admission`, including its retries.
 pub(in crate::controllers) const WAIT: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use ichor_gitops::tracking::{Subject, track};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Preconditions};
 
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
 use crate::runtime::time::elapsed;

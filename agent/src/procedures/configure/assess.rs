@@ -20,10 +20,10 @@ use super::record::{Record, Warning};
 use super::report::{Withheld, reported_reason, reverted, waits_for};
 use super::state::{State, Timer};
 use super::trial::{self, Verdict};
-use crate::cluster::key::Key;
-use crate::cluster::safeguards::Checked;
+use crate::runtime::key::Key;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
+use crate::safeguards::Checked;
 
 /// How often a trial is repeated after something other than the change has ended it.
 const TRIAL_RETRIES: i32 = 3;

@@ -4,7 +4,7 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, Said};
 
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 
 #[async_trait::async_trait]

@@ -9,7 +9,7 @@ use ichor_rules::deletion::list;
 
 use super::health::Unhealthy;
 use super::planning::PlanError;
-use crate::cluster::facts::IntentFacts;
+use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
 use ichor_machine_config::disruption::is_disruptive;
 

@@ -15,19 +15,19 @@ use super::record::{Record, is_in_progress};
 use super::report::{OUTDATED_CRD, report, reported_reason, set_applied, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::key::Key;
-use crate::cluster::overwrite::{self, Overwritten};
-use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::runtime::waiters::Priority;
+use crate::status::events;
+use crate::status::overwrite::{self, Overwritten};
+use crate::status::write;
 
 pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order);
 

@@ -13,8 +13,8 @@ use serde_json::Value;
 use self::Unhealthy::Dependency;
 use super::planning::Planned;
 use super::state::State;
-use crate::cluster::etcd::Observation;
-use crate::cluster::facts::{Answer, NodeFact};
+use crate::probe::etcd::Observation;
+use crate::probe::facts::{Answer, NodeFact};
 
 /// Name prefixes of the Talos controllers that turn settings into Kubernetes components.
 const RENDERERS: [&str; 6] = [

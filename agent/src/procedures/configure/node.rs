@@ -9,9 +9,9 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Map, Value, json};
 
-use crate::cluster::mode::{self, Work};
-use crate::cluster::restore::Hold;
 use crate::runtime::context::Context;
+use crate::safeguards::mode::{self, Work};
+use crate::safeguards::restore::Hold;
 
 /// The Node annotation that lists the labels that the agent has added, separated by commas.
 const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";

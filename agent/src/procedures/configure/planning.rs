@@ -12,8 +12,8 @@ use ichor_talos::{CallError, TalosClient};
 
 use super::record::{Record, Warning};
 use super::state::State;
-use crate::cluster::overwrite::Overwritten;
 use crate::runtime::seal::Key;
+use crate::status::overwrite::Overwritten;
 
 /// Why no plan could be made.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -11,9 +11,9 @@ use ichor_rules::deletion::list;
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
-use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::status::write;
 
 /// Why a machine does not receive some of its patches' values.
 pub(super) struct Withheld {

@@ -14,11 +14,11 @@ use super::decide::{Step, next};
 use super::observe::observe;
 use super::report::OUTDATED_CRD;
 use super::state::State;
-use crate::cluster::key::Key;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 use crate::runtime::seal::redact;
 
 pub(super) struct Reconfigure;

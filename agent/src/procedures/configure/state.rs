@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cluster::overwrite::Overwritten;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
+use crate::status::overwrite::Overwritten;
 
 /// Conditions whose duration is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -6,7 +6,7 @@ use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::unique::canonical;
 use ichor_text::shell::Command;
 
-use crate::cluster::etcd::Observation;
+use crate::probe::etcd::Observation;
 
 pub type Refused = (JoiningReason, String);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::JoiningReason;
 use ichor_text::printable;
 
-use crate::cluster::facts::IntentFacts;
+use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
 
 /// What responds at the machine's address.

@@ -9,17 +9,17 @@ use super::decide::{Found, Step, next};
 use super::observe::{Observed, observe};
 use super::send::FirstConfiguration;
 use super::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::cluster::status::{Conditions, write};
-use crate::cluster::{activity, events};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::runtime::waiters::Priority;
+use crate::status::{Conditions, write};
+use crate::status::{activity, events};
 
 pub(super) struct Join<'a>(pub &'a Key);
 

@@ -12,17 +12,17 @@ use ichor_text::shell::Command;
 use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured};
 use super::decide::{Found, Snapshot};
 use super::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, History, Observation};
-use crate::cluster::facts::{NodeFact, TargetFact};
-use crate::cluster::key::Key;
-use crate::cluster::machines::related;
-use crate::cluster::owner;
-use crate::cluster::probe::{NoAnswer, node_name, read_node, who};
-use crate::engine::join_config::{api_access, prepare};
-use crate::engine::recreate::reset_by;
+use crate::cleanup::recreate::reset_by;
 use crate::engine::steps::Run;
+use crate::error::PassError;
+use crate::join_config::{api_access, prepare};
+use crate::probe::etcd::{self, History, Observation};
+use crate::probe::facts::{NodeFact, TargetFact};
+use crate::probe::machines::related;
+use crate::probe::owner;
+use crate::probe::{NoAnswer, node_name, read_node, who};
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 
 /// The facts for one decision, and the objects and connections to act on.
 pub(super) struct Observed {

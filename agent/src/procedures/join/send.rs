@@ -12,14 +12,14 @@ use super::clear_record;
 use super::decide::{Step, next};
 use super::observe::{Observed, observe};
 use super::state::State;
-use crate::cluster::key::Key;
-use crate::cluster::status::Conditions;
 use crate::engine::clearance::Clearance;
-use crate::engine::join_config::prepare::Prepared;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
+use crate::join_config::prepare::Prepared;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 use crate::runtime::seal::redact;
+use crate::status::Conditions;
 
 pub(super) struct FirstConfiguration;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::{IntentStep, JoiningReason};
 
 use super::decide::{Found, Snapshot, Step, next};
-use crate::cluster::facts::IntentFacts;
+use crate::probe::facts::IntentFacts;
 
 const PATIENCE: Duration = Duration::from_secs(900);
 

@@ -2,8 +2,8 @@
 
 use ichor_api::conditions::BlockedReason;
 
-use crate::cluster::facts::IntentFacts;
 use crate::engine::Blocked;
+use crate::probe::facts::IntentFacts;
 use ichor_api::reason::Reason;
 
 /// How far the machine is from the target version.

@@ -13,20 +13,20 @@ use super::inspect::pull;
 use super::observe::{Observed, observe};
 use super::orders::Report;
 use super::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::overwrite::{self, Overwritten};
-use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::rollout::Rollout;
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
 use crate::runtime::waiters::Priority;
+use crate::status::events;
+use crate::status::overwrite::{self, Overwritten};
+use crate::status::write;
 
 /// A wait returns to the runner after this many polls, before the engine would delay it.
 const POLLS: usize = 30;

@@ -7,8 +7,8 @@ use ichor_upgrade::kubernetes::{Component, image_version};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::inspect::Inspection;
-use crate::cluster::node::is_ready;
 use crate::engine::Blocked;
+use crate::probe::node::is_ready;
 use crate::runtime::errors::chain;
 use ichor_api::reason::Reason;
 

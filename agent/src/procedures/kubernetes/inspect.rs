@@ -14,11 +14,11 @@ use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
 use kube::ResourceExt as _;
 
-use crate::cluster::components::{self, ComponentError, Images};
-use crate::cluster::facts::{Answer, TargetFact};
-use crate::cluster::probe::look;
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
+use crate::probe::components::{self, ComponentError, Images};
+use crate::probe::facts::{Answer, TargetFact};
+use crate::probe::look;
 use crate::runtime::context::Context;
 use ichor_api::kubernetes::KubernetesReason::PullingImages;
 use ichor_rules::disruption::duplicate_cluster;

@@ -14,14 +14,14 @@ use super::health::{self, not_ready};
 use super::inspect::Inspection;
 use super::orders::{Objects, Orders};
 use super::state::{State, Timer};
-use crate::cluster::error::PassError;
-use crate::cluster::overwrite::{Overwritten, overwritten};
-use crate::cluster::safeguards::{Checked, Safeguards};
-use crate::cluster::{components, machines, peers};
 use crate::engine::Blocked;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
+use crate::error::PassError;
+use crate::probe::{components, machines, peers};
 use crate::runtime::context::Context;
+use crate::safeguards::{Checked, Safeguards};
+use crate::status::overwrite::{Overwritten, overwritten};
 
 /// The facts for one decision, and the objects and connections to act on.
 pub struct Observed {

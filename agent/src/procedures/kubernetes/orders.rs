@@ -9,11 +9,11 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::Component;
 
-use crate::cluster::events;
 use crate::engine::Blocked;
 use crate::engine::rollout::{Progress, Rollout, Subject};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
+use crate::status::events;
 
 /// The objects of one pass.
 pub struct Objects {

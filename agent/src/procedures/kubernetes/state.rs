@@ -1,8 +1,8 @@
 //! The in-memory state of one machine's upgrade. After a restart, every wait starts again.
 
-use crate::cluster::overwrite::Overwritten;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
+use crate::status::overwrite::Overwritten;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Timer {

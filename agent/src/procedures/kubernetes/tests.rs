@@ -3,8 +3,8 @@
 use ichor_api::conditions::IntentStep;
 
 use super::decide::{Facts, Found, Step, next};
-use crate::cluster::facts::IntentFacts;
 use crate::engine::Blocked;
+use crate::probe::facts::IntentFacts;
 
 fn in_flight(found: Found) -> Facts {
     Facts {

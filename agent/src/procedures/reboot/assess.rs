@@ -7,8 +7,8 @@ use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_text::shell::Command;
 
 use super::decide::{MemberError, Seen};
-use crate::cluster::etcd::Observation;
-use crate::cluster::facts::{NodeFact, TargetFact};
+use crate::probe::etcd::Observation;
+use crate::probe::facts::{NodeFact, TargetFact};
 use kube::ResourceExt as _;
 
 /// Why the machine cannot be rebooted or powered off, now or later.

@@ -11,8 +11,8 @@ use ichor_talos::Stage;
 
 pub use super::install::decide::InstallFact;
 use super::install::decide::{self as install, Evidence, InstallStep};
-use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
 use crate::engine::rollout::BootOutcome;
+use crate::probe::facts::{Answer, DrainFact, IntentFacts};
 use crate::runtime::time::minutes;
 
 /// What responds at the machine's address.

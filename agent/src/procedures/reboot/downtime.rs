@@ -7,9 +7,9 @@ use ichor_text::shell::Command;
 
 use super::observe::Observed;
 use super::report::report;
-use crate::cluster::events;
-use crate::cluster::node::own_namespace;
+use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
+use crate::status::events;
 use ichor_api::reason::Reason;
 
 /// The warning for the administrator, if the operation stops the agent's own API server.

@@ -8,13 +8,13 @@ use ichor_text::count;
 use super::observe::Observed;
 use super::report::report;
 use super::state::State;
-use crate::cluster::error::PassError;
-use crate::cluster::facts::DrainFact;
-use crate::cluster::node::own_namespace;
 use crate::drain::{self, DrainPass};
 use crate::engine::drain::{Drain, DrainReport, Drained, limits};
 use crate::engine::steps::Run;
 use crate::engine::{Outcome, is_rescheduled};
+use crate::error::PassError;
+use crate::probe::facts::DrainFact;
+use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
 use ichor_api::reason::Reason;
 

@@ -8,8 +8,8 @@ use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
 use super::observe::Observed;
-use crate::cluster::status::is_true;
 use crate::runtime::context::Context;
+use crate::status::is_true;
 
 /// Returns once both report the machine as healthy, or after one interval of their health checks.
 pub(super) async fn statuses(ctx: &Context, observed: &Observed) {

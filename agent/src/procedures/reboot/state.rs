@@ -1,9 +1,9 @@
 //! The in-memory state of one machine's reboot. After a restart, every wait starts again.
 
-use crate::cluster::overwrite::Overwritten;
 use crate::engine::drain::DrainState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
+use crate::status::overwrite::Overwritten;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Timer {

@@ -8,7 +8,7 @@ use ichor_rules::{Check, Rule};
 use ichor_talos::Stage;
 
 use super::decide::{Limits, MemberError, Seen, Snapshot, Step, next};
-use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
+use crate::probe::facts::{Answer, DrainFact, IntentFacts};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -6,8 +6,8 @@ use ichor_rules::Check;
 use ichor_rules::belonging::{Belonging, belonging};
 
 use super::facts::{ClusterState, Consent, MachineFacts, Snapshot};
-use crate::cluster::activity::is_irreversible;
-use crate::cluster::facts::TargetFact;
+use crate::probe::facts::TargetFact;
+use crate::status::activity::is_irreversible;
 
 /// What a pass has to read.
 pub(super) struct Scope {

@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
-use crate::cluster::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 
 /// Sets the annotation that cancels the removal. Fails for a later object with the same name.

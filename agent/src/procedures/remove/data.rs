@@ -9,7 +9,7 @@ use ichor_storage::{Seen, cannot_tell, local_data, read};
 use kube::Client;
 
 use super::facts::{ClusterState, MachineFacts};
-use crate::cluster::probe::node_name;
+use crate::probe::node_name;
 
 /// The data that exists only on the machine's Node; `None` unless a wipe is imminent.
 pub(super) async fn seen(
@@ -87,7 +87,7 @@ mod tests {
             "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
         }))
         .unwrap();
-        crate::cluster::removal_status::set_blocked(
+        crate::status::removal::set_blocked(
             machine.status.get_or_insert_default(),
             None,
             "LocalData",

@@ -9,21 +9,21 @@ use super::observe::Observed;
 use super::report::update_ready;
 use super::state::State;
 use super::waiting::drain_key;
-use crate::cluster::error::PassError;
-use crate::cluster::facts::{DrainFact, NodeFact, TargetFact};
-use crate::cluster::key::Key;
-use crate::cluster::node::own_namespace;
-use crate::cluster::probe::node_name;
-use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
-use crate::cluster::status::write;
 use crate::drain::{self, DrainPass};
 use crate::engine::Outcome;
 use crate::engine::drain::{Drain, DrainReport, Drained, limits};
 use crate::engine::procedure::Pass;
 use crate::engine::steps::Run;
+use crate::error::PassError;
+use crate::probe::facts::{DrainFact, NodeFact, TargetFact};
+use crate::probe::node::own_namespace;
+use crate::probe::node_name;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::runtime::time;
+use crate::status::removal::{begin, finish, set_blocked, set_progressing};
+use crate::status::write;
 
 impl DrainReport for Observed {
     const FAIL_POINT: &str = "after-cordon";

@@ -21,25 +21,23 @@ use super::report::update_ready;
 use super::send::send_call;
 use super::state::State;
 use super::step::{LetGo, Step};
-use crate::cluster::error::PassError;
-use crate::cluster::finalizers;
-use crate::cluster::key::Key;
-use crate::cluster::probe::{look, node_name};
-use crate::cluster::removal_status::{
-    begin, finish, record_left, reopen, set_blocked, set_progressing,
-};
-use crate::cluster::status::write;
-use crate::cluster::{events, history};
+use crate::cleanup::abandoned::{record_not_wiped, record_predecessor};
+use crate::cleanup::recreate;
 use crate::engine::Outcome;
-use crate::engine::abandoned::{record_not_wiped, record_predecessor};
 use crate::engine::procedure::{Pass, Procedure};
-use crate::engine::recreate;
 use crate::engine::steps::{Run, forfeit, next_probe};
+use crate::error::PassError;
+use crate::probe::{look, node_name};
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::runtime::time::{deadline, hold_token};
+use crate::status::finalizers;
+use crate::status::removal::{begin, finish, record_left, reopen, set_blocked, set_progressing};
+use crate::status::write;
+use crate::status::{events, history};
 
 /// These steps observe again themselves, only wait, or write conditionally on the objects that were
 /// read. Each reuse saves three API requests.

@@ -8,7 +8,7 @@ use ichor_api::machine::MachineIdentity;
 use ichor_rules::Check;
 use ichor_rules::etcd::LiveEtcd;
 
-pub use crate::cluster::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
+pub use crate::probe::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
 use crate::runtime::commands;
 
 /// The current state of the TalosMachine.

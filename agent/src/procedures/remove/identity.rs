@@ -10,7 +10,7 @@ use super::facts::{
 };
 use super::members::{listed_members, own_member};
 use super::step::{Step, blocked};
-use crate::cluster::owner::uuid_override;
+use crate::probe::owner::uuid_override;
 use crate::runtime::commands::talosctl;
 
 /// What a removal acts on, for comparison with other TalosMachines: the machine, its Node and, if

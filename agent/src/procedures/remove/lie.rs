@@ -3,7 +3,7 @@
 
 use ichor_rules::etcd::{Health, LiveEtcd};
 
-use crate::cluster::etcd::Observation;
+use crate::probe::etcd::Observation;
 
 /// Reports every started voter as healthy.
 pub(super) fn about(observation: &mut Observation) {

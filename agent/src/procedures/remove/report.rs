@@ -6,9 +6,9 @@ use ichor_api::machine::{RemovalStatus, TalosMachineStatus};
 use ichor_api::names;
 
 use super::facts::{Call, Snapshot};
-use crate::cluster::facts::{NodeFact, TargetFact};
-use crate::cluster::removal_status::{begin, set_progressing};
-use crate::cluster::status::Conditions;
+use crate::probe::facts::{NodeFact, TargetFact};
+use crate::status::Conditions;
+use crate::status::removal::{begin, set_progressing};
 
 /// Keeps `Ready` current, because nothing else probes a machine that is being removed.
 pub(crate) fn update_ready(

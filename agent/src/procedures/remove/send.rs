@@ -17,17 +17,17 @@ use super::observe::{Observed, observe, observe_intent};
 use super::report::{call_begins, call_taken_back};
 use super::state::State;
 use super::step::Step;
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
-use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::clearance::Clearance;
 use crate::engine::procedure::Pass;
 use crate::engine::send::{Rechecked, Request, Unsent, send};
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
+use crate::status::removal::{begin, finish, set_blocked, set_progressing};
+use crate::status::write;
 
 /// A call and its connection.
 pub enum Ready {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::facts::Waits;
-use crate::cluster::facts::TargetFact;
 use crate::engine::drain::DrainState;
+use crate::probe::facts::TargetFact;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Client;
 
-use crate::cluster::etcd;
+use crate::probe::etcd;
 use crate::runtime::context::Context;
 use crate::runtime::waiters::Priority;
 

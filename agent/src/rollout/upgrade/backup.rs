@@ -11,13 +11,13 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_upgrade::{Installer, Version, check_backup, running};
 use kube::{Api, ResourceExt as _};
 
-use crate::cluster::activity::operations;
-use crate::cluster::error::PassError;
 use crate::engine::Blocked;
+use crate::error::PassError;
 use crate::rollout::progress::{entries, entry};
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::time::elapsed;
+use crate::status::activity::operations;
 use ichor_rules::membership::may_be_member;
 
 /// An older backup is taken again, for example in the next maintenance window.

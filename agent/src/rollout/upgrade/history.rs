@@ -11,13 +11,13 @@ use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::cluster::error::PassError;
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::rollout::progress::{self, entries};
 use crate::rollout::requests;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::hold_token;
+use crate::status::write;
 
 /// The length of `status.upgrade.history`.
 const KEPT: usize = 20;

@@ -20,12 +20,10 @@ use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::cluster::error::PassError;
-use crate::cluster::mode::{self, Admitted, Work};
-use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::steps::next_probe;
+use crate::error::PassError;
 use crate::procedures::kubernetes::components;
 use crate::rollout::progress::{self, describe, entry};
 use crate::rollout::{gates, requests};
@@ -33,6 +31,8 @@ use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time;
 use crate::runtime::time::{elapsed, minutes};
+use crate::safeguards::mode::{self, Admitted, Work};
+use crate::status::write;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::reason::Reason;
 

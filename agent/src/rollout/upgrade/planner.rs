@@ -13,12 +13,12 @@ use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, TalosMachine,
 use kube::ResourceExt as _;
 
 use self::decide::Facts;
-use crate::cluster::activity::operations;
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::status::Conditions;
+use crate::error::PassError;
 use crate::rollout::upgrade;
 use crate::runtime::context::Context;
+use crate::status::Conditions;
+use crate::status::activity::operations;
+use crate::status::events;
 
 /// The result of one pass of the planner.
 pub struct UpgradeCheck {

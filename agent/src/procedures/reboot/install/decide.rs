@@ -4,8 +4,8 @@
 
 use ichor_api::conditions::IntentStep;
 
-use crate::cluster::facts::IntentFacts;
 use crate::engine::Blocked;
+use crate::probe::facts::IntentFacts;
 
 /// How far a machine's installation has got.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,14 +10,11 @@ use kube::{Api, ResourceExt as _};
 use super::decide::{Evidence, InstallStep};
 use super::prepare::{installer_pull, pull_installer};
 use super::send::{Install, PinImages};
-use crate::cluster::error::PassError;
-use crate::cluster::events;
-use crate::cluster::overwrite::{self, Overwritten};
-use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::send::send;
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::error::PassError;
 use crate::procedures::reboot::State;
 use crate::procedures::reboot::drain::undo_cordon;
 use crate::procedures::reboot::execute::{block, not_sent};
@@ -25,6 +22,9 @@ use crate::procedures::reboot::observe::Observed;
 use crate::procedures::reboot::report::report;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::status::events;
+use crate::status::overwrite::{self, Overwritten};
+use crate::status::write;
 use ichor_api::reason::Reason;
 
 /// Exit codes of the installer.

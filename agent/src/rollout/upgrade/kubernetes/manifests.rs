@@ -9,7 +9,6 @@ use ichor_text::count;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade, end};
-use crate::cluster::status::{is_true, write};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::procedures::kubernetes::connect;
@@ -18,6 +17,7 @@ use crate::rollout::{gates, progress};
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
+use crate::status::{is_true, write};
 use ichor_api::reason::Reason;
 
 /// The length of `status.kubernetes.unappliedManifests`.

@@ -17,12 +17,12 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade};
-use crate::cluster::components::{self, Images};
-use crate::cluster::events;
 use crate::engine::Blocked;
+use crate::probe::components::{self, Images};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
 use crate::rollout::progress::skip_advice;
 use crate::rollout::upgrade::kubernetes::bootstrap::Admin;
+use crate::status::events;
 use ichor_api::reason::Reason;
 
 /// How many machines are checked, or pull, at the same time.

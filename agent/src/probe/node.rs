@@ -5,10 +5,10 @@ use ichor_api::{Condition, TalosCluster, names};
 use ichor_k8s::reader::ReadError;
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 
-use super::status::Conditions;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::runtime::errors::chain;
+use crate::status::Conditions;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {

@@ -10,7 +10,7 @@ use ichor_machine_config::Seal as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::seal::Key;
 

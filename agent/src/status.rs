@@ -1,5 +1,13 @@
 //! Writes an object's status, conditional on the resourceVersion that was read.
 
+pub mod activity;
+pub mod events;
+pub mod finalizers;
+pub mod history;
+pub mod overrides;
+pub mod overwrite;
+pub mod removal;
+
 use crate::runtime::time;
 use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;

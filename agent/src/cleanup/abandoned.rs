@@ -11,11 +11,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::cluster::status::write;
+use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 use crate::runtime::time;
+use crate::status::write;
 
 /// What one reconcile of the cluster observed about abandoned machines.
 pub struct Abandoned<'f> {

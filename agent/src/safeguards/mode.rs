@@ -12,10 +12,10 @@ use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::on_record;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use super::overwrite::overwritten;
 use super::restore::{self, Hold};
-use super::status::is_true;
 use crate::runtime::context::Context;
+use crate::status::is_true;
+use crate::status::overwrite::overwritten;
 
 /// Whether a change belongs to work that is already under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use ichor_rules::split::{Split, is_discarded};
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
-use crate::cluster::status::Conditions;
 use crate::runtime::time::hold_token;
+use crate::status::Conditions;
 
 /// The current state of the control planes.
 #[derive(Clone, Debug, Default)]

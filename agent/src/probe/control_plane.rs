@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 
-use crate::cluster::facts::Answer;
+use crate::probe::facts::Answer;
 use crate::runtime::errors::chain;
 
 /// Prefixes of the control plane pods among the unmet conditions that Talos reports.

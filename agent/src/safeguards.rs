@@ -3,6 +3,10 @@
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
 
+pub mod last_worker;
+pub mod mode;
+pub mod restore;
+
 use std::sync::Arc;
 
 use ichor_api::machine::EntryState;
@@ -20,9 +24,9 @@ use ichor_rules::membership::is_member;
 use kube::ResourceExt as _;
 
 use super::error::PassError;
-use super::etcd::{self, Observation};
-use super::{activity, last_worker};
+use crate::probe::etcd::{self, Observation};
 use crate::runtime::context::Context;
+use crate::status::activity;
 
 /// The results of the checks for one disruption of one machine. The engine sends no disruptive call
 /// without them, and only `Safeguards::check` produces them:

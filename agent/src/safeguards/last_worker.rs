@@ -7,10 +7,10 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::{Check, Rule, workers};
 use kube::ResourceExt as _;
 
-use super::machines::cached_others;
-use super::status::is_true;
-use crate::cluster::node::{self, node};
+use crate::probe::machines::cached_others;
+use crate::probe::node::{self, node};
 use crate::runtime::context::Context;
+use crate::status::is_true;
 
 /// How many machines are read individually before the whole cluster is listed.
 const CANDIDATES: usize = 3;

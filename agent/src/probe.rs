@@ -1,5 +1,16 @@
 //! Identifies the machine at an address, and finds its Node.
 
+pub mod authority;
+pub mod components;
+pub mod control_plane;
+pub mod etcd;
+pub mod facts;
+pub mod installation;
+pub mod machines;
+pub mod node;
+pub mod owner;
+pub mod peers;
+
 use std::pin::pin;
 use std::time::Duration;
 
@@ -13,8 +24,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 use tokio::time::timeout;
 
-use crate::cluster::etcd::Observation;
-use crate::cluster::facts::{Answer, NodeFact, TargetFact};
+use crate::probe::etcd::Observation;
+use crate::probe::facts::{Answer, NodeFact, TargetFact};
 use crate::runtime::commands::cancel_removal;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
@@ -230,7 +241,7 @@ pub(crate) async fn node_fact(
     match reader.get_cluster::<Node>(&name).await {
         Ok(None) => NodeFact::Missing { name },
         Ok(Some(node)) => {
-            let ready = super::node::is_ready(&node);
+            let ready = crate::probe::node::is_ready(&node);
             let uid = node.metadata.uid.unwrap_or_default();
             let recorded = machine.identity().node_uid;
             let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());

@@ -15,13 +15,13 @@ use ichor_text::printable;
 use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
-use crate::cluster::probe::node_name;
-use crate::cluster::status::is_true;
-use crate::engine::join_config::addresses::static_addresses;
-use crate::engine::join_config::fit::{Fit, Misfit, adapt, check};
-use crate::engine::join_config::{api_access, patches, versions};
+use crate::join_config::addresses::static_addresses;
+use crate::join_config::fit::{Fit, Misfit, adapt, check};
+use crate::join_config::{api_access, patches, versions};
+use crate::probe::node_name;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
+use crate::status::is_true;
 
 /// After how many unreachable machines a join waits. Each costs a timeout.
 pub(super) const PEER_ATTEMPTS: usize = 2;

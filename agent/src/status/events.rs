@@ -8,10 +8,10 @@ use ichor_k8s::event::{NewEvent, Writer};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 
-use super::key::Key;
-use crate::cluster::history;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 use crate::runtime::time;
+use crate::status::history;
 
 /// Records one Warning Event about the Namespace. It is stored in `default`, because a terminating
 /// namespace deletes its own Events.

@@ -9,9 +9,9 @@ use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
-use crate::cluster::control_plane::{self, NotReady};
-use crate::cluster::facts::Answer;
-use crate::cluster::probe::{node_name, who};
+use crate::probe::control_plane::{self, NotReady};
+use crate::probe::facts::Answer;
+use crate::probe::{node_name, who};
 use crate::runtime::context::Context;
 
 /// Why a control plane cannot be relied on.

@@ -3,7 +3,7 @@
 use ichor_api::conditions::{IntentStep, JOINING, JoiningReason, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 
-use super::error::PassError;
+use crate::error::PassError;
 use crate::runtime::context::Context;
 
 /// Whether a join has to start or continue.

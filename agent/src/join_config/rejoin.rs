@@ -11,11 +11,11 @@ use ichor_rules::{Check, Rule};
 use ichor_talos::maintenance::meet;
 use kube::ResourceExt as _;
 
-use crate::cluster::error::PassError;
-use crate::cluster::key::Key;
-use crate::cluster::status::write;
-use crate::engine::join_config::prepare::{self, Error};
+use crate::error::PassError;
+use crate::join_config::prepare::{self, Error};
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+use crate::status::write;
 
 /// Blocks the removal of a machine that is meant to join again, but could not.
 pub async fn rule(

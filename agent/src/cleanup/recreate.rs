@@ -10,13 +10,13 @@ use ichor_rules::taken_back::object;
 use ichor_rules::unique::{Same, recorded_by};
 use kube::api::{Api, PostParams};
 
-use crate::cluster::error::PassError;
-use crate::cluster::facts::TargetFact;
-use crate::cluster::history;
-use crate::cluster::status::write;
+use crate::error::PassError;
+use crate::probe::facts::TargetFact;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
+use crate::status::history;
+use crate::status::write;
 use ichor_api::machine::EntryState;
 
 /// Whether an annotation applies only to the removal that it was set for.
@@ -253,7 +253,7 @@ mod tests {
             .unwrap();
         identity.address = Some("192.0.2.9".to_owned());
         identity.node_id = Some("node".to_owned());
-        let there = TargetFact::Answers(Box::new(crate::cluster::facts::Answer {
+        let there = TargetFact::Answers(Box::new(crate::probe::facts::Answer {
             node_id: "node".to_owned(),
             ..Default::default()
         }));

@@ -12,7 +12,7 @@ use ichor_talos::{CallError, TalosClient};
 use kube::ResourceExt as _;
 
 use super::decide::{Assessment, Evidence, Suspicion, compare};
-use crate::cluster::etcd::{self, History};
+use crate::probe::etcd::{self, History};
 use crate::runtime::context::Context;
 
 /// A leader that was just elected needs a moment to reach its predecessor's index.

@@ -10,7 +10,7 @@ use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::versions::{installer, with_images};
-use crate::cluster::authority::Authority;
+use crate::probe::authority::Authority;
 
 const DISK_SELECTORS: [&str; 9] = [
     "busPath", "modalias", "model", "name", "serial", "size", "type", "uuid", "wwid",
