@@ -3,12 +3,13 @@
 mod backup;
 mod cluster;
 mod config_patch;
+mod holders;
 mod machine;
 mod operation;
 mod pacing;
 mod reset;
 
-pub use self::backup::Retries;
+pub use self::holders::Holders;
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -26,23 +27,13 @@ use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::controller::{self, Action, Config, Controller};
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
-use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use self::pacing::Pacing;
 use crate::error::PassError;
-use crate::rollout;
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, Wakes};
 use crate::runtime::errors;
 use crate::runtime::lease::{self, LOCK_LABEL};
 use crate::status::activity;
-
-/// Reconcile triggers other than the controllers' watches.
-pub struct Wakes {
-    pub machines: mpsc::UnboundedReceiver<ObjectRef<TalosMachine>>,
-    pub clusters: mpsc::UnboundedReceiver<ObjectRef<TalosCluster>>,
-    pub operations: mpsc::UnboundedReceiver<ObjectRef<ichor_api::TalosOperation>>,
-}
 
 /// The maximum number of concurrent reconciles of machines, and of clusters.
 const CONCURRENCY: u16 = 64;
@@ -69,18 +60,22 @@ pub(crate) fn pass(
 fn reconcile_machine(
     machine: Arc<TalosMachine>,
     ctx: Arc<Context>,
-    pacing: Arc<Pacing>,
+    state: Arc<machine::State>,
 ) -> BoxFuture<'static, Ended> {
     pass(async move {
         // Allocate the large future only when its turn has come.
-        let work = async { Box::pin(machine::reconcile(&ctx, &machine)).await };
-        pacing.run(work).await
+        let work = async { Box::pin(machine::reconcile(&ctx, &state, &machine)).await };
+        state.pacing.run(work).await
     })
 }
 
-fn reconcile_cluster(cluster: Arc<TalosCluster>, ctx: Arc<Context>) -> BoxFuture<'static, Ended> {
+fn reconcile_cluster(
+    cluster: Arc<TalosCluster>,
+    ctx: Arc<Context>,
+    state: Arc<cluster::State>,
+) -> BoxFuture<'static, Ended> {
     pass(async move {
-        let result = cluster::reconcile(&ctx, &cluster).await;
+        let result = cluster::reconcile(&ctx, &state, &cluster).await;
         if let (Err(_), Some(namespace), Some(name)) =
             (&result, &cluster.metadata.namespace, &cluster.metadata.name)
         {
@@ -231,12 +226,11 @@ async fn until_listed(ctx: &Context, machines: Store<TalosMachine>, clusters: St
 }
 
 /// Runs until `ctx.stopping` is set and all running reconciles have finished.
-pub async fn run(ctx: Context, wakes: Wakes) {
+pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
     let shared = Arc::new(ctx.clone());
     let (machines, stream) = watched::<TalosMachine>(&ctx, machine_changed);
-    let _ = ctx.machines.set(machines.clone());
-    let _ = ctx.queue_waker.set(rollout::configuration::wake_queue);
-    let pacing = Arc::new(Pacing::default());
+    let _ = ctx.cache.machines.set(machines.clone());
+    let state = Arc::new(machine::State::new(&ctx, holders.clone()));
     let machine_passes = Controller::for_stream(stream, machines.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .watches(
@@ -258,27 +252,37 @@ pub async fn run(ctx: Context, wakes: Wakes) {
         .reconcile_on(UnboundedReceiverStream::new(wakes.machines))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(
-            move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&pacing)),
+            move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&state)),
             on_error,
             shared.clone(),
         );
     let (clusters, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
-    let _ = ctx.clusters.set(clusters.clone());
+    let _ = ctx.cache.clusters.set(clusters.clone());
     let stopping = ctx.stopping.clone();
     let objects = &ctx.metrics.objects;
     objects.watch(machines.clone(), clusters.clone(), stopping);
+    let state = Arc::new(cluster::State::new(&ctx, holders.clone()));
     let cluster_passes = Controller::for_stream(stream, clusters.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .reconcile_on(UnboundedReceiverStream::new(wakes.clusters))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(reconcile_cluster, on_error, shared);
+        .run(
+            move |cluster, ctx| reconcile_cluster(cluster, ctx, Arc::clone(&state)),
+            on_error,
+            shared,
+        );
+    let backups = backup::State::new(&ctx);
+    let operations = operation::State {
+        rollouts: holders.operations,
+        backups: backups.clone(),
+    };
     tokio::join!(
         drive::<TalosMachine, _>(&ctx, machine_passes),
         drive::<TalosCluster, _>(&ctx, cluster_passes),
         until_listed(&ctx, machines, clusters),
         watch_locks(ctx.clone()),
-        operation::run(ctx.clone(), wakes.operations),
-        Box::pin(backup::run(ctx.clone())),
+        operation::run(ctx.clone(), operations, wakes.operations),
+        Box::pin(backup::run(ctx.clone(), backups)),
         config_patch::run(&ctx),
     );
 }

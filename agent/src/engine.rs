@@ -13,10 +13,10 @@ pub mod pull;
 pub mod rollout;
 pub mod send;
 mod share;
+pub mod state;
 pub mod steps;
 mod view;
 
-pub use backoff::Backoff;
 pub use blocked::Blocked;
 pub use own_pods::is_rescheduled;
 pub use share::Pool;

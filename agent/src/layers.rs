@@ -1,5 +1,4 @@
 //! Checks that each layer imports only lower layers, and that procedures do not import each other.
-//! All layers share `state`.
 
 use std::path::Path;
 
@@ -40,7 +39,7 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
                 name => target.push(name),
             }
         }
-        (target[0] != "state" && rank(target[0]).is_none_or(|rank| rank > own))
+        rank(target[0]).is_none_or(|rank| rank > own)
             || (module[0] == "procedures"
                 && target[0] == module[0]
                 && target.get(1) != module.get(1))

@@ -5,13 +5,12 @@ mod heartbeat;
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::heartbeat::Heartbeat;
-use crate::controllers::{self, Wakes};
+use crate::controllers::{self, Holders};
 use crate::engine::lock::hand_over;
 use crate::run::RunError;
 use crate::runtime::context::Context;
@@ -77,23 +76,9 @@ async fn term(
     election: &mut Election,
     stop: &CancellationToken,
 ) -> Result<bool, RunError> {
-    let (wake_machines, machines) = mpsc::unbounded_channel();
-    let (wake_clusters, clusters) = mpsc::unbounded_channel();
-    let (wake_operations, operations) = mpsc::unbounded_channel();
-    let ctx = Context::new(
-        replica.clone(),
-        wake_machines,
-        wake_clusters,
-        wake_operations,
-    );
-    let controllers = Box::pin(controllers::run(
-        ctx.clone(),
-        Wakes {
-            machines,
-            clusters,
-            operations,
-        },
-    ));
+    let (ctx, wakes) = Context::new(replica.clone());
+    let holders = Holders::new(&ctx);
+    let controllers = Box::pin(controllers::run(ctx.clone(), wakes, holders.clone()));
     let heartbeat = Heartbeat::default();
     let work = replica
         .controllers
@@ -125,7 +110,7 @@ async fn term(
         // A call in flight may never finish now, and must not keep the other replicas waiting.
         let_expire.cancel();
     }
-    end(&ctx, &mut work, hold).await?;
+    end(&ctx, &holders, &mut work, hold).await?;
     makes_way
 }
 
@@ -134,6 +119,7 @@ async fn term(
 /// no other replica could continue with that machine.
 async fn end(
     ctx: &Context,
+    holders: &Holders,
     work: &mut AbortOnDropHandle<()>,
     mut hold: impl AsyncFnMut(),
 ) -> Result<(), RunError> {
@@ -163,7 +149,7 @@ async fn end(
         );
         work.abort();
     }
-    timeout(PASSES_END_WITHIN, hand_over(ctx))
+    timeout(PASSES_END_WITHIN, hand_over(ctx, holders.locks()))
         .await
         .map_err(|_| {
             RunError::Stuck(

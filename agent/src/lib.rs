@@ -17,7 +17,7 @@ mod rollout;
 pub mod run;
 mod runtime;
 mod safeguards;
-mod state;
+
 mod status;
 
 pub use leading::lead;

@@ -14,14 +14,13 @@ mod requests;
 mod restarts;
 mod runner;
 pub mod schedule;
+pub mod stages;
+pub mod state;
 mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
 pub mod upgrade;
-
-pub use survey::LastNodes;
-pub use upgrade::kubernetes::AppliedManifests;
 
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

@@ -12,9 +12,11 @@ pub mod key;
 pub mod kubeconfig;
 pub mod lease;
 pub mod metrics;
+pub mod observations;
 pub mod replica;
 pub mod seal;
 pub mod settings;
+pub mod table;
 #[cfg(test)]
 pub mod testing;
 pub mod time;

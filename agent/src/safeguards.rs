@@ -246,7 +246,10 @@ impl<'a> Safeguards<'a> {
         machines: &mut [Arc<TalosMachine>],
     ) -> Result<(), PassError> {
         let namespace = self.cluster.namespace().unwrap_or_default();
-        let state = ctx.cluster_state(&self.cluster.uid().unwrap_or_default());
+        let state = ctx
+            .observed
+            .clusters
+            .get(&self.cluster.uid().unwrap_or_default());
         let mut restarted = state.restarted.lock().await;
         for machine in machines {
             let name = machine.name_any();

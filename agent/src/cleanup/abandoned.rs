@@ -185,7 +185,10 @@ pub async fn sweep(
     let name = holder.operation.name.clone();
     let uid = holder.operation.uid.clone();
     let cluster_name = cluster.metadata.name.as_deref().unwrap_or_default();
-    if ctx.has_ended(&holder.operation.namespace, cluster_name, &uid) {
+    if ctx
+        .observed
+        .has_ended(&holder.operation.namespace, cluster_name, &uid)
+    {
         return Vec::new();
     }
     let node = detail("node").unwrap_or_else(|| name.clone());

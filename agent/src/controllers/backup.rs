@@ -16,6 +16,7 @@ use ichor_api::TalosCluster;
 use ichor_api::backup::BackupTrigger;
 use kube::ResourceExt as _;
 use kube::runtime::controller::Controller;
+use tokio::sync::Mutex;
 
 use self::attempt::{Bucket, Request};
 use self::failure::Failure;
@@ -23,14 +24,31 @@ use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
 use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::table::Table;
 use crate::runtime::time;
 
 /// How often the bucket is listed while no backup is due.
 const REFRESH: Duration = Duration::from_hours(1);
 
+#[derive(Clone)]
+pub struct State {
+    /// The failures of each cluster's schedule. Whoever uses the cluster's bucket locks its entry.
+    schedules: Table<Mutex<Retries>>,
+    operations: Table<Mutex<Retries>>,
+}
+
+impl State {
+    pub fn new(ctx: &Context) -> Self {
+        Self {
+            schedules: ctx.table(|_| Mutex::default()),
+            operations: ctx.table(|_| Mutex::default()),
+        }
+    }
+}
+
 /// The consecutive failures of a schedule or an operation.
 #[derive(Default)]
-pub struct Retries {
+struct Retries {
     failures: u32,
     not_before: Duration,
     generation: Option<i64>,
@@ -51,14 +69,15 @@ impl Retries {
 }
 
 /// Runs the schedules for one term of leadership.
-pub(super) async fn run(ctx: Context) {
+pub(super) async fn run(ctx: Context, state: State) {
     let (store, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
     let passes = Controller::for_stream(stream, store)
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(
             |cluster, ctx| {
+                let state = state.clone();
                 pass(async move {
-                    let work = Box::pin(reconcile(&ctx, &cluster));
+                    let work = Box::pin(reconcile(&ctx, &state, &cluster));
                     ctx.stopping
                         .run_until_cancelled(work)
                         .await
@@ -71,7 +90,11 @@ pub(super) async fn run(ctx: Context) {
     drive::<TalosCluster, _>(&ctx, passes).await;
 }
 
-async fn reconcile(ctx: &Context, cached: &TalosCluster) -> Result<Option<Duration>, PassError> {
+async fn reconcile(
+    ctx: &Context,
+    state: &State,
+    cached: &TalosCluster,
+) -> Result<Option<Duration>, PassError> {
     let has_status = cached
         .status
         .as_ref()
@@ -79,8 +102,8 @@ async fn reconcile(ctx: &Context, cached: &TalosCluster) -> Result<Option<Durati
     if cached.spec.backup.is_none() && !has_status {
         return Ok(None);
     }
-    let state = ctx.cluster_state(&cached.uid().unwrap_or_default());
-    let mut retries = state.backups.lock().await;
+    let schedule = state.schedules.get(&cached.uid().unwrap_or_default());
+    let mut retries = schedule.lock().await;
     let Some(cluster) = reread(ctx, cached).await?.filter(|c| !c.is_torn_down()) else {
         return Ok(None);
     };

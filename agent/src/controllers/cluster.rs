@@ -6,6 +6,7 @@ mod observing;
 mod teardown;
 
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ichor_api::cluster::{
@@ -29,6 +30,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
+use super::holders::Holders;
 use crate::cleanup::abandoned::{self, Abandoned};
 use crate::cleanup::recreate::recreate_all;
 use crate::engine::orphans::clear_vanished;
@@ -39,13 +41,33 @@ use crate::rollout;
 use crate::rollout::upgrade::planner::UpgradeCheck;
 use crate::runtime::commands::talosctl;
 use crate::runtime::context::Context;
+use crate::runtime::table::Table;
 use crate::runtime::time;
 use crate::safeguards::restore;
 use crate::status::{Conditions, is_true, write};
 use crate::status::{activity, finalizers, overrides};
 
+pub struct State {
+    holders: Holders,
+    /// When this process began to wait in each cluster's teardown.
+    teardowns: Table<OnceLock<Duration>>,
+}
+
+impl State {
+    pub fn new(ctx: &Context, holders: Holders) -> Self {
+        Self {
+            holders,
+            teardowns: ctx.table(|_| OnceLock::new()),
+        }
+    }
+}
+
 /// Reconciles a cluster and returns the requeue delay.
-pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Duration>, PassError> {
+pub async fn reconcile(
+    ctx: &Context,
+    state: &State,
+    seen: &TalosCluster,
+) -> Result<Option<Duration>, PassError> {
     if let Some(wait) = ctx.look_may_wait(seen) {
         return Ok(Some(wait));
     }
@@ -72,7 +94,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             return Ok(None);
         }
         let cluster = Box::pin(hold::during_teardown(ctx, cluster)).await?;
-        return teardown::reconcile(ctx, cluster).await;
+        return teardown::reconcile(ctx, &state.teardowns, cluster).await;
     }
     let cluster = if cluster.has_finalizer() {
         cluster
@@ -138,7 +160,14 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     .await?;
     restored.react(ctx, &cluster, &written).await;
     // Abandoned removals are now recorded in status, so their lock can be cleared.
-    clear_vanished(ctx, &cluster, &machines, lease.as_ref()).await;
+    clear_vanished(
+        ctx,
+        || state.holders.locks(),
+        &cluster,
+        &machines,
+        lease.as_ref(),
+    )
+    .await;
     let changed = |of: &TalosCluster| {
         of.status.as_ref().and_then(|s| {
             ichor_api::common::find_condition(&s.conditions, TRANSITIONING).map(|c| c.status)

@@ -177,7 +177,10 @@ fn uid(patch: &TalosConfigPatch) -> String {
 }
 
 fn keep(ctx: &Context, all: Vec<Said>) {
-    *ctx.patches.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(all));
+    *ctx.cache
+        .patches
+        .write()
+        .unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(all));
 }
 
 /// Parses the patches again if they depend on Secrets or TalosClusters, which are not watched here.

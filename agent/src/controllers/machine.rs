@@ -20,9 +20,11 @@ use ichor_talos::model::Disk;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{CallError, TalosClient};
 
+use super::holders::Holders;
+use super::pacing::Pacing;
 use crate::drain;
 use crate::engine::Outcome;
-use crate::engine::orphans::forgotten_intent;
+use crate::engine::state::MachineStates;
 use crate::error::PassError;
 use crate::join_config::rejoin;
 use crate::probe::facts::Answer;
@@ -42,14 +44,41 @@ use crate::status::removal::set_progressing;
 use crate::status::{Conditions, is_true, write};
 use crate::status::{activity, finalizers};
 
+pub struct State {
+    pub pacing: Pacing,
+    holders: Holders,
+    joins: MachineStates<join::State>,
+    removals: MachineStates<remove::State>,
+    configuration: rollout::configuration::State,
+}
+
+impl State {
+    pub fn new(ctx: &Context, holders: Holders) -> Self {
+        Self {
+            pacing: Pacing::default(),
+            joins: MachineStates {
+                engine: holders.machines.clone(),
+                procedure: ctx.table(|settings| join::State::new(settings).into()),
+            },
+            removals: MachineStates {
+                engine: holders.machines.clone(),
+                procedure: ctx.table(|settings| remove::State::new(settings).into()),
+            },
+            configuration: rollout::configuration::State::new(ctx, holders.machines.clone()),
+            holders,
+        }
+    }
+}
+
 /// Reconciles a machine and returns the requeue delay.
 pub async fn reconcile(
     ctx: &Context,
+    state: &State,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
     let key = Key::of(machine);
     if machine.is_being_deleted() {
-        return remove(ctx, machine).await;
+        return remove(ctx, state, machine).await;
     }
     let Some(machine) = ctx
         .reader
@@ -60,7 +89,7 @@ pub async fn reconcile(
     };
     if machine.is_being_deleted() {
         // Waiting for a stalled watch would interrupt the probes that declare a machine dead.
-        return remove(ctx, &machine).await;
+        return remove(ctx, state, &machine).await;
     }
     // An approved machine carries the finalizer from its first reconcile.
     let machine = if machine.spec.approved && !machine.has_finalizer() {
@@ -75,20 +104,24 @@ pub async fn reconcile(
     } else {
         machine
     };
-    observe(ctx, &key, &machine).await
+    observe(ctx, state, &key, &machine).await
 }
 
 /// Reconciles a machine that is being deleted.
-async fn remove(ctx: &Context, machine: &TalosMachine) -> Result<Option<Duration>, PassError> {
+async fn remove(
+    ctx: &Context,
+    state: &State,
+    machine: &TalosMachine,
+) -> Result<Option<Duration>, PassError> {
     let key = Key::of(machine);
     if !machine.has_finalizer() {
         return Ok(None);
     }
-    if let Some(wait) = join::abort(ctx, &key, machine).await? {
+    if let Some(wait) = join::abort(ctx, &state.joins, &key, machine).await? {
         identify(ctx, &key, machine).await?;
         return Ok(Some(wait));
     }
-    let outcome = Box::pin(remove::run(ctx, &key)).await?;
+    let outcome = Box::pin(remove::run(ctx, &state.removals, &key)).await?;
     if outcome == Outcome::Done {
         ctx.forget(&key.uid);
         activity::wake_siblings(ctx, machine);
@@ -196,6 +229,7 @@ impl Found {
 
 async fn observe(
     ctx: &Context,
+    state: &State,
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
@@ -213,7 +247,7 @@ async fn observe(
             .is_some_and(|j| was_joined != Some(j.0));
     let generation = machine.metadata.generation;
     let recorded = found.identity.as_ref().map(owner::marks);
-    let forgotten = forgotten_intent(ctx, key, machine).await?;
+    let forgotten = state.holders.forgotten_intent(ctx, key, machine).await?;
     let mut written = write(&ctx.client, machine, |status| {
         if forgotten {
             status.intent = None;
@@ -248,9 +282,15 @@ async fn observe(
     } else {
         ctx.settings.observe_worker
     };
-    let joins = Box::pin(join::run(ctx, key, &written)).await?;
+    let joins = Box::pin(join::run(ctx, &state.joins, key, &written)).await?;
     let configured = if joins.is_none() {
-        Box::pin(rollout::configuration::run(ctx, key, &written)).await?
+        Box::pin(rollout::configuration::run(
+            ctx,
+            &state.configuration,
+            key,
+            &written,
+        ))
+        .await?
     } else {
         None
     };

@@ -19,11 +19,19 @@ use super::{changed, drive, on_error, pass, reset, watched};
 use crate::engine::Outcome;
 use crate::error::PassError;
 use crate::rollout;
+use crate::rollout::state::OperationState;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
+use crate::runtime::table::Table;
 use crate::runtime::time;
 use crate::status::finalizers;
 use crate::status::write;
+
+#[derive(Clone)]
+pub struct State {
+    pub rollouts: Table<OperationState>,
+    pub backups: super::backup::State,
+}
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
@@ -83,6 +91,7 @@ async fn decline(
 async fn reconcile(
     operation: Arc<TalosOperation>,
     ctx: Arc<Context>,
+    state: State,
 ) -> Result<Option<Duration>, PassError> {
     if let Some(message) = why_declined(&operation).filter(|_| !operation.phase().is_over()) {
         return decline(&ctx, &operation, Reason::NotActedOn, message).await;
@@ -118,7 +127,7 @@ async fn reconcile(
         }
     }
     if operation.spec.etcd_snapshot.is_some() {
-        let again = super::backup::operation::run(&ctx, &operation).await?;
+        let again = super::backup::operation::run(&ctx, &state.backups, &operation).await?;
         if operation.is_automatic() {
             // An upgrade waits for this backup.
             let namespace = meta.namespace.as_deref().unwrap_or_default();
@@ -136,7 +145,8 @@ async fn reconcile(
     let outcome = if reset::is_reset(&operation) {
         Box::pin(reset::run(&ctx, &operation)).await?
     } else {
-        Box::pin(rollout::operation::run(&ctx, &operation)).await?
+        let state = state.rollouts.get(&uid);
+        Box::pin(rollout::operation::run(&ctx, &state, &operation)).await?
     };
     if matches!(outcome, Outcome::Done | Outcome::Gone) {
         ctx.forget(&uid);
@@ -147,6 +157,7 @@ async fn reconcile(
 /// Reconciles operations for one term of leadership.
 pub async fn run(
     ctx: Context,
+    state: State,
     wakes: tokio::sync::mpsc::UnboundedReceiver<
         kube::runtime::reflector::ObjectRef<TalosOperation>,
     >,
@@ -155,12 +166,12 @@ pub async fn run(
         let admission = operation.status.as_ref().and_then(|s| s.admission.as_ref());
         changed(operation, admission.map(|_| "admitted"))
     });
-    let _ = ctx.operations.set(store.clone());
+    let _ = ctx.cache.operations.set(store.clone());
     let passes = Controller::for_stream(stream, store)
         .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(
-            |operation, ctx| pass(reconcile(operation, ctx)),
+            |operation, ctx| pass(reconcile(operation, ctx, state.clone())),
             on_error::<TalosOperation>,
             Arc::new(ctx.clone()),
         );

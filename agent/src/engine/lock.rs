@@ -10,6 +10,7 @@ use ichor_lock::{
     AcquireError, DisruptiveLock, HANDED_OVER, Handover, HeldLock as _, Holder, LeaseKey,
     LeaseStore as _, Operation, acquire_disruptive, clear_abandoned,
 };
+use tokio::sync::Mutex;
 
 use super::share::Share;
 use crate::engine::view::ClusterView;
@@ -196,8 +197,8 @@ async fn leave_lease(
 }
 
 /// Hands over every lock that this process holds to the next leader.
-pub async fn hand_over(ctx: &Context) {
-    let each = ctx.states.locks().into_iter().map(async |state| {
+pub async fn hand_over(ctx: &Context, claims: Vec<Arc<Mutex<LockState>>>) {
+    let each = claims.into_iter().map(async |state| {
         let lock = state.lock().await.held.take().and_then(Share::into_last);
         if let Some(handover) = lock.map(DisruptiveLock::into_handover)
             && let Err(error) = handover.attempt().await

@@ -3,9 +3,10 @@
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_lock::{Holder, LeaseRecord, Operation};
 
+use super::lock::LockState;
+use super::state::Slot;
 use super::view::ClusterView;
 use crate::cleanup::abandoned::vanished_holder;
-use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::status::activity;
@@ -15,6 +16,7 @@ use ichor_machine_config::on_record;
 /// Releases the lock of a finished or force-deleted operation. An abandoned removal must be recorded first.
 pub async fn clear_vanished(
     ctx: &Context,
+    claims: impl FnOnce() -> Vec<Slot<LockState>>,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     lease: Option<&LeaseRecord>,
@@ -24,7 +26,7 @@ pub async fn clear_vanished(
     let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
         return;
     };
-    for state in ctx.states.locks() {
+    for state in claims() {
         if let Ok(mut state) = state.try_lock()
             && let Some(share) = state
                 .held
@@ -103,26 +105,8 @@ async fn is_over(ctx: &Context, operation: &Operation) -> bool {
     })
 }
 
-/// Whether the machine's intent has expired and its operation is over. Nothing else would clear it.
-pub async fn forgotten_intent(
-    ctx: &Context,
-    key: &Key,
-    machine: &TalosMachine,
-) -> Result<bool, PassError> {
-    let intent = machine.intent();
-    let operation = intent.and_then(|i| Operation::parse(&i.operation, &key.namespace));
-    let Some(operation) = operation.filter(|o| o.kind == "TalosOperation") else {
-        return Ok(false);
-    };
-    if !is_over(ctx, &operation).await {
-        return Ok(false);
-    }
-    let target = ctx.target_state(&operation.uid, &key.name);
-    let mut intents = target.engine.intents.lock().await;
-    let facts = intents.observe(ctx, machine, ctx.clock.now()).await?;
-    let over = facts.is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
-    if over {
-        ctx.states.forget_target(&operation.uid, &key.name);
-    }
-    Ok(over)
+/// The TalosOperation that recorded the machine's intent, if that operation is over.
+pub async fn ended_sender(ctx: &Context, key: &Key, machine: &TalosMachine) -> Option<Operation> {
+    let operation = Operation::parse(&machine.intent()?.operation, &key.namespace)?;
+    (operation.kind == "TalosOperation" && is_over(ctx, &operation).await).then_some(operation)
 }

@@ -112,7 +112,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::procedures::reboot::State;
+    use crate::engine::state::{EngineState, Slot};
     use crate::runtime::testing::{offline, operation};
 
     type Executed = Result<Pass<usize>, PassError>;
@@ -121,11 +121,11 @@ mod tests {
     struct Script(AtomicUsize, fn(&Context, usize) -> Executed);
 
     impl Procedure for Script {
-        type State = State;
+        type State = ();
         type Observed = usize;
         type Step = ();
 
-        async fn observe(&self, _: &Context, _: &mut Run<State>) -> Result<usize, PassError> {
+        async fn observe(&self, _: &Context, _: &mut Run<()>) -> Result<usize, PassError> {
             Ok(self.0.fetch_add(1, Ordering::Relaxed) + 1)
         }
 
@@ -135,13 +135,7 @@ mod tests {
             true
         }
 
-        async fn execute(
-            &self,
-            ctx: &Context,
-            _: &mut Run<State>,
-            pass: usize,
-            (): (),
-        ) -> Executed {
+        async fn execute(&self, ctx: &Context, _: &mut Run<()>, pass: usize, (): ()) -> Executed {
             self.1(ctx, pass)
         }
     }
@@ -149,7 +143,8 @@ mod tests {
     /// The outcome, unless it is an error, and the number of observations.
     async fn run(execute: fn(&Context, usize) -> Executed) -> (Option<Outcome>, usize) {
         let (ctx, script) = (offline(), Script(AtomicUsize::new(0), execute));
-        let mut run = Run::of_target(&ctx, operation("a"), "demo", "cp-1", |s| &s.reboot).await;
+        let engine = EngineState::new(&ctx.settings);
+        let mut run = Run::open(&engine, &Slot::default(), operation("a"), "demo").await;
         let outcome = drive(&ctx, &script, &mut run).await;
         (outcome.ok(), script.0.into_inner())
     }

@@ -8,6 +8,7 @@ use ichor_talos::{CallError, TalosClient};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::state::Slot;
 use crate::runtime::context::Context;
 use crate::safeguards::mode::{self, Work};
 
@@ -34,14 +35,8 @@ pub struct Pull {
 }
 
 impl Pull {
-    /// An operation's pull of `images` on `machine`. Its pull of other images is canceled.
-    pub async fn of(
-        ctx: &Context,
-        operation_uid: &str,
-        machine: &str,
-        images: Vec<(String, Namespace)>,
-    ) -> OwnedMutexGuard<Self> {
-        let pull = ctx.target_state(operation_uid, machine).pull.clone();
+    /// Uses `pull` for `images`. A pull of other images is canceled.
+    pub async fn of(pull: Slot<Self>, images: Vec<(String, Namespace)>) -> OwnedMutexGuard<Self> {
         let mut pull = pull.lock_owned().await;
         if pull.images != images {
             *pull = Self {

@@ -5,6 +5,8 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::pull::Pull;
+use super::state::Slot;
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -22,7 +24,10 @@ pub struct Subject<'a> {
 }
 
 #[async_trait::async_trait]
-pub trait Rollout: Sync {
+pub trait Rollout: Send + Sync {
+    /// The operation's image pull on `machine`, which the preflight may have started.
+    fn pull(&self, machine: &str) -> Slot<Pull>;
+
     /// What to do with the machine, unless it has finished.
     fn orders(&self, subject: Subject<'_>) -> Option<Orders>;
 

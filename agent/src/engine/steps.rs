@@ -1,6 +1,5 @@
 //! The steps that lock, block, wait and settle. The procedure supplies the status write as `report`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
@@ -15,13 +14,13 @@ use super::drain::DrainState;
 use super::intent::IntentLog;
 use super::lock::{self, LockState, Refused};
 use super::share::{Pool, Share};
+use super::state::{EngineState, MachineStates, Slot};
 use crate::error::PassError;
 use crate::probe::facts::DrainFact;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::waiters::{Priority, Ticket};
 use crate::safeguards::mode::Work;
-use crate::state::{EngineState, MachineState, Slot, TargetState};
 use crate::status::write;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::reason::Reason;
@@ -55,51 +54,34 @@ pub enum WhileWaiting {
     },
 }
 
-impl Run<BTreeSet<String>> {
-    /// Opens a rollout, whose machines share its lock.
-    pub async fn of_rollout(ctx: &Context, operation: Operation, cluster: &str) -> Self {
-        let state = ctx.operation_state(&operation.uid);
-        let mut run = Self::open(&state.engine, &state.sharers, operation, cluster).await;
-        run.pool = Some(state.pool.clone());
-        run
-    }
-}
-
 impl<S: Send + Sync> Run<S> {
     /// Opens one procedure of a TalosMachine.
-    pub async fn of_machine(
-        ctx: &Context,
-        key: &Key,
-        purpose: &str,
-        procedure: fn(&MachineState) -> &Slot<S>,
-    ) -> Self {
-        let (state, operation) = (ctx.machine_state(&key.uid), key.operation(purpose));
-        Self::open(&state.engine, procedure(&state), operation, &key.cluster).await
+    pub async fn of_machine(states: &MachineStates<S>, key: &Key, purpose: &str) -> Self {
+        let (engine, state) = (states.engine.get(&key.uid), states.procedure.get(&key.uid));
+        Self::open(&engine, &state, key.operation(purpose), &key.cluster).await
     }
 
-    /// Opens one machine of a TalosOperation.
-    pub async fn of_target(
-        ctx: &Context,
-        operation: Operation,
-        cluster: &str,
-        machine: &str,
-        procedure: fn(&TargetState) -> &Slot<S>,
-    ) -> Self {
-        let state = ctx.target_state(&operation.uid, machine);
-        let mut run = Self::open(&state.engine, procedure(&state), operation, cluster).await;
-        machine.clone_into(&mut run.part);
-        run
-    }
-
-    /// Makes the machine share the lock of its rollout.
-    pub fn in_rollout(mut self, ctx: &Context) -> Self {
-        self.pool = Some(ctx.operation_state(&self.operation.uid).pool.clone());
-        // Only the rollout knows whether another machine needs a Lease that was left behind.
-        self.lock.may_be_named = false;
+    /// Marks the run as that of one machine of a TalosOperation.
+    pub fn for_target(mut self, machine: &str) -> Self {
+        machine.clone_into(&mut self.part);
         self
     }
 
-    async fn open(
+    /// Shares the lock with all other runs that use `pool`.
+    pub fn sharing(mut self, pool: &Slot<Pool>) -> Self {
+        self.pool = Some(pool.clone());
+        self
+    }
+
+    /// Makes the machine share the lock of its rollout.
+    pub fn in_rollout(mut self, pool: &Slot<Pool>) -> Self {
+        // Only the rollout knows whether another machine needs a Lease that was left behind.
+        self.lock.may_be_named = false;
+        self.sharing(pool)
+    }
+
+    /// Waits until no other reconcile uses the state.
+    pub async fn open(
         engine: &EngineState,
         state: &Slot<S>,
         operation: Operation,

@@ -151,14 +151,10 @@ impl ApiServer {
         }
     }
 
-    fn context(self: &Arc<Self>) -> Context {
-        let (machines, clusters) = (mpsc::unbounded_channel().0, mpsc::unbounded_channel().0);
-        Context::new(
-            self.replica(),
-            machines,
-            clusters,
-            mpsc::unbounded_channel().0,
-        )
+    fn term(self: &Arc<Self>) -> (Context, Holders) {
+        let (ctx, _) = Context::new(self.replica());
+        let holders = Holders::new(&ctx);
+        (ctx, holders)
     }
 
     /// Leads until `story` finishes, then stops.
@@ -279,10 +275,13 @@ async fn idle_controllers_keep_their_heartbeat() {
 
 /// Ends a term that runs `work`. Returns whether that succeeded, and the seconds of leadership
 /// held.
-async fn ended(ctx: &Context, work: impl Future<Output = ()> + Send + 'static) -> (bool, u64) {
+async fn ended(
+    (ctx, holders): &(Context, Holders),
+    work: impl Future<Output = ()> + Send + 'static,
+) -> (bool, u64) {
     let (begun, held) = (Instant::now(), Mutex::new(Duration::ZERO));
     let mut work = AbortOnDropHandle::new(tokio::spawn(work));
-    let result = end(ctx, &mut work, async || {
+    let result = end(ctx, holders, &mut work, async || {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             *lock(&held) = begun.elapsed();
@@ -297,30 +296,30 @@ async fn ended(ctx: &Context, work: impl Future<Output = ()> + Send + 'static) -
 async fn ending_term_holds_leadership_only_for_calls_in_flight() {
     let server = ApiServer::new(Lists::Answered);
     let for_ever = std::future::pending;
-    let ctx = server.context();
-    assert_eq!(ended(&ctx, async {}).await, (true, 0));
-    assert_eq!(ended(&server.context(), for_ever()).await, (true, 0));
+    let term = server.term();
+    assert_eq!(ended(&term, async {}).await, (true, 0));
+    assert_eq!(ended(&server.term(), for_ever()).await, (true, 0));
 
-    let ctx = server.context();
-    let call = ctx.calls.token();
+    let term = server.term();
+    let call = term.0.calls.token();
     let pass = async {
         tokio::time::sleep(Duration::from_secs(100)).await;
         drop(call);
     };
-    assert_eq!(ended(&ctx, pass).await, (true, 100));
+    assert_eq!(ended(&term, pass).await, (true, 100));
 }
 
 #[tokio::test(start_paused = true)]
 async fn stuck_term_is_a_fatal_error() {
     let server = ApiServer::new(Lists::Answered);
-    let ctx = server.context();
-    let _never_answered = ctx.calls.token();
-    assert!(!ended(&ctx, async {}).await.0);
+    let term = server.term();
+    let _never_answered = term.0.calls.token();
+    assert!(!ended(&term, async {}).await.0);
 
-    let ctx = server.context();
-    let removal = ctx.machine_state("machine");
-    let _cannot_be_cut_off = removal.engine.lock.lock().await;
-    assert!(!ended(&ctx, async {}).await.0);
+    let term = server.term();
+    let removal = term.1.machines.get("machine");
+    let _cannot_be_cut_off = removal.lock.lock().await;
+    assert!(!ended(&term, async {}).await.0);
 }
 
 #[tokio::test]

@@ -25,8 +25,7 @@ use ichor_talos::model::{EtcdAlarm, EtcdMember};
 pub use self::lists::{History, members_for};
 use crate::runtime::commands::talosctl;
 use crate::runtime::context::{Context, talos_options};
-use crate::runtime::settings::Settings;
-use crate::runtime::timers::Timers;
+use crate::runtime::observations::EtcdTimers;
 
 /// One observation of a cluster's etcd.
 #[derive(Clone, Debug)]
@@ -71,22 +70,7 @@ impl Observation {
     }
 }
 
-/// How long each member of one etcd has been unhealthy, and how long it has had no leader.
-pub struct EtcdTimers {
-    unhealthy: Timers<u64>,
-    no_leader: Timers<()>,
-    quorum_lost_after: Duration,
-}
-
 impl EtcdTimers {
-    pub fn new(settings: &Settings) -> Self {
-        Self {
-            unhealthy: Timers::new(settings.timer_gap()),
-            no_leader: Timers::new(settings.timer_gap()),
-            quorum_lost_after: settings.quorum_lost_after,
-        }
-    }
-
     fn note(&mut self, observation: &mut Observation, now: Duration) {
         match &mut observation.live {
             LiveEtcd::Listed(members) => {
@@ -114,13 +98,13 @@ impl EtcdTimers {
 
 /// Advances the cluster's timers, and marks `observation` if quorum is lost.
 pub async fn note(ctx: &Context, cluster_uid: &str, observation: &mut Observation) {
-    let cluster = ctx.cluster_state(cluster_uid);
+    let cluster = ctx.observed.clusters.get(cluster_uid);
     cluster.etcd.lock().await.note(observation, ctx.clock.now());
 }
 
 /// Whether `member` has been unhealthy for long enough to count as failed.
 pub async fn has_failed(ctx: &Context, cluster_uid: &str, member: u64) -> bool {
-    let cluster = ctx.cluster_state(cluster_uid);
+    let cluster = ctx.observed.clusters.get(cluster_uid);
     cluster.etcd.lock().await.unhealthy.lasted(&member) >= Some(ctx.settings.unhealthy_after)
 }
 
@@ -483,6 +467,7 @@ fn alarm(alarm: EtcdAlarm) -> Alarm {
 mod tests {
     use super::Leader::{Absent, Present, Unknown};
     use super::*;
+    use crate::runtime::settings::Settings;
 
     #[test]
     fn a_failed_member_list_is_no_loss_of_quorum_while_a_voter_has_a_leader() {

@@ -17,6 +17,7 @@ mod trial;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
+use tokio::sync::Semaphore;
 
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
@@ -28,6 +29,7 @@ pub use self::report::{
 pub use self::state::State;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
+use crate::engine::state::MachineStates;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -36,11 +38,18 @@ use crate::runtime::key::Key;
 /// Runs the procedure until it ends or has to wait. Returns when to continue, if at all.
 pub async fn run(
     ctx: &Context,
+    states: &MachineStates<State>,
     key: &Key,
     machine: &TalosMachine,
     order: &'static dyn Order,
+    readers: &Semaphore,
 ) -> Result<Option<Duration>, PassError> {
-    let outcome = drive(ctx, &Configure(key, order), &mut open(ctx, key).await).await;
+    let outcome = drive(
+        ctx,
+        &Configure(key, order, readers),
+        &mut open(states, key).await,
+    )
+    .await;
     let ended = match outcome {
         Ok(Outcome::Done | Outcome::Gone) => Ok(None),
         Ok(unfinished) => return Ok(unfinished.requeue()),
@@ -49,20 +58,20 @@ pub async fn run(
         Err(error) if keeps_lock(ctx, key, machine).await => return Err(error),
         Err(error) => Err(error),
     };
-    release_if_held(ctx, key).await;
+    release_if_held(ctx, states, key).await;
     ended
 }
 
 /// Releases the lock if this process holds it to configure the machine.
-pub async fn release_if_held(ctx: &Context, key: &Key) {
-    if ctx.states.has_machine(&key.uid) {
-        let mut run = open(ctx, key).await;
+pub async fn release_if_held(ctx: &Context, states: &MachineStates<State>, key: &Key) {
+    if states.engine.contains(&key.uid) {
+        let mut run = open(states, key).await;
         if run.lock.holder().is_some_and(|o| o.same(&run.operation)) {
             run.release(ctx).await;
         }
     }
 }
 
-async fn open(ctx: &Context, key: &Key) -> Run<State> {
-    Run::of_machine(ctx, key, Key::CONFIGURE, |state| &state.configuration).await
+async fn open(states: &MachineStates<State>, key: &Key) -> Run<State> {
+    Run::of_machine(states, key, Key::CONFIGURE).await
 }

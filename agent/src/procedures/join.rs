@@ -26,6 +26,7 @@ pub use self::state::State;
 use crate::cleanup::abandoned;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
+use crate::engine::state::MachineStates;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -36,13 +37,14 @@ use crate::status::write;
 /// Runs the join until it ends or has to wait. Returns when to continue, if at all.
 pub async fn run(
     ctx: &Context,
+    states: &MachineStates<State>,
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
     if !needs_join(machine) {
         return Ok(None);
     }
-    let mut run = Run::of_machine(ctx, key, Key::JOIN, |state| &state.join).await;
+    let mut run = Run::of_machine(states, key, Key::JOIN).await;
     Ok(match drive(ctx, &Join(key), &mut run).await? {
         Outcome::Done => {
             ctx.forget(&key.uid);
@@ -58,10 +60,11 @@ pub async fn run(
 /// machine must be identified first, or it would be released with the cluster's keys.
 pub async fn abort(
     ctx: &Context,
+    states: &MachineStates<State>,
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
-    let mut run = Run::of_machine(ctx, key, Key::JOIN, |state| &state.join).await;
+    let mut run = Run::of_machine(states, key, Key::JOIN).await;
     // A configuration change may hold the lock too.
     let removal = key.operation(Key::REMOVAL);
     if run.lock.holder().is_some_and(|o| !o.same(&removal)) {

@@ -27,14 +27,19 @@ use self::execute::Removal;
 pub(crate) use self::state::State;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
+use crate::engine::state::MachineStates;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 
 /// Runs the removal until it ends or has to wait.
-pub(crate) async fn run(ctx: &Context, key: &Key) -> Result<Outcome, PassError> {
-    let mut run = Run::of_machine(ctx, key, Key::REMOVAL, |state| &state.removal).await;
+pub(crate) async fn run(
+    ctx: &Context,
+    states: &MachineStates<State>,
+    key: &Key,
+) -> Result<Outcome, PassError> {
+    let mut run = Run::of_machine(states, key, Key::REMOVAL).await;
     let outcome = drive(ctx, &Removal(key), &mut run).await?;
     if outcome != Outcome::Gone {
         return Ok(outcome);

@@ -8,6 +8,7 @@ use kube::{Client, ResourceExt as _};
 use super::gates;
 use super::progress::{entries, is_active, skip_advice};
 use super::schedule::{Health, Schedule, Start, Wait};
+use super::stages::Stages;
 use super::survey::{Reads, Survey, may_repair};
 use crate::engine::Blocked;
 use crate::runtime::context::Context;
@@ -52,6 +53,7 @@ impl<'a> Admission<'a> {
     pub async fn check(
         &mut self,
         ctx: &Context,
+        stages: &dyn Stages,
         operation: &TalosOperation,
         at: usize,
     ) -> Result<Start, Blocked> {
@@ -85,10 +87,9 @@ impl<'a> Admission<'a> {
             .map_err(|wait| refusal(operation, &wait))?;
         // A new minor version is irreversible on a broken control plane too.
         if start == Start::Gated || machine.control_plane {
-            let is_direct = self.reads == Reads::Direct;
-            let gate =
-                super::upgrade::backup_gate(ctx, self.cluster, operation, &machine.name, is_direct);
-            Box::pin(gate).await?;
+            stages
+                .before_machine(ctx, operation, self.cluster, &machine.name, self.reads)
+                .await?;
         }
         Ok(start)
     }

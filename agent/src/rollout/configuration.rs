@@ -10,8 +10,10 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::{Change, PlanError, Said, changes, due, is_newer, on_record, wanted};
 use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
+use tokio::sync::Semaphore;
 
 use super::order::CanaryFirst;
+use crate::engine::state::{EngineState, MachineStates};
 use crate::error::PassError;
 use crate::procedures::configure::{
     self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason,
@@ -19,6 +21,7 @@ use crate::procedures::configure::{
 };
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
+use crate::runtime::table::Table;
 use crate::runtime::waiters::{Priority, Ticket};
 use crate::safeguards::mode;
 use crate::status::overwrite::overwritten;
@@ -43,15 +46,47 @@ enum Due {
 
 /// The patches, and the version of a machine, with which its record last matched its patches.
 #[derive(Default)]
-pub struct LastMatch(Mutex<(Weak<Vec<Said>>, Option<String>)>);
+struct LastMatch(Mutex<(Weak<Vec<Said>>, Option<String>)>);
+
+/// The in-memory state of all machines' configuration.
+pub struct State {
+    machines: MachineStates<configure::State>,
+    matches: Table<LastMatch>,
+    /// Limits how many passes read their inputs at the same time.
+    readers: Semaphore,
+}
+
+impl State {
+    /// Also lets `ctx` wake the queue.
+    pub fn new(ctx: &Context, engine: Table<EngineState>) -> Self {
+        let matches = ctx.table(|_| LastMatch::default());
+        let shared = matches.clone();
+        let _ = ctx
+            .wakers
+            .queue
+            .set(Box::new(move |ctx, namespace, cluster| {
+                wake_queue(ctx, &shared, namespace, cluster);
+            }));
+        let procedure = ctx.table(|settings| configure::State::new(settings).into());
+        Self {
+            machines: MachineStates { engine, procedure },
+            matches,
+            readers: Semaphore::new(16),
+        }
+    }
+}
 
 /// Configures the machine if its turn has come. Returns when to continue, if at all.
 pub async fn run(
     ctx: &Context,
+    state: &State,
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
-    let (due, operation) = (is_due(ctx, machine), key.operation(Key::CONFIGURE));
+    let (due, operation) = (
+        is_due(ctx, &state.matches, machine),
+        key.operation(Key::CONFIGURE),
+    );
     if matches!(due, Due::Locked(_)) {
         let ticket = Ticket {
             operation: &operation,
@@ -64,7 +99,17 @@ pub async fn run(
         ctx.waiters().leave(&operation, &key.uid);
     }
     match due {
-        Due::Now => return configure::run(ctx, key, machine, &CanaryFirst).await,
+        Due::Now => {
+            return configure::run(
+                ctx,
+                &state.machines,
+                key,
+                machine,
+                &CanaryFirst,
+                &state.readers,
+            )
+            .await;
+        }
         Due::Later(why) | Due::Locked(why) => {
             report(ctx, machine, ConfigurationReason::Waiting, &why).await?;
         }
@@ -90,11 +135,11 @@ pub async fn run(
         }
         Due::No => {}
     }
-    configure::release_if_held(ctx, key).await;
+    configure::release_if_held(ctx, &state.machines, key).await;
     Ok(None)
 }
 
-fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
+fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> Due {
     let Some(patches) = ctx.patches().filter(|_| is_managed(machine)) else {
         return Due::No;
     };
@@ -130,7 +175,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     let mut all = ctx.watched();
     all.retain(|other| is_of_one_cluster(other, machine));
     let others: Vec<&TalosMachine> = all.iter().map(AsRef::as_ref).collect();
-    let changes = pending_changes(ctx, &patches, machine, &others);
+    let changes = pending_changes(matches, &patches, machine, &others);
     if !changes.is_empty() && observed.is_some() {
         // Nothing queues. Each machine compares itself with its patches, which may go on for months.
         let is_reported = reported_reason(machine) == Some(ConfigurationReason::ObserveMode);
@@ -165,7 +210,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
 /// The outstanding changes of `machine`. An idle machine's patches are merged only after they or the
 /// machine have changed.
 fn pending_changes(
-    ctx: &Context,
+    matches: &Table<LastMatch>,
     patches: &Arc<Vec<Said>>,
     machine: &TalosMachine,
     all: &[&TalosMachine],
@@ -176,12 +221,8 @@ fn pending_changes(
         && reported_reason(machine) == Some(ConfigurationReason::Applied)
         && all.iter().all(|other| other.boot_failure().is_none())
     {
-        let state = ctx.machine_state(machine.metadata.uid.as_deref().unwrap_or_default());
-        let mut last = state
-            .last_match
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let state = matches.get(machine.metadata.uid.as_deref().unwrap_or_default());
+        let mut last = state.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = (
             Arc::downgrade(patches),
             machine.metadata.resource_version.clone(),
@@ -197,7 +238,7 @@ fn pending_changes(
 }
 
 /// Wakes the machines of `cluster` that have waited longest and may start now.
-pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
+fn wake_queue(ctx: &Context, matches: &Table<LastMatch>, namespace: &str, cluster: &str) {
     let mut queue = Vec::new();
     for machine in ctx.watched() {
         if machine.metadata.namespace.as_deref() == Some(namespace)
@@ -217,7 +258,10 @@ pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
     queue.sort_by_key(|(priority, _)| *priority);
     // Most machines wait for the same thing. The rest start with their next reconcile.
     let first = queue.iter().take(50).map(|(_, machine)| machine);
-    for machine in first.filter(|m| is_due(ctx, m) == Due::Now).take(2) {
+    for machine in first
+        .filter(|m| is_due(ctx, matches, m) == Due::Now)
+        .take(2)
+    {
         ctx.wake(machine);
     }
 }

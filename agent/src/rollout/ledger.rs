@@ -4,6 +4,7 @@ use ichor_api::TalosOperation;
 use ichor_api::operation::TalosOperationStatus;
 use kube::{Api, ResourceExt as _};
 
+use super::state::OperationState;
 use crate::runtime::context::Context;
 use crate::status::write;
 
@@ -11,11 +12,11 @@ use crate::status::write;
 /// changed since `seen` was read, or if `is_valid` rejects the latest object.
 pub async fn update(
     ctx: &Context,
+    state: &OperationState,
     seen: &TalosOperation,
     is_valid: impl FnOnce(&TalosOperation) -> bool,
     change: impl FnOnce(&mut TalosOperationStatus),
 ) -> kube::Result<TalosOperation> {
-    let state = ctx.operation_state(&seen.uid().unwrap_or_default());
     let _turn = state.writing.lock().await;
     let api: Api<TalosOperation> =
         Api::namespaced(ctx.client.clone(), &seen.namespace().unwrap_or_default());

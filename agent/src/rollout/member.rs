@@ -1,40 +1,38 @@
 //! Connects the reboot or upgrade of one machine to its operation.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
-use kube::ResourceExt as _;
 
 use super::admission::Admission;
 use super::progress::{self, entries, entry};
 use super::schedule::{Health, Start, State, Wait};
+use super::state::OperationState;
 use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
 use super::{boot_changes, gates, ledger, requests};
 use crate::engine::Blocked;
+use crate::engine::pull::Pull;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
+use crate::engine::state::Slot;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
-use crate::state::TargetState;
 use crate::status::write;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 
-fn target_state(ctx: &Context, subject: Subject<'_>) -> Arc<TargetState> {
-    ctx.target_state(&subject.operation.uid().unwrap_or_default(), subject.name)
-}
-
-pub struct Member;
-
 #[async_trait::async_trait]
-impl Rollout for Member {
+impl Rollout for OperationState {
+    fn pull(&self, machine: &str) -> Slot<Pull> {
+        self.targets.get(machine).pull.clone()
+    }
+
     fn orders(&self, subject: Subject<'_>) -> Option<Orders> {
         let Subject {
             operation,
@@ -129,8 +127,8 @@ impl Rollout for Member {
         };
         let checked = async {
             let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
-            let start = admission.check(ctx, operation, at).await?;
-            let is_ungated = &target_state(ctx, subject).is_ungated;
+            let start = admission.check(ctx, &*self.stages, operation, at).await?;
+            let is_ungated = &self.targets.get(subject.name).is_ungated;
             is_ungated.store(start == Start::Repair, Ordering::Relaxed);
             let workloads = match admission
                 .survey
@@ -151,7 +149,7 @@ impl Rollout for Member {
         let is_valid = |latest: &TalosOperation| {
             is_unchanged(subject, latest) && admission.schedule(latest).may_start(at).is_ok()
         };
-        ledger::update(ctx, operation, is_valid, |status| {
+        ledger::update(ctx, self, operation, is_valid, |status| {
             let new = Progress::new(name, Running, reason, message);
             apply(status, subject, new);
             // An earlier attempt has already evicted some of them.
@@ -160,9 +158,7 @@ impl Rollout for Member {
             }
         })
         .await?;
-        ctx.operation_state(&operation.uid().unwrap_or_default())
-            .started
-            .notify_one();
+        self.started.notify_one();
         Ok(Ok(()))
     }
 
@@ -173,7 +169,9 @@ impl Rollout for Member {
         at: Checkpoint,
     ) -> Option<String> {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
-        let is_ungated = target_state(ctx, subject)
+        let is_ungated = self
+            .targets
+            .get(subject.name)
             .is_ungated
             .load(Ordering::Relaxed);
         if at == Checkpoint::BlockedDrain
@@ -232,10 +230,11 @@ impl Rollout for Member {
             && let Some(node) = subject.machine.and_then(|m| m.identity().node_name)
             && let Some(uid) = subject.cluster.and_then(kube::ResourceExt::uid)
         {
-            ctx.cluster_state(&uid).nodes.lock().await.note_ready(&node);
+            ctx.observed.clusters.get(&uid).note_ready(&node).await;
         }
         ledger::update(
             ctx,
+            self,
             operation,
             |latest| is_unchanged(subject, latest),
             |status| apply(status, subject, new),

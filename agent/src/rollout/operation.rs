@@ -1,5 +1,6 @@
 //! Runs a TalosOperation: directly for one machine, and as a rollout for several.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -7,11 +8,11 @@ use ichor_lock::Operation;
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::mode;
 
-use super::member::Member;
-use super::{gates, progress, requests, runner, targets, upgrade};
+use super::state::OperationState;
+
+use super::{gates, progress, requests, runner, targets};
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
-use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
@@ -19,11 +20,15 @@ use crate::runtime::time;
 use crate::status::finalizers;
 
 /// Runs the operation until it ends or has to wait.
-pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
+pub async fn run(
+    ctx: &Context,
+    state: &Arc<OperationState>,
+    operation: &TalosOperation,
+) -> Result<Outcome, PassError> {
     if operation.phase().is_over() {
-        return end(ctx, operation).await;
+        return end(ctx, state, operation).await;
     }
-    Box::pin(upgrade::record(ctx, operation)).await?;
+    state.stages.record(ctx, operation).await?;
     if operation.is_rollout()
         && operation.kubernetes_target().is_none()
         && progress::entries(operation).is_empty()
@@ -38,14 +43,16 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
         .and_then(|cluster| gates::next_opening(&cluster, time::now()));
     let outcome = if let Some(node) = &operation.spec.node {
         let name = &node.machine_ref.name;
-        let mut run = Run::of_target(ctx, holder.clone(), cluster, name, |s| &s.reboot).await;
-        let outcome = drive(ctx, &Reboot(&Member, name), &mut run).await?;
+        let mut run = state
+            .open_target(holder.clone(), cluster, name, |s| &s.reboot)
+            .await;
+        let outcome = drive(ctx, &Reboot(state.clone(), name), &mut run).await?;
         if outcome == Outcome::Gone {
             run.release(ctx).await;
         }
         outcome
     } else {
-        Box::pin(runner::run(ctx, holder.clone(), cluster)).await?
+        Box::pin(runner::run(ctx, state, holder.clone(), cluster)).await?
     };
     if let (Outcome::After(delay), Some(opening)) = (outcome, opening) {
         let closed_for = Duration::try_from(opening.duration_since(time::now()));
@@ -59,7 +66,7 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
         .get::<TalosOperation>(&holder.namespace, &holder.name)
         .await?
     {
-        Some(ended) if ended.phase().is_over() => end(ctx, &ended).await,
+        Some(ended) if ended.phase().is_over() => end(ctx, state, &ended).await,
         _ => Ok(Outcome::Gone),
     }
 }
@@ -128,8 +135,12 @@ pub async fn refusal(
     }))
 }
 
-async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
-    Box::pin(upgrade::record(ctx, operation)).await?;
+async fn end(
+    ctx: &Context,
+    state: &OperationState,
+    operation: &TalosOperation,
+) -> Result<Outcome, PassError> {
+    state.stages.record(ctx, operation).await?;
     finalizers::set(&ctx.client, operation, names::OPERATION_FINALIZER, false).await?;
     if operation.is_rollout() {
         // The planner creates the operation for the next step.

@@ -3,6 +3,7 @@
 //! A round only proposes machines. Each takes its slot itself, under the lock and on new reads.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::operation::OperationMachine;
@@ -14,11 +15,10 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use super::admission::{Admission, check_schedule};
 use super::gates::{self, Replacements};
-use super::member::Member;
 use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
+use super::state::OperationState;
 use super::survey::{Reads, Survey, delay_left};
-use super::upgrade::{kubernetes, preflight};
 use super::{cancel, ledger, requests};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
@@ -43,6 +43,7 @@ type Ended = Result<Outcome, PassError>;
 
 struct Runner<'c> {
     ctx: &'c Context,
+    state: Arc<OperationState>,
     /// Its state is the machines that may hold a share of the lock.
     run: Run<BTreeSet<String>>,
     tasks: JoinSet<Ended>,
@@ -64,9 +65,14 @@ struct Proposal {
 }
 
 /// Runs the rollout until no machine has anything to do.
-pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
+pub async fn run(
+    ctx: &Context,
+    state: &Arc<OperationState>,
+    operation: Operation,
+    cluster: &str,
+) -> Ended {
     // With an empty cache, no worker would count as unavailable.
-    if let Some(cache) = ctx.machines.get()
+    if let Some(cache) = ctx.cache.machines.get()
         && !matches!(
             ctx.stopping
                 .run_until_cancelled(cache.wait_until_ready())
@@ -76,8 +82,8 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
     {
         return Ok(Outcome::After(ctx.settings.retry));
     }
-    let state = ctx.operation_state(&operation.uid);
-    let mut runner = Runner::new(ctx, operation, cluster).await;
+    let unlocked = ctx.wakers.unlocked.get(&operation.uid);
+    let mut runner = Runner::new(ctx, Arc::clone(state), operation, cluster).await;
     loop {
         let outcome = match Box::pin(runner.round()).await {
             Err(PassError::Write(error)) if is_conflict(&error) => Ok(Outcome::Again),
@@ -95,7 +101,7 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
         tokio::select! {
             Some(ended) = runner.tasks.join_next_with_id() => runner.note_end(ended),
             () = state.started.notified() => {}
-            () = state.unlocked.notified() => runner.due.clear(),
+            () = unlocked.notified() => runner.due.clear(),
             () = tokio::time::sleep(pause) => {}
         }
         while let Some(ended) = runner.tasks.try_join_next_with_id() {
@@ -105,10 +111,16 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
 }
 
 impl<'c> Runner<'c> {
-    async fn new(ctx: &'c Context, operation: Operation, cluster: &str) -> Self {
+    async fn new(
+        ctx: &'c Context,
+        state: Arc<OperationState>,
+        operation: Operation,
+        cluster: &str,
+    ) -> Self {
         Self {
             ctx,
-            run: Run::of_rollout(ctx, operation, cluster).await,
+            run: state.open(operation, cluster).await,
+            state,
             tasks: JoinSet::new(),
             running: HashMap::new(),
             due: HashMap::new(),
@@ -194,7 +206,7 @@ impl<'c> Runner<'c> {
         };
         if operation.is_being_deleted() {
             // The cancellation clears the operation's hold, which the record needs.
-            Box::pin(super::upgrade::record(ctx, &operation)).await?;
+            self.state.stages.record(ctx, &operation).await?;
         }
         let operation = store_requests(ctx, &operation).await?;
         let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
@@ -219,8 +231,12 @@ impl<'c> Runner<'c> {
         let is_over =
             operation.is_being_deleted() || entries(&operation).iter().all(|m| m.phase.is_over());
         if is_over && wanted.is_empty() && self.tasks.is_empty() {
-            if operation.kubernetes_target().is_some() && !operation.is_being_deleted() {
-                return Box::pin(kubernetes::advance(ctx, &operation, cluster.as_ref())).await;
+            let next = self
+                .state
+                .stages
+                .advance(ctx, &*self.state, &operation, cluster.as_ref());
+            if let Some(outcome) = next.await? {
+                return Ok(outcome);
             }
             let canceled = cancel::record(ctx, &operation, cluster.as_ref()).await?;
             write(&ctx.client, &operation, |status| {
@@ -232,7 +248,7 @@ impl<'c> Runner<'c> {
 
         let mut pause = ctx.settings.retry;
         if !is_over {
-            let proposal = propose(ctx, &operation, cluster.as_ref(), &survey).await;
+            let proposal = propose(ctx, &self.state, &operation, cluster.as_ref(), &survey).await;
             wanted.extend_from_slice(&proposal.machines);
             self.report(&operation, &proposal, &wanted).await?;
             for machine in &proposal.machines {
@@ -274,8 +290,11 @@ impl<'c> Runner<'c> {
         for name in self.run.state.clone() {
             if which(&name) && !self.is_running(&name) {
                 let (operation, cluster) = (self.run.operation.clone(), &self.run.cluster);
-                let run = Run::of_target(self.ctx, operation, cluster, &name, |s| &s.reboot).await;
-                run.in_rollout(self.ctx).release(self.ctx).await;
+                let run = self
+                    .state
+                    .open_target(operation, cluster, &name, |s| &s.reboot)
+                    .await;
+                run.in_rollout(&self.state.pool).release(self.ctx).await;
                 self.run.state.remove(&name);
             }
         }
@@ -289,6 +308,7 @@ impl<'c> Runner<'c> {
     ) -> kube::Result<TalosOperation> {
         ledger::update(
             self.ctx,
+            &self.state,
             operation,
             |_| true,
             |status| {
@@ -344,17 +364,27 @@ impl<'c> Runner<'c> {
         let is_kubernetes = operation.kubernetes_target().is_some();
         let (ctx, name) = (self.ctx.clone(), machine.to_owned());
         let (operation, cluster) = (self.run.operation.clone(), self.run.cluster.clone());
+        let state = Arc::clone(&self.state);
         let task = self.tasks.spawn(async move {
             if is_kubernetes {
-                let run = Run::of_target(&ctx, operation, &cluster, &name, |s| &s.kubernetes).await;
+                let run = state
+                    .open_target(operation, &cluster, &name, |s| &s.kubernetes)
+                    .await;
                 let procedure = UpgradeComponents {
-                    rollout: &Member,
+                    rollout: &*state,
                     machine: &name,
                 };
-                return Box::pin(drive(&ctx, &procedure, &mut run.in_rollout(&ctx))).await;
+                return Box::pin(drive(&ctx, &procedure, &mut run.in_rollout(&state.pool))).await;
             }
-            let run = Run::of_target(&ctx, operation, &cluster, &name, |s| &s.reboot).await;
-            drive(&ctx, &Reboot(&Member, &name), &mut run.in_rollout(&ctx)).await
+            let run = state
+                .open_target(operation, &cluster, &name, |s| &s.reboot)
+                .await;
+            drive(
+                &ctx,
+                &Reboot(state.clone(), &name),
+                &mut run.in_rollout(&state.pool),
+            )
+            .await
         });
         self.due.remove(machine);
         self.running.insert(task.id(), machine.to_owned());
@@ -406,6 +436,7 @@ async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Resu
 /// Selects the machines to skip or, if there are none, to start.
 async fn propose(
     ctx: &Context,
+    state: &OperationState,
     operation: &TalosOperation,
     cluster: Option<&TalosCluster>,
     survey: &Survey,
@@ -437,7 +468,10 @@ async fn propose(
         if cluster.is_observed() && to_boot.is_none() {
             return Err(Blocked::observed(cluster));
         }
-        preflight::check(ctx, operation, cluster, survey).await?;
+        state
+            .stages
+            .preflight(ctx, state, operation, cluster, survey)
+            .await?;
         check_schedule(ctx, operation, cluster, survey)?;
         Admission::read(ctx, cluster, operation, Reads::Cached).await
     };
@@ -453,7 +487,7 @@ async fn propose(
     let mut candidates = admission.schedule(operation).candidates();
     candidates.retain(|&at| !cluster.is_observed() || to_boot == Some(all[at].name.as_str()));
     for at in candidates {
-        let verdict = match admission.check(ctx, operation, at).await {
+        let verdict = match admission.check(ctx, &*state.stages, operation, at).await {
             Ok(Start::Gated) => {
                 await_workloads(ctx, &admission.managed, operation, &mut proposal.recovered).await
             }

@@ -18,15 +18,13 @@ use crate::engine::rollout::Pause;
 use crate::probe::node::is_ready;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
+use crate::runtime::observations::{ListedNode, Nodes};
 use crate::runtime::time::elapsed;
 use crate::status::is_true;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::membership::{Membership, is_member, membership};
-
-/// The health and zone of each Node.
-type Nodes = HashMap<String, (Health, Option<String>)>;
 
 /// The most unavailable Nodes that are read again before the last list of Nodes is reused.
 const RECHECKED_NODES: usize = 8;
@@ -37,19 +35,6 @@ pub enum Reads {
     /// For a proposal, which is checked again under the lock.
     Cached,
     Direct,
-}
-
-/// A cluster's last list of Nodes. It is reused while the machines' status agrees with it.
-#[derive(Default)]
-pub struct LastNodes(Option<(Duration, Nodes)>);
-
-impl LastNodes {
-    /// Records that a procedure has found `node` Ready, which makes a new list unnecessary.
-    pub(super) fn note_ready(&mut self, node: &str) {
-        if let Some((health, _)) = self.0.as_mut().and_then(|(_, nodes)| nodes.get_mut(node)) {
-            *health = Health::Available;
-        }
-    }
 }
 
 /// The machines of one cluster, by name.
@@ -123,16 +108,19 @@ impl Survey {
             .kubernetes(cluster)
             .await
             .map_err(|e| unreadable(&e))?;
-        let last = &ctx.cluster_state(&cluster.uid().unwrap_or_default()).nodes;
+        let last = &ctx
+            .observed
+            .clusters
+            .get(&cluster.uid().unwrap_or_default())
+            .nodes;
         let reader = DirectReader::new(client.clone());
-        let cached = last.lock().await.0.clone();
+        let cached = last.lock().await.clone();
         if let Some((at, nodes)) = cached
             && reads == Reads::Cached
             && ctx.clock.now().saturating_sub(at) < ctx.settings.observe_worker * 10
             && self.machines.iter().all(|(name, m)| {
                 let node = m.identity().node_name.and_then(|node| nodes.get(&node));
-                node.is_some_and(|(health, _)| *health == Health::Available)
-                    == is_true(m, NODE_READY)
+                node.is_some_and(|node| node.is_ready) == is_true(m, NODE_READY)
                     || self.rebooting.contains(name)
             })
             && !Box::pin(self.has_node_recovered(ctx, &reader, &nodes)).await
@@ -142,18 +130,14 @@ impl Survey {
         }
         let nodes: Vec<Node> = reader.list_all().await.map_err(|e| unreadable(&e))?;
         let facts = nodes.iter().map(|node| {
-            let health = if is_ready(node) {
-                Health::Available
-            } else {
-                Health::Unavailable
+            let listed = ListedNode {
+                is_ready: is_ready(node),
+                zone: gates::zone(node.labels()).map(str::to_owned),
             };
-            (
-                node.name_any(),
-                (health, gates::zone(node.labels()).map(str::to_owned)),
-            )
+            (node.name_any(), listed)
         });
         let nodes: Nodes = facts.collect();
-        last.lock().await.0 = Some((ctx.clock.now(), nodes.clone()));
+        *last.lock().await = Some((ctx.clock.now(), nodes.clone()));
         self.nodes = Some(nodes);
         Ok(client)
     }
@@ -168,9 +152,8 @@ impl Survey {
     ) -> bool {
         let unavailable = self.machines.iter().filter_map(|(name, machine)| {
             let node = machine.identity().node_name?;
-            let is_awaited = nodes.get(&node)?.0 == Health::Unavailable
-                && is_member(machine)
-                && !self.rebooting.contains(name);
+            let is_awaited =
+                !nodes.get(&node)?.is_ready && is_member(machine) && !self.rebooting.contains(name);
             is_awaited.then_some((machine, node))
         });
         let unavailable: Vec<_> = unavailable.take(RECHECKED_NODES).collect();
@@ -221,10 +204,13 @@ impl Survey {
     pub fn facts(&self, name: &str, state: State) -> Machine {
         let node = self.node_of(name);
         let (health, zone) = match (&self.nodes, &node) {
-            (Some(nodes), Some(node)) => nodes
-                .get(node)
-                .cloned()
-                .unwrap_or((Health::Unavailable, None)),
+            (Some(nodes), Some(node)) => match nodes.get(node) {
+                Some(node) if node.is_ready => (Health::Available, node.zone.clone()),
+                other => (
+                    Health::Unavailable,
+                    other.and_then(|node| node.zone.clone()),
+                ),
+            },
             _ => (Health::Unknown, None),
         };
         Machine {

@@ -7,14 +7,15 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::member::Member;
 use super::progress::{self, entries};
 use super::schedule::State;
+use super::state::OperationState;
 use super::survey::Survey;
 use super::{cancel, requests};
 use crate::engine::Blocked;
 use crate::engine::rollout::Rollout as _;
 use crate::engine::rollout::{Pause, Progress, Subject};
+use crate::runtime::settings::Settings;
 use ichor_api::reason::Reason;
 
 /// Machines a and b are rebooting, and c waits.
@@ -149,7 +150,9 @@ fn paused_holds_automatic_operations_and_allow_downtime_needs_the_mark() {
             machine: None,
             cluster: Some(&cluster),
         };
-        let orders = Member.orders(subject).unwrap();
+        let orders = OperationState::new(&Settings::default(), ())
+            .orders(subject)
+            .unwrap();
         (orders.pause, orders.request.is_override())
     };
     let mut operation = rollout();

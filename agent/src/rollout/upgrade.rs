@@ -3,17 +3,18 @@
 
 mod backup;
 mod history;
-pub(super) mod kubernetes;
+mod kubernetes;
 pub mod planner;
-pub(super) mod preflight;
+mod preflight;
+mod stages;
 
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec, names};
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
-pub(super) use self::backup::backup_gate;
-pub(crate) use self::history::{hold, record};
+pub(crate) use self::history::hold;
+pub use self::stages::UpgradeStages;
 use crate::runtime::context::Context;
 
 /// An operation with the agent's mark. Its name depends on the UIDs of its `predecessors`, so a

@@ -49,12 +49,7 @@ pub fn offline() -> Context {
         metrics: Arc::default(),
         started_at: jiff::Timestamp::UNIX_EPOCH,
     };
-    Context::new(
-        replica,
-        unbounded_channel().0,
-        unbounded_channel().0,
-        unbounded_channel().0,
-    )
+    Context::new(replica).0
 }
 
 /// A reboot by the TalosOperation `name`.

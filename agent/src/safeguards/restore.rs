@@ -70,7 +70,7 @@ pub(super) async fn check_cluster(
     ctx: &Context,
     cluster: Option<&TalosCluster>,
 ) -> Result<(), Hold> {
-    if ctx.outdated_crds.load(Ordering::Relaxed) {
+    if ctx.observed.outdated_crds.load(Ordering::Relaxed) {
         return Err(Hold::OutdatedCrds);
     }
     let Some(cluster) = cluster else {

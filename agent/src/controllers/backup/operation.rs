@@ -9,6 +9,7 @@ use ichor_api::{TalosCluster, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use super::State;
 use super::attempt::{Bucket, Request};
 use super::failure::Failure;
 use super::status::{self, Outcome};
@@ -23,9 +24,10 @@ const ATTEMPTS: u32 = 3;
 /// Makes one attempt. If leadership ends meanwhile, the next leader starts again.
 pub(crate) async fn run(
     ctx: &Context,
+    state: &State,
     operation: &TalosOperation,
 ) -> Result<Option<Duration>, PassError> {
-    let work = Box::pin(reconcile(ctx, operation));
+    let work = Box::pin(reconcile(ctx, state, operation));
     ctx.stopping
         .run_until_cancelled(work)
         .await
@@ -34,15 +36,16 @@ pub(crate) async fn run(
 
 async fn reconcile(
     ctx: &Context,
+    state: &State,
     operation: &TalosOperation,
 ) -> Result<Option<Duration>, PassError> {
-    let state = ctx.operation_state(&operation.uid().unwrap_or_default());
-    let mut retries = state.backup.lock().await;
+    let retries = state.operations.get(&operation.uid().unwrap_or_default());
+    let mut retries = retries.lock().await;
     if let Some(delay) = retries.remaining(ctx) {
         return Ok(Some(delay));
     }
     let mut delay = ctx.settings.retry;
-    match attempt(ctx, operation).await? {
+    match attempt(ctx, state, operation).await? {
         Some(Outcome::Taken { backup, .. }) => {
             let message = format!("verified and stored as {}", backup.key);
             report(
@@ -74,7 +77,11 @@ async fn reconcile(
 }
 
 /// Returns `None` if the operation has ended or was deleted.
-async fn attempt(ctx: &Context, operation: &TalosOperation) -> Result<Option<Outcome>, PassError> {
+async fn attempt(
+    ctx: &Context,
+    state: &State,
+    operation: &TalosOperation,
+) -> Result<Option<Outcome>, PassError> {
     let namespace = operation.namespace().unwrap_or_default();
     let Some(cluster) = ctx
         .reader
@@ -83,8 +90,8 @@ async fn attempt(ctx: &Context, operation: &TalosOperation) -> Result<Option<Out
     else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
-    let state = ctx.cluster_state(&cluster.uid().unwrap_or_default());
-    let _bucket = state.backups.lock().await;
+    let schedule = state.schedules.get(&cluster.uid().unwrap_or_default());
+    let _bucket = schedule.lock().await;
     // The recipients may have changed while another backup ran.
     let Some(cluster) = super::reread(ctx, &cluster).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));

@@ -46,7 +46,8 @@ impl RestoreCheck {
     }
 
     pub(super) async fn react(&self, ctx: &Context, before: &TalosCluster, after: &TalosCluster) {
-        ctx.outdated_crds
+        ctx.observed
+            .outdated_crds
             .store(after.restore_detection().is_none(), Ordering::Relaxed);
         if before.restore_hold() == after.restore_hold() {
             return;

@@ -2,6 +2,7 @@
 //! `spec.deletionPolicy`.
 
 use std::fmt::Write as _;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
@@ -16,6 +17,7 @@ use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
+use crate::runtime::table::Table;
 use crate::runtime::time;
 use crate::status::activity;
 use crate::status::finalizers;
@@ -24,6 +26,7 @@ use crate::status::{Conditions, write};
 /// Runs one step of a teardown and returns the requeue delay.
 pub async fn reconcile(
     ctx: &Context,
+    started: &Table<OnceLock<Duration>>,
     cluster: TalosCluster,
 ) -> Result<Option<Duration>, PassError> {
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
@@ -68,7 +71,8 @@ pub async fn reconcile(
         .as_ref()
         .and_then(|s| s.teardown.clone())
         .unwrap_or_default();
-    let waited = ctx.teardown_lasted(&uid).await;
+    let now = ctx.clock.now();
+    let waited = now.saturating_sub(*started.get(&uid).get_or_init(|| now));
     let may_finish = waited < ctx.settings.teardown_wait;
     let operations = ctx.reader.list::<TalosOperation>(&namespace, None).await;
     let under_way = |o: &TalosOperation| {

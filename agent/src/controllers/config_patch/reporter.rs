@@ -74,7 +74,7 @@ impl Reporter {
         found: &mut HashMap<String, TalosConfigPatch>,
     ) {
         // Until the machines are listed, every patch would appear to match none.
-        let listed = ctx.machines.get();
+        let listed = ctx.cache.machines.get();
         let listed = listed.and_then(|all| all.wait_until_ready().now_or_never());
         let (Some(patches), Some(_)) = (ctx.patches(), listed) else {
             return;

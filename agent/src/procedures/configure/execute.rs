@@ -5,6 +5,7 @@ use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, Intent
 use ichor_api::machine::{EntryState, Intent};
 use ichor_machine_config::{Effect, Entry, forms, on_record};
 use ichor_rules::deletion::list;
+use tokio::sync::Semaphore;
 
 use super::assess::Observed;
 use super::contract::Order;
@@ -29,7 +30,7 @@ use crate::status::events;
 use crate::status::overwrite::{self, Overwritten};
 use crate::status::write;
 
-pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order);
+pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order, pub &'a Semaphore);
 
 impl Procedure for Configure<'_> {
     type State = State;
@@ -41,7 +42,7 @@ impl Procedure for Configure<'_> {
         let _permit = if run.lock.is_held() {
             None
         } else {
-            ctx.room.acquire().await.ok()
+            self.2.acquire().await.ok()
         };
         observe(ctx, self.0, self.1, run, false).await
     }

@@ -115,7 +115,7 @@ impl UpgradeComponents<'_> {
                 let pulled = pull(
                     ctx,
                     &subject.operation,
-                    self.machine,
+                    self.rollout.pull(self.machine),
                     &inspection.talos,
                     &inspection.images,
                     &orders.version,

@@ -16,6 +16,7 @@ use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
+use crate::engine::state::Slot;
 use crate::probe::components::{self, ComponentError, Images};
 use crate::probe::facts::{Answer, TargetFact};
 use crate::probe::look;
@@ -153,7 +154,7 @@ impl Inspection {
 pub async fn pull(
     ctx: &Context,
     operation: &ichor_api::TalosOperation,
-    machine: &str,
+    pull: Slot<Pull>,
     talos: &TalosClient,
     images: &Images,
     version: &Version,
@@ -166,8 +167,7 @@ pub async fn pull(
         };
         (retag(image, version), namespace)
     });
-    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
-    let polled = Pull::of(ctx, uid, machine, images.collect())
+    let polled = Pull::of(pull, images.collect())
         .await
         .poll(ctx, talos, operation)
         .await;

@@ -1,5 +1,6 @@
 //! Executes one step of a reboot or shutdown.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::conditions::BlockedReason;
@@ -29,7 +30,7 @@ use ichor_api::reason::Reason;
 use ichor_machine_config::boot::is_reverting;
 
 /// Reboots or shuts down the named machine.
-pub struct Reboot<'a>(pub &'static dyn Rollout, pub &'a str);
+pub struct Reboot<'a>(pub Arc<dyn Rollout>, pub &'a str);
 
 impl Procedure for Reboot<'_> {
     type State = State;
@@ -37,7 +38,7 @@ impl Procedure for Reboot<'_> {
     type Step = Step;
 
     async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
-        Box::pin(observe(ctx, self.0, self.1, run)).await
+        Box::pin(observe(ctx, &self.0, self.1, run)).await
     }
 
     fn decide(observed: &Observed) -> Step {

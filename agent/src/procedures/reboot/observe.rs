@@ -44,7 +44,7 @@ pub type Observed = Box<Inputs>;
 /// The facts for one decision, and the objects and connections to act on.
 pub struct Inputs {
     pub snapshot: Snapshot,
-    pub rollout: &'static dyn Rollout,
+    pub rollout: Arc<dyn Rollout>,
     pub orders: Orders,
     pub operation: TalosOperation,
     pub machine: Option<TalosMachine>,
@@ -99,7 +99,7 @@ impl Inputs {
 
 pub(super) async fn observe(
     ctx: &Context,
-    rollout: &'static dyn Rollout,
+    rollout: &Arc<dyn Rollout>,
     name: &str,
     run: &mut Run<State>,
 ) -> Result<Observed, PassError> {
@@ -206,7 +206,7 @@ pub(super) async fn observe(
     };
     let mut observed = Box::new(Inputs {
         snapshot,
-        rollout,
+        rollout: Arc::clone(rollout),
         orders,
         operation,
         machine,
@@ -256,7 +256,7 @@ async fn probe(
         return Ok(());
     };
     let (rollout, operation, request) = (
-        observed.rollout,
+        Arc::clone(&observed.rollout),
         &observed.operation,
         &observed.orders.request,
     );

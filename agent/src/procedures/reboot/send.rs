@@ -104,7 +104,7 @@ pub(super) async fn confirm(
     before: &Observed,
     step: Step,
 ) -> Rechecked<Observed, TalosClient> {
-    let mut now = Box::pin(observe(ctx, before.rollout, &before.snapshot.machine, run)).await?;
+    let mut now = Box::pin(observe(ctx, &before.rollout, &before.snapshot.machine, run)).await?;
     if let Some(why) = now.orders.call_waits.clone() {
         return Ok((now, Err(Unsent::Changed(why))));
     }

@@ -484,7 +484,8 @@ async fn finish_removal(
         }
         None => None,
     };
-    ctx.note_end(&key.namespace, &key.cluster, &key.uid);
+    ctx.observed
+        .note_end(&key.namespace, &key.cluster, &key.uid);
     finalizers::set(&ctx.client, &observed.machine, MACHINE_FINALIZER, false).await?;
     failpoint::hit("after-finalizer-cleared");
     if run.try_release(ctx).await.is_err() {

@@ -29,16 +29,20 @@ fn patches(value: &str) -> Arc<Vec<Said>> {
 }
 
 /// The new values of the outstanding changes.
-fn pending(ctx: &Context, patches: &Arc<Vec<Said>>, all: &[&TalosMachine]) -> Vec<Option<String>> {
-    let changes = pending_changes(ctx, patches, all[0], all);
+fn pending(
+    matches: &Table<LastMatch>,
+    patches: &Arc<Vec<Said>>,
+    all: &[&TalosMachine],
+) -> Vec<Option<String>> {
+    let changes = pending_changes(matches, patches, all[0], all);
     changes.into_iter().map(|(_, value)| value).collect()
 }
 
-/// A context in which [`idle_machine`] has matched the returned patches.
-fn matched() -> (Context, Arc<Vec<Said>>) {
-    let (ctx, patches) = (offline(), patches("1"));
-    assert!(pending(&ctx, &patches, &[&idle_machine()]).is_empty());
-    (ctx, patches)
+/// A table in which [`idle_machine`] has matched the returned patches.
+fn matched() -> (Table<LastMatch>, Arc<Vec<Said>>) {
+    let (matches, patches) = (offline().table(|_| LastMatch::default()), patches("1"));
+    assert!(pending(&matches, &patches, &[&idle_machine()]).is_empty());
+    (matches, patches)
 }
 
 /// A machine that the patch no longer targets. Its version is unchanged, so only a merge notices.
@@ -50,40 +54,40 @@ fn relabeled() -> TalosMachine {
 
 #[tokio::test]
 async fn merge_is_skipped_until_the_machine_has_a_new_version() {
-    let (ctx, patches) = matched();
+    let (matches, patches) = matched();
     let mut machine = relabeled();
-    assert!(pending(&ctx, &patches, &[&machine]).is_empty());
+    assert!(pending(&matches, &patches, &[&machine]).is_empty());
     machine.metadata.resource_version = Some("2".to_owned());
-    assert_eq!(pending(&ctx, &patches, &[&machine]), [None]);
+    assert_eq!(pending(&matches, &patches, &[&machine]), [None]);
 }
 
 /// An edit of a patch, of its Secret or of the cluster's Kubernetes version replaces the cache.
 #[tokio::test]
 async fn new_patch_cache_is_merged_until_the_record_matches() {
-    let (ctx, old) = matched();
+    let (matches, old) = matched();
     drop(old);
     let (new, machine) = (patches("2"), idle_machine());
     for _ in 0..2 {
-        assert_eq!(pending(&ctx, &new, &[&machine]), [Some("2".to_owned())]);
+        assert_eq!(pending(&matches, &new, &[&machine]), [Some("2".to_owned())]);
     }
 }
 
 #[tokio::test]
 async fn merge_is_not_skipped_after_a_failed_boot_of_another_machine() {
-    let (ctx, patches) = matched();
+    let (matches, patches) = matched();
     let mut other = idle_machine();
     other.metadata.name = Some("worker-2".to_owned());
     other.metadata.uid = Some("worker-2".to_owned());
     let change = json!({"map": "machine.files", "key": "/var/a"});
     let failure = json!({"bootID": "boot", "cause": "unhealthy", "changes": [change]});
     other.status.as_mut().unwrap().boot_failure = serde_json::from_value(failure).unwrap();
-    assert_eq!(pending(&ctx, &patches, &[&relabeled(), &other]), [None]);
+    assert_eq!(pending(&matches, &patches, &[&relabeled(), &other]), [None]);
 }
 
 #[tokio::test]
 async fn merge_is_skipped_only_while_the_machine_reports_applied() {
-    let (ctx, patches) = matched();
+    let (matches, patches) = matched();
     let mut machine = relabeled();
     machine.status.as_mut().unwrap().conditions.clear();
-    assert_eq!(pending(&ctx, &patches, &[&machine]), [None]);
+    assert_eq!(pending(&matches, &patches, &[&machine]), [None]);
 }

@@ -5,7 +5,13 @@ use super::*;
 use crate::runtime::testing::{offline, operation};
 
 async fn runner(ctx: &Context) -> Runner<'_> {
-    Runner::new(ctx, operation("rollout"), "demo").await
+    Runner::new(
+        ctx,
+        Arc::new(OperationState::new(&ctx.settings, ())),
+        operation("rollout"),
+        "demo",
+    )
+    .await
 }
 
 /// A rolling reboot of workers in these phases.
@@ -64,7 +70,9 @@ async fn a_finished_machine_ends_the_pauses_of_the_others() {
 async fn without_a_cluster_the_waiting_machines_are_ended_in_batches() {
     let mut phases = [Pending; 20];
     phases[0] = Complete;
-    let proposal = propose(&offline(), &rollout(&phases), None, &Survey::default()).await;
+    let ctx = offline();
+    let state = OperationState::new(&ctx.settings, ());
+    let proposal = propose(&ctx, &state, &rollout(&phases), None, &Survey::default()).await;
     let expected: Vec<_> = (1..=BATCH).map(|at| format!("worker-{at}")).collect();
     assert_eq!(proposal.machines, expected);
 }

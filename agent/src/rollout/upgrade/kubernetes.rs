@@ -19,9 +19,11 @@ use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
+use tokio::sync::Mutex;
 
 use crate::engine::Blocked;
 use crate::engine::Outcome;
+use crate::engine::rollout::Rollout;
 use crate::engine::steps::next_probe;
 use crate::error::PassError;
 use crate::procedures::kubernetes::components;
@@ -39,6 +41,8 @@ use ichor_api::reason::Reason;
 /// An upgrade while none of its machines is in flight.
 struct Upgrade<'a> {
     ctx: &'a Context,
+    rollout: &'a dyn Rollout,
+    manifests: &'a Mutex<Option<AppliedManifests>>,
     operation: TalosOperation,
     cluster: &'a TalosCluster,
     version: Version,
@@ -67,6 +71,8 @@ impl From<Blocked> for Stop {
 /// Runs the work between two rollouts, and then begins the next step or ends the operation.
 pub async fn advance(
     ctx: &Context,
+    rollout: &dyn Rollout,
+    manifests: &Mutex<Option<AppliedManifests>>,
     operation: &TalosOperation,
     cluster: Option<&TalosCluster>,
 ) -> Result<Outcome, PassError> {
@@ -87,6 +93,8 @@ pub async fn advance(
         (Some(cluster), Ok(version)) => {
             let mut upgrade = Upgrade {
                 ctx,
+                rollout,
+                manifests,
                 operation: operation.clone(),
                 cluster,
                 version,

@@ -1,11 +1,12 @@
 //! Checks every machine of a Talos upgrade, and pulls its installer, before the first one is drained.
 
+use std::collections::HashSet;
+
 use futures::future::join_all;
 use ichor_api::{TalosCluster, TalosOperation};
-use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
-use crate::engine::rollout::Subject;
+use crate::engine::rollout::{Rollout, Subject};
 use crate::procedures::reboot::prepare;
 use crate::rollout::progress::{self, entries, skip_advice};
 use crate::rollout::requests;
@@ -18,6 +19,8 @@ const PARALLEL: usize = 16;
 
 pub async fn check(
     ctx: &Context,
+    rollout: &dyn Rollout,
+    passed: &mut HashSet<String>,
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
@@ -35,8 +38,6 @@ pub async fn check(
     {
         return Ok(());
     }
-    let state = ctx.operation_state(&operation.uid().unwrap_or_default());
-    let mut passed = state.preflighted.lock().await;
     let waiting = progress::names(entries(operation), |m| {
         !m.phase.is_over() && !passed.contains(&m.name)
     });
@@ -49,7 +50,7 @@ pub async fn check(
                 machine: survey.machine(name),
                 cluster: Some(cluster),
             };
-            checks.push(Box::pin(prepare(ctx, subject)));
+            checks.push(Box::pin(prepare(ctx, rollout, subject)));
         }
         let (mut blocked, mut pulling) = (None, None);
         for (result, name) in join_all(checks).await.into_iter().zip(batch) {

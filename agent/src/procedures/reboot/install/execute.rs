@@ -69,9 +69,13 @@ pub async fn execute(
         InstallStep::Pin => Box::pin(pin(ctx, run, observed)).await,
         InstallStep::Install => {
             // Talos may have deleted the image during the drain.
-            installer_pull(ctx, observed.subject(), &observed.install.planned.image)
-                .await
-                .forget();
+            installer_pull(
+                &*observed.rollout,
+                observed.subject(),
+                &observed.install.planned.image,
+            )
+            .await
+            .forget();
             if let Some(outcome) = pull(ctx, run, observed).await? {
                 return Ok(outcome);
             }
@@ -138,6 +142,7 @@ async fn pull(
     let talos = observed.talos.as_ref().ok_or(PassError::Gone)?;
     let polled = pull_installer(
         ctx,
+        &*observed.rollout,
         observed.subject(),
         talos,
         &observed.install.planned.image,

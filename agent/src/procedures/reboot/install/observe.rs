@@ -155,7 +155,7 @@ async fn before_upgrade(
     }
     check_idle(talos).await?;
     details.planned.image.clone_from(&target.image);
-    let resolved = installer_pull(ctx, observed.subject(), &target.image)
+    let resolved = installer_pull(&*observed.rollout, observed.subject(), &target.image)
         .await
         .resolved(ctx)
         .map(str::to_owned);

@@ -14,7 +14,7 @@ use super::messages::{pending, unreadable};
 use super::target::resolve;
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
-use crate::engine::rollout::Subject;
+use crate::engine::rollout::{Rollout, Subject};
 use crate::probe::facts::NodeFact;
 use crate::probe::installation::{System, storage_version};
 use crate::probe::look;
@@ -142,7 +142,11 @@ async fn highest_storage_version(ctx: &Context, cluster: &TalosCluster) -> Optio
 }
 
 /// Checks a machine and pulls its installer ahead of its turn. An unreachable one is left to its turn.
-pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
+pub async fn prepare(
+    ctx: &Context,
+    rollout: &dyn Rollout,
+    subject: Subject<'_>,
+) -> Result<(), Blocked> {
     let (Some(machine), Some(cluster)) = (subject.machine, subject.cluster) else {
         return Ok(());
     };
@@ -156,7 +160,7 @@ pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked>
     let mut live = Live::read(&talos, machine, &answer.boot_id).await?;
     match live.target(ctx, subject, cluster).await? {
         Some(target) if live.machine.pending_installation().is_none() => {
-            pull_installer(ctx, subject, &talos, &target.image).await
+            pull_installer(ctx, rollout, subject, &talos, &target.image).await
         }
         _ => Ok(()),
     }
@@ -164,25 +168,23 @@ pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked>
 
 /// The pull of the installer `image` on the subject's machine.
 pub async fn installer_pull(
-    ctx: &Context,
+    rollout: &dyn Rollout,
     subject: Subject<'_>,
     image: &str,
 ) -> tokio::sync::OwnedMutexGuard<Pull> {
-    let (uid, images) = (
-        subject.operation.uid().unwrap_or_default(),
-        vec![(image.to_owned(), Namespace::System)],
-    );
-    Pull::of(ctx, &uid, subject.name, images).await
+    let images = vec![(image.to_owned(), Namespace::System)];
+    Pull::of(rollout.pull(subject.name), images).await
 }
 
 /// Continues that pull, and fails until it has finished.
 pub async fn pull_installer(
     ctx: &Context,
+    rollout: &dyn Rollout,
     subject: Subject<'_>,
     talos: &TalosClient,
     image: &str,
 ) -> Result<(), Blocked> {
-    let polled = installer_pull(ctx, subject, image)
+    let polled = installer_pull(rollout, subject, image)
         .await
         .poll(ctx, talos, subject.operation)
         .await;

@@ -6,7 +6,6 @@ use ichor_api::kubernetes::UnappliedManifest;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Pending, Running};
 use ichor_rules::deletion::list;
 use ichor_text::count;
-use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade, end};
 use crate::engine::Blocked;
@@ -37,9 +36,7 @@ impl Upgrade<'_> {
     /// Returns `Outcome::Again` while a workload is being updated.
     pub(super) async fn apply_manifests(&mut self) -> Result<Outcome, Stop> {
         let settings = &self.ctx.settings;
-        let uid = self.operation.uid().unwrap_or_default();
-        let state = self.ctx.operation_state(&uid);
-        let mut waiting = state.manifests.lock().await;
+        let mut waiting = self.manifests.lock().await;
         let AppliedManifests(applied, mut timers) = match waiting.take() {
             Some(manifests) => manifests,
             None => AppliedManifests(

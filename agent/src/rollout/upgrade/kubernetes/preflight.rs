@@ -118,7 +118,7 @@ impl Upgrade<'_> {
             pull(
                 self.ctx,
                 &self.operation,
-                &machine.name_any(),
+                self.rollout.pull(&machine.name_any()),
                 &talos,
                 images,
                 &self.version,

@@ -1,0 +1,121 @@
+//! The watched objects, which can be out of date.
+//!
+//! Scheduling and the early safety checks read them. The final check before a Talos call reads from
+//! the API server, or compares the cached versions with it.
+
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_machine_config::Said;
+use ichor_rules::unique;
+use kube::runtime::reflector::{ObjectRef, Store};
+
+use super::Context;
+
+/// Each controller fills in the field for its kind.
+#[derive(Default)]
+pub struct Cache {
+    pub machines: OnceLock<Store<TalosMachine>>,
+    pub clusters: OnceLock<Store<TalosCluster>>,
+    pub operations: OnceLock<Store<TalosOperation>>,
+    /// `None` until the patches have been listed.
+    pub patches: RwLock<Option<Arc<Vec<Said>>>>,
+}
+
+impl Context {
+    /// The cached machines of every cluster.
+    pub fn watched(&self) -> Vec<Arc<TalosMachine>> {
+        self.cache
+            .machines
+            .get()
+            .map(Store::state)
+            .unwrap_or_default()
+    }
+
+    /// The machines of one cluster as last watched.
+    pub fn watched_of(&self, namespace: &str, cluster: &str) -> Vec<Arc<TalosMachine>> {
+        let mut machines = self.watched();
+        machines.retain(|m| {
+            m.metadata.namespace.as_deref() == Some(namespace) && m.spec.cluster_ref.name == cluster
+        });
+        machines
+    }
+
+    /// One machine as last watched.
+    pub fn watched_machine(&self, namespace: &str, name: &str) -> Option<Arc<TalosMachine>> {
+        self.cache
+            .machines
+            .get()?
+            .get(&ObjectRef::new(name).within(namespace))
+    }
+
+    /// One cluster as last watched.
+    pub fn watched_cluster(&self, namespace: &str, name: &str) -> Option<Arc<TalosCluster>> {
+        self.cache
+            .clusters
+            .get()?
+            .get(&ObjectRef::new(name).within(namespace))
+    }
+
+    /// The cluster as last watched, if it was in `Observe` mode.
+    pub fn observed_cluster(&self, namespace: &str, name: &str) -> Option<Arc<TalosCluster>> {
+        self.watched_cluster(namespace, name)
+            .filter(|cluster| cluster.is_observed())
+    }
+
+    /// The cached patches of every cluster.
+    pub fn patches(&self) -> Option<Arc<Vec<Said>>> {
+        let patches = self
+            .cache
+            .patches
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        patches.clone()
+    }
+
+    /// The cached operations of one cluster.
+    pub fn watched_operations(&self, namespace: &str, cluster: &str) -> Vec<Arc<TalosOperation>> {
+        let mut operations = self
+            .cache
+            .operations
+            .get()
+            .map(Store::state)
+            .unwrap_or_default();
+        operations.retain(|o| {
+            o.metadata.namespace.as_deref() == Some(namespace) && o.spec.cluster_ref.name == cluster
+        });
+        operations
+    }
+
+    /// Whether the watches show other user input than `operation` and `cluster` have, such as a
+    /// pause, a skip or a cancellation. A poll then ends, and the next pass reads both again.
+    pub fn has_new_input(
+        &self,
+        operation: &TalosOperation,
+        cluster: Option<&TalosCluster>,
+    ) -> bool {
+        let read = &operation.metadata;
+        let store = self.cache.operations.get();
+        let watched = store.and_then(|store| store.get(&ObjectRef::from_obj(operation)));
+        let is_requested = watched.is_some_and(|watched| {
+            watched.metadata.annotations != read.annotations
+                || watched.metadata.generation > read.generation
+                || (watched.is_being_deleted() && !operation.is_being_deleted())
+        });
+        let namespace = read.namespace.as_deref().unwrap_or_default();
+        let watched = self.watched_cluster(namespace, &operation.spec.cluster_ref.name);
+        is_requested
+            || watched
+                .zip(cluster)
+                .is_some_and(|(new, old)| new.metadata.generation > old.metadata.generation)
+    }
+
+    /// An older machine of the same cluster with `machine`'s address or node name.
+    pub fn older_claimant(&self, machine: &TalosMachine) -> Option<String> {
+        let mut others = self.watched();
+        others.retain(|other| {
+            unique::is_of_one_cluster(other, machine) && unique::older(other, machine)
+        });
+        unique::clash(others.iter().map(AsRef::as_ref), machine).map(|clash| clash.with)
+    }
+}
