@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// From lowest to highest.
-const LAYERS: [&str; 12] = [
+const LAYERS: [&str; 13] = [
     "runtime",
     "drain",
     "error",
@@ -15,6 +15,7 @@ const LAYERS: [&str; 12] = [
     "engine",
     "procedures",
     "rollout",
+    "upgrade",
     "controllers",
 ];
 

@@ -9,7 +9,6 @@ mod error;
 mod join_config;
 #[cfg(test)]
 mod layers;
-mod leading;
 mod probe;
 mod procedures;
 pub mod restore;
@@ -17,12 +16,13 @@ mod rollout;
 pub mod run;
 mod runtime;
 mod safeguards;
+mod upgrade;
 
 mod status;
 
-pub use leading::lead;
 pub use procedures::remove;
 pub use rollout::schedule;
+pub use run::leading::lead;
 pub use runtime::instance::Instance;
 pub use runtime::replica::Replica;
 pub use runtime::settings::Settings;

@@ -4,23 +4,22 @@ mod admission;
 mod boot_changes;
 mod cancel;
 pub mod configuration;
-mod gates;
+pub mod gates;
 mod ledger;
 mod member;
 pub mod operation;
 mod order;
-mod progress;
-mod requests;
+pub mod progress;
+pub mod requests;
 mod restarts;
 mod runner;
 pub mod schedule;
 pub mod stages;
 pub mod state;
-mod survey;
+pub mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
-pub mod upgrade;
 
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

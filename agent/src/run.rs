@@ -1,5 +1,7 @@
 //! The command line and the life cycle of the agent process: servers, leader election and shutdown.
 
+pub(crate) mod leading;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::leading::lead;
+use crate::run::leading::lead;
 use crate::runtime::http::{self, Health};
 use crate::runtime::instance::Instance;
 use crate::runtime::metrics::Metrics;

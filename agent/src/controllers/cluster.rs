@@ -38,7 +38,6 @@ use crate::error::PassError;
 use crate::probe::etcd::{self, History, Observation};
 use crate::probe::installation::bounded;
 use crate::rollout;
-use crate::rollout::upgrade::planner::UpgradeCheck;
 use crate::runtime::commands::talosctl;
 use crate::runtime::context::Context;
 use crate::runtime::table::Table;
@@ -46,6 +45,7 @@ use crate::runtime::time;
 use crate::safeguards::restore;
 use crate::status::{Conditions, is_true, write};
 use crate::status::{activity, finalizers, overrides};
+use crate::upgrade::planner::UpgradeCheck;
 
 pub struct State {
     holders: Holders,

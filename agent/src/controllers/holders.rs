@@ -8,10 +8,10 @@ use crate::engine::orphans::ended_sender;
 use crate::engine::state::{EngineState, Slot};
 use crate::error::PassError;
 use crate::rollout::state::OperationState;
-use crate::rollout::upgrade::UpgradeStages;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::table::Table;
+use crate::upgrade::UpgradeStages;
 
 #[derive(Clone)]
 pub struct Holders {

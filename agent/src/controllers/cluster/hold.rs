@@ -11,11 +11,11 @@ use crate::controllers::config_patch::parser::Parser;
 use crate::error::PassError;
 use crate::probe::node::own_namespace;
 use crate::rollout;
-use crate::rollout::upgrade::planner;
 use crate::runtime::context::Context;
 use crate::safeguards::restore::{self, Assessment};
 use crate::status::write;
 use crate::status::{activity, events};
+use crate::upgrade::planner;
 
 /// One restore check, ready to be written to the cluster's status.
 pub(super) struct RestoreCheck {

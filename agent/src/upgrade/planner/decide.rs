@@ -16,9 +16,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::UpgradeCheck;
-use crate::rollout::upgrade;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
+use crate::upgrade;
 use ichor_api::reason::needs_action;
 use ichor_rules::membership::may_be_member;
 use sha2::{Digest as _, Sha256};

@@ -11,12 +11,12 @@ use super::{Stop, Upgrade, end};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::procedures::kubernetes::connect;
-use crate::rollout::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use crate::rollout::{gates, progress};
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
 use crate::status::{is_true, write};
+use crate::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use ichor_api::reason::Reason;
 
 /// The length of `status.kubernetes.unappliedManifests`.

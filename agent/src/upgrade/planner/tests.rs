@@ -138,7 +138,7 @@ fn a_hold_on_both_components_ends_after_each_target_has_changed() {
         .upgrade
         .get_or_insert_default();
     for component in Component::ALL {
-        crate::rollout::upgrade::hold(
+        crate::upgrade::hold(
             status,
             &cluster,
             component,

@@ -21,8 +21,8 @@ use crate::engine::Blocked;
 use crate::probe::components::{self, Images};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
 use crate::rollout::progress::skip_advice;
-use crate::rollout::upgrade::kubernetes::bootstrap::Admin;
 use crate::status::events;
+use crate::upgrade::kubernetes::bootstrap::Admin;
 use ichor_api::reason::Reason;
 
 /// How many machines are checked, or pull, at the same time.

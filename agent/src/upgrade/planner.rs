@@ -14,11 +14,11 @@ use kube::ResourceExt as _;
 
 use self::decide::Facts;
 use crate::error::PassError;
-use crate::rollout::upgrade;
 use crate::runtime::context::Context;
 use crate::status::Conditions;
 use crate::status::activity::operations;
 use crate::status::events;
+use crate::upgrade;
 
 /// The result of one pass of the planner.
 pub struct UpgradeCheck {
