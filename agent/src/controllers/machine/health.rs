@@ -1,0 +1,181 @@
+//! Derives the conditions `Ready` and `Joined` of a reachable machine.
+
+use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason};
+use ichor_api::machine::MachineIdentity;
+use ichor_api::{ConditionStatus, TalosMachine, names};
+use ichor_rules::etcd::ListedMember;
+use ichor_rules::owners::listens_at;
+use ichor_talos::TalosClient;
+use ichor_talos::recovery::ETCD_DIRECTORY;
+
+use super::found::Joined;
+use crate::probe::facts::Answer;
+use crate::probe::node::NodeSeen;
+use crate::probe::owner::{self};
+use crate::status::is_true;
+
+/// The readiness of a reachable machine. `unread` is the error from reading its Node, if any.
+pub fn readiness(
+    member: Member,
+    node: Option<&NodeSeen>,
+    name: Option<&str>,
+    unread: Option<&str>,
+    answered: &Answer,
+) -> (MachineReadyReason, String) {
+    use MachineReadyReason as Reason;
+    match member {
+        Member::Healthy => {}
+        Member::Unhealthy => {
+            let message = "the machine's etcd member is unhealthy";
+            return (Reason::EtcdUnhealthy, message.to_owned());
+        }
+        Member::Stale => {
+            let message = "the machine has the data of a former etcd member, and cannot rejoin etcd until it is wiped";
+            return (Reason::StaleEtcdData, message.to_owned());
+        }
+    }
+    let not_ready = |why: String| (Reason::NodeNotReady, why);
+    let Some(name) = name else {
+        return not_ready("Talos reports no node name".to_owned());
+    };
+    let Some(node) = node else {
+        return not_ready(match unread {
+            Some(why) => format!("Node {name} cannot be read: {why}"),
+            None => format!("Node {name} does not exist: the kubelet has not registered it yet"),
+        });
+    };
+    if !node.ready {
+        return not_ready(format!("Node {name} is not Ready"));
+    }
+    if !answered.running {
+        return not_ready(format!(
+            "Talos is not running normally: its stage is {}",
+            answered.stage
+        ));
+    }
+    (Reason::Healthy, "the machine is healthy".to_owned())
+}
+
+/// The state of a machine's etcd member. A worker counts as healthy.
+#[derive(Clone, Copy)]
+pub enum Member {
+    Healthy,
+    Unhealthy,
+    /// etcd no longer lists the member, but its data is still on the machine.
+    Stale,
+}
+
+pub fn recorded_member(identity: &MachineIdentity) -> Option<u64> {
+    names::parse_etcd_id(identity.etcd_member_id.as_deref()?)
+}
+
+/// The machine's membership according to `list`, and the state of its member.
+pub async fn membership(
+    client: &TalosClient,
+    list: &[ListedMember],
+    answered: &Answer,
+    identity: &mut MachineIdentity,
+    machine: &TalosMachine,
+) -> (Option<Joined>, Member) {
+    let own = answered.member_id;
+    let listed = own.and_then(|id| list.iter().find(|m| m.id == id));
+    let not_joined = |reason: NotJoinedReason, message: &str| {
+        let joined = (ConditionStatus::False, reason.as_str(), message.to_owned());
+        (Some(joined), Member::Unhealthy)
+    };
+    if let Some(member) = listed {
+        let id = names::format_etcd_id(member.id);
+        identity.etcd_member_id = Some(id.clone());
+        identity.etcd_member_name = Some(member.name.clone());
+        identity.etcd_peer_urls.clone_from(&member.peer_urls);
+        if member.learner {
+            let message = "the machine's etcd member is a learner and cannot vote yet";
+            return not_joined(NotJoinedReason::NeverVoter, message);
+        }
+        let message = format!("the machine is voting etcd member {id}");
+        return (
+            Some((ConditionStatus::True, "Member", message)),
+            Member::Healthy,
+        );
+    }
+    let recorded = recorded_member(identity);
+    if recorded.is_some_and(|id| list.iter().any(|m| m.id == id)) {
+        // The machine's own etcd is down, so keep the condition.
+        (None, Member::Unhealthy)
+    } else if recorded.is_some() || is_true(machine, JOINED) {
+        let message = "the machine is no longer an etcd member";
+        let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
+        // A member that has left has no data. One that is rejoining has new data.
+        let is_rejoining = list.iter().any(|m| listens_at(m, machine));
+        let files = client.directory(ETCD_DIRECTORY).await.unwrap_or_default();
+        let is_stale = !is_rejoining && !files.is_empty();
+        (joined, if is_stale { Member::Stale } else { member })
+    } else {
+        let message = "the machine has not joined etcd";
+        not_joined(NotJoinedReason::NeverVoter, message)
+    }
+}
+
+/// A worker has joined once its Node is registered.
+pub fn registration(node: Option<&NodeSeen>) -> Joined {
+    if node.is_some() {
+        (
+            ConditionStatus::True,
+            "Node",
+            "the Node is registered".to_owned(),
+        )
+    } else {
+        (
+            ConditionStatus::False,
+            NotJoinedReason::NotSeen.as_str(),
+            "the Node is not registered".to_owned(),
+        )
+    }
+}
+
+/// The message for a healthy machine without a hardware UUID.
+pub fn lacks_uuid(machine: &TalosMachine, answered: &Answer) -> String {
+    if answered.version.platform == "container" {
+        "the machine is healthy, but Ichor cannot remove it: it runs in a container and has no hardware UUID".to_owned()
+    } else {
+        format!(
+            "the machine is healthy, but Ichor cannot remove it because it has no hardware UUID. To set one: {}",
+            owner::uuid_override(&machine.spec.address)
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_api::conditions::SchedulableReason;
+
+    use super::*;
+
+    #[test]
+    fn readiness_reason_does_not_depend_on_the_node_name() {
+        use MachineReadyReason as Reason;
+        let answered = Answer {
+            running: true,
+            ..Answer::default()
+        };
+        let node = |ready| NodeSeen {
+            uid: "1".to_owned(),
+            ready,
+            kubelet_version: String::new(),
+            cordoned_by: None,
+            schedulable: SchedulableReason::AcceptsPods,
+        };
+        let of = |etcd_ok, node: Option<&NodeSeen>, unread| {
+            let member = if etcd_ok {
+                Member::Healthy
+            } else {
+                Member::Unhealthy
+            };
+            readiness(member, node, Some("etcd-1"), unread, &answered).0
+        };
+        assert_eq!(of(true, Some(&node(true)), None), Reason::Healthy);
+        assert_eq!(of(true, Some(&node(false)), None), Reason::NodeNotReady);
+        assert_eq!(of(true, None, Some("timed out")), Reason::NodeNotReady);
+        assert_eq!(of(false, Some(&node(true)), None), Reason::EtcdUnhealthy);
+    }
+}

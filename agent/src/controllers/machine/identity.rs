@@ -1,0 +1,119 @@
+//! Checks that a TalosMachine describes the machine at its address.
+
+use ichor_api::conditions::MachineReadyReason;
+use ichor_api::machine::MachineIdentity;
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::belonging::{Belonging, belonging};
+
+use super::found::Found;
+use crate::probe::facts::Answer;
+use crate::probe::node_name;
+use crate::runtime::commands;
+use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+
+/// The result for a machine that another TalosCluster or TalosMachine claims.
+pub fn conflict(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+    cluster: &TalosCluster,
+) -> Option<Found> {
+    use MachineReadyReason as Reason;
+    let cluster_uid = cluster.metadata.uid.clone().unwrap_or_default();
+    let identity = machine.identity();
+    if let (Belonging::Replaced { .. }, Some(recorded)) =
+        (belonging(machine, Some(cluster)), &identity.cluster_uid)
+    {
+        return Some(Found::not_ready(
+            Reason::ClusterReplaced,
+            format!(
+                "TalosCluster {} was recreated after this machine was adopted (previous UID {recorded}). If it is the same cluster, adopt the machine again: {}",
+                key.cluster,
+                commands::annotate(
+                    &key.name,
+                    &key.namespace,
+                    names::ADOPT_CLUSTER,
+                    &cluster_uid
+                )
+                .words("--overwrite")
+            ),
+        ));
+    }
+    if let Some(other) = ctx.older_claimant(machine) {
+        let why = format!(
+            "TalosMachine {other} has the same address or Node name. Correct spec.address or spec.nodeName on one of them"
+        );
+        return Some(Found::not_ready(Reason::DuplicateAddress, why));
+    }
+    None
+}
+
+/// The result for a machine whose hardware, role or Node name is not the expected one.
+pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
+    use MachineReadyReason as Reason;
+    let identity = machine.identity();
+    if let Some(recorded) = &identity.hardware_uuid
+        && *recorded != answered.hardware_uuid
+        && machine.annotation(names::ACCEPT_HARDWARE) != Some(answered.hardware_uuid.as_str())
+    {
+        return Some(Found::not_ready(
+            Reason::IdentityMismatch,
+            format!(
+                "a different machine responds at {}: its hardware UUID is {}, expected {recorded}. \
+                 Correct spec.address or, if the mainboard was replaced, set the annotation {}: \"{}\"",
+                machine.spec.address,
+                answered.hardware_uuid,
+                names::ACCEPT_HARDWARE,
+                answered.hardware_uuid
+            ),
+        ));
+    }
+    let control_plane = answered.machine_type == "controlplane";
+    if control_plane != machine.is_control_plane() {
+        return Some(Found::not_ready(
+            Reason::RoleMismatch,
+            format!(
+                "Talos reports machine type {}, but spec.role is {}. Delete the TalosMachine, then run kubectl ichor add with the correct role",
+                answered.machine_type,
+                machine.spec.role.as_str()
+            ),
+        ));
+    }
+    if let (Some(said), Some(wanted)) = (&answered.node_name, &machine.spec.node_name)
+        && said != wanted
+    {
+        return Some(Found::not_ready(
+            Reason::IdentityMismatch,
+            format!(
+                "spec.nodeName is {wanted}, but Talos reports the Node name {said}. Correct or remove spec.nodeName"
+            ),
+        ));
+    }
+    None
+}
+
+/// The recorded identity, updated with the machine's response.
+pub fn current(
+    machine: &TalosMachine,
+    cluster: &TalosCluster,
+    answered: &Answer,
+) -> MachineIdentity {
+    let mut identity = machine.identity();
+    identity.hardware_uuid = Some(answered.hardware_uuid.clone()).filter(|uuid| !uuid.is_empty());
+    identity.node_id = Some(answered.node_id.clone());
+    identity.machine_type = Some(answered.machine_type.clone());
+    identity.cluster_uid = Some(cluster.metadata.uid.clone().unwrap_or_default());
+    identity.address = Some(machine.spec.address.clone());
+    identity.node_name = node_name_of(machine, answered.node_name.as_deref());
+    identity
+}
+
+fn node_name_of(machine: &TalosMachine, answered: Option<&str>) -> Option<String> {
+    machine
+        .spec
+        .node_name
+        .clone()
+        .or_else(|| answered.map(str::to_owned))
+        .or_else(|| node_name(machine, None))
+}

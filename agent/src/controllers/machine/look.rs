@@ -1,0 +1,211 @@
+//! Probes one machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::conditions::MachineReadyReason;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::roles::Ability;
+use ichor_talos::TalosClient;
+use ichor_talos::config::TalosConfig;
+
+use super::found::Found;
+use super::health::{Member, lacks_uuid, membership, readiness, recorded_member, registration};
+use super::identity;
+use super::unanswered::{unanswered, unmanaged};
+use crate::drain;
+use crate::error::PassError;
+use crate::probe::facts::Answer;
+use crate::probe::installation::System;
+use crate::probe::node::{is_down, node};
+use crate::probe::owner::{self};
+use crate::probe::{NoAnswer, may_reconfigure, who};
+use crate::probe::{control_plane, etcd};
+use crate::runtime::context::Context;
+use crate::runtime::key::Key;
+use crate::safeguards::mode::{self, Work};
+
+pub async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found, PassError> {
+    use MachineReadyReason as Reason;
+    if let Some(found) = unmanaged(ctx, machine).await {
+        return Ok(found);
+    }
+    let Some(cluster) = key.read_cluster(ctx).await? else {
+        return Ok(Found::not_ready(
+            Reason::ClusterMissing,
+            format!(
+                "TalosCluster {} does not exist. Create it in this namespace",
+                key.cluster
+            ),
+        ));
+    };
+    if let Some(found) = identity::conflict(ctx, key, machine, &cluster) {
+        return Ok(found);
+    }
+    let config = match ctx.credentials.talos(&cluster).await {
+        Ok(config) => config,
+        Err(error) => {
+            return Ok(Found::not_ready(
+                Reason::CredentialsInvalid,
+                error.to_string(),
+            ));
+        }
+    };
+    let deadline = ctx.settings.etcd_deadline;
+    let asked = match ctx.connect(&config, &machine.spec.address) {
+        Ok(client) => who(&client, false, deadline)
+            .await
+            .map(|answer| (client, answer)),
+        Err(error) => Err(NoAnswer::Failed(error)),
+    };
+    let (client, answered) = match asked {
+        Ok(found) => found,
+        Err(error) => {
+            return Ok(unanswered(ctx, key, machine, &cluster, machine.identity(), error).await);
+        }
+    };
+    match identity::mismatch(machine, &answered) {
+        Some(found) => Ok(found),
+        None => identified(ctx, key, machine, &cluster, &config, &client, answered).await,
+    }
+}
+
+/// Reads the health and the versions of a machine whose identity matches its TalosMachine.
+async fn identified(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+    cluster: &TalosCluster,
+    config: &Arc<TalosConfig>,
+    client: &TalosClient,
+    answered: Answer,
+) -> Result<Found, PassError> {
+    use MachineReadyReason as Reason;
+    let control_plane = machine.is_control_plane();
+    let mut identity = identity::current(machine, cluster, &answered);
+    let read = node(ctx, cluster, identity.node_name.as_deref()).await;
+    ctx.note_down(&key.uid, is_down(&read), Some(false));
+    let node_ready = is_down(&read).map(|down| !down);
+    let (node, unread) = match read {
+        Ok(node) => (node, None),
+        Err(why) => (None, Some(why.to_string())),
+    };
+    identity.node_uid = node.as_ref().map(|n| n.uid.clone()).or(identity.node_uid);
+    let seen = owner::marks(&identity);
+    let doubtful =
+        seen != owner::marks(&machine.identity()) || owner::is_doubtful(ctx, machine, &seen);
+    if doubtful && let Some(other) = owner::read(ctx, machine, &seen).await? {
+        return Ok(Found::duplicate(machine, other));
+    }
+
+    let (joined, member) = if control_plane {
+        let id = answered.member_id.or(recorded_member(&identity));
+        let list = Box::pin(etcd::members_for(
+            ctx,
+            config,
+            cluster,
+            (machine, client),
+            id,
+        ));
+        match list.await {
+            Some(list) => membership(client, &list, &answered, &mut identity, machine).await,
+            // Membership is unknown, so keep the recorded condition.
+            None => (None, Member::Unhealthy),
+        }
+    } else {
+        // If the Node could not be read, keep the recorded condition.
+        (
+            unread.is_none().then(|| registration(node.as_ref())),
+            Member::Healthy,
+        )
+    };
+
+    let (mut reason, mut message) = readiness(
+        member,
+        node.as_ref(),
+        identity.node_name.as_deref(),
+        unread.as_deref(),
+        &answered,
+    );
+    let lacks_admin = Ability::Manage.is_denied_by(&config.roles);
+    let system = if lacks_admin {
+        None
+    } else {
+        Box::pin(System::refresh(client, cluster, machine, &answered)).await
+    };
+    let source = client.platform_of(&answered.version).await;
+    if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
+        reason = Reason::NoHardwareUUID;
+        message = lacks_uuid(machine, &answered);
+    }
+    if matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)
+        && let Some(node) = &node
+        && let Some(by) = &node.cordoned_by
+        && clear_stale_cordon(ctx, key, cluster, identity.node_name.as_deref(), by).await?
+    {
+        // The Node was read before it was uncordoned.
+        ctx.wake(machine);
+    }
+    let api_server_version = if control_plane && !lacks_admin {
+        crate::probe::components::api_server_version(client).await
+    } else {
+        None
+    };
+    let control_plane = if control_plane
+        && let Some(node) = &identity.node_name
+        && let Ok(kubernetes) = ctx.credentials.kubernetes(cluster).await
+    {
+        Some(control_plane::check(&kubernetes, node, &answered).await)
+    } else {
+        None
+    };
+    Ok(Found {
+        ready: ConditionStatus::from(matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)),
+        reason,
+        message,
+        joined,
+        identity: Some(identity),
+        talos_version: Some(answered.version.tag),
+        schedulable: node.as_ref().map(|n| n.schedulable),
+        api_server_version,
+        lacks_admin,
+        kubernetes_version: node.map(|n| n.kubelet_version),
+        maintenance: None,
+        platform: Some(answered.version.platform),
+        system,
+        powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
+        node_ready,
+        control_plane,
+    })
+}
+
+/// Uncordons a Node whose cordon was set `by` a finished or deleted operation, such as a shutdown,
+/// or an aborted removal whose TalosMachine was recreated. Returns whether it did.
+async fn clear_stale_cordon(
+    ctx: &Context,
+    key: &Key,
+    cluster: &TalosCluster,
+    node: Option<&str>,
+    by: &str,
+) -> Result<bool, PassError> {
+    let operations = ctx
+        .reader
+        .list::<TalosOperation>(&key.namespace, None)
+        .await;
+    let is_at_work = |o: &TalosOperation| {
+        o.metadata.uid.as_deref() == Some(by)
+            && !o.phase().is_over()
+            && crate::rollout::works_on(o, &key.name)
+    };
+    if operations?.iter().any(is_at_work) {
+        return Ok(false);
+    }
+    if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node)
+        && let Ok(_admitted) = mode::admit(ctx, &key.namespace, &key.cluster, Work::Begun).await
+    {
+        drain::uncordon(&client, node, None, by, Duration::from_secs(10)).await?;
+        tracing::info!(machine = key.name, node, "uncordoned the Node");
+        return Ok(true);
+    }
+    Ok(false)
+}
