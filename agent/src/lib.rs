@@ -7,8 +7,7 @@ pub mod drain;
 mod engine;
 mod error;
 mod join_config;
-#[cfg(test)]
-mod layers;
+
 mod probe;
 mod procedures;
 pub mod restore;

@@ -1,4 +1,4 @@
-//! Identifies the machine at an address, and finds its Node.
+//! Reads the live state of a cluster, starting with the identity of the machine at an address.
 
 pub mod authority;
 pub mod components;

@@ -295,6 +295,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_commands_in_the_guide_parse() {
+        let lines = include_str!("../../docs/disaster-recovery.md").lines();
+        let commands = lines.filter(|line| line.trim().starts_with("ichor-agent restore"));
+        let parsed: Result<Vec<_>, _> = commands
+            .map(|line| Args::try_parse_from(line.split_whitespace()))
+            .collect();
+        assert!(!parsed.unwrap().is_empty());
+    }
+
+    #[test]
     fn released_flags_and_variables_are_still_accepted() {
         let program = Args::command();
         let released = include_str!("../../deploy/released/agent-flags.txt");

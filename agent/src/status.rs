@@ -1,4 +1,5 @@
-//! Writes an object's status, conditional on the resourceVersion that was read.
+//! The records that the agent keeps in the API server. A status write is conditional on the
+//! resourceVersion that was read.
 
 pub mod activity;
 pub mod events;

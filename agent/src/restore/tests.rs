@@ -10,7 +10,6 @@ use super::journal::{Call, Entry, Intent, Outcome, Plan, Progress, Target};
 use super::observe::{Observed, Role, Service};
 use super::survey::{Machine, Survey};
 use super::{Refusal, check_resume, checks, loss, members};
-use crate::run::{Args, Command};
 
 /// A restore of three machines after these calls, all sent to the boot `old` of cp-1.
 fn progress(calls: &[Call]) -> Progress {
@@ -180,13 +179,17 @@ proptest! {
     }
 }
 
+#[derive(clap::Parser)]
+struct Restore {
+    #[command(flatten)]
+    args: super::RestoreArgs,
+}
+
 #[test]
 fn a_resumed_restore_keeps_its_source_and_its_bootstrap_machine() {
     let resume = |call, flags: &str| {
-        let line = format!("ichor-agent restore -n 192.0.2.1,192.0.2.2 {flags}");
-        let Command::Restore(args) = Args::parse_from(line.split_whitespace()).command else {
-            unreachable!()
-        };
+        let line = format!("restore -n 192.0.2.1,192.0.2.2 {flags}");
+        let args = Restore::parse_from(line.split_whitespace()).args;
         rule(check_resume(&args, &progress(&[call]))).map(|names| names.join(","))
     };
     assert_eq!(resume(Call::Reset, "-n 192.0.2.3"), Ok(String::new()));
@@ -343,14 +346,4 @@ fn only_volumes_on_the_wiped_partition_are_lost() {
         .into_keys()
         .collect();
     assert_eq!(lost, ["/opt/a", "/var/mnt/bind/a", "/var/mnt/disk2"]);
-}
-
-#[test]
-fn the_commands_in_the_guide_parse() {
-    let lines = include_str!("../../../docs/disaster-recovery.md").lines();
-    let commands = lines.filter(|line| line.trim().starts_with("ichor-agent restore"));
-    let parsed: Result<Vec<_>, _> = commands
-        .map(|line| Args::try_parse_from(line.split_whitespace()))
-        .collect();
-    assert!(!parsed.unwrap().is_empty());
 }

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+/// Above all layers. No layer can import them.
+const CRATE_ROOTS: [&str; 2] = ["lib", "main"];
+
 /// From lowest to highest.
-const LAYERS: [&str; 13] = [
+const LAYERS: [&str; 15] = [
     "runtime",
     "drain",
     "error",
@@ -17,6 +20,8 @@ const LAYERS: [&str; 13] = [
     "rollout",
     "upgrade",
     "controllers",
+    "restore",
+    "run",
 ];
 
 /// The forbidden paths in `source`, the text of `module`. Groups such as `crate::{a, b}` and
@@ -24,10 +29,13 @@ const LAYERS: [&str; 13] = [
 fn violations(module: &[&str], source: &str) -> Vec<String> {
     let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
     let Some(own) = rank(module[0]) else {
-        return Vec::new();
+        return vec!["anything until it is listed in LAYERS".to_owned()];
     };
-    let production = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    let code = production.lines().filter(|l| !l.trim().starts_with("//"));
+    if let Some((production, tests)) = source.split_once("\nmod tests {") {
+        let inner = [module, &["tests"]].concat();
+        return [violations(module, production), violations(&inner, tests)].concat();
+    }
+    let code = source.lines().filter(|l| !l.trim().starts_with("//"));
     let words = code.flat_map(|l| l.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)));
     let is_forbidden = |path: &&str| {
         let mut target = module.to_vec();
@@ -57,8 +65,10 @@ fn layers_import_only_downward() {
         let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
         if path.is_dir() {
             paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
-        } else if let Some(module) = name.strip_suffix(".rs") {
-            let module: Vec<_> = module.trim_end_matches("/mod").split('/').collect();
+        } else if let Some(module) = name.strip_suffix(".rs")
+            && !CRATE_ROOTS.contains(&module)
+        {
+            let module: Vec<_> = module.split('/').collect();
             let found = violations(&module, &std::fs::read_to_string(&path).unwrap());
             assert!(found.is_empty(), "{name} must not import {found:?}");
         }
