@@ -12,7 +12,7 @@ use std::sync::{Arc, PoisonError};
 
 use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
-use ichor_machine_config::{Said, depends_on_status};
+use ichor_machine_config::{ParsedPatch, depends_on_status};
 use kube::api::Api;
 use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
@@ -176,7 +176,7 @@ fn uid(patch: &TalosConfigPatch) -> String {
     patch.metadata.uid.clone().unwrap_or_default()
 }
 
-fn keep(ctx: &Context, all: Vec<Said>) {
+fn keep(ctx: &Context, all: Vec<ParsedPatch>) {
     *ctx.cache
         .patches
         .write()
@@ -187,7 +187,7 @@ fn keep(ctx: &Context, all: Vec<Said>) {
 /// If that changes the cache, returns the clusters whose patches have other entries.
 async fn read_again(ctx: &Context, parser: &mut Parser) -> Option<Clusters> {
     let patches = ctx.patches().unwrap_or_default();
-    let is_secret = |said: &Said| said.patch.spec.patch_from.is_some();
+    let is_secret = |said: &ParsedPatch| said.patch.spec.patch_from.is_some();
     if !patches.iter().any(is_secret) && !parser.has_images() {
         return None;
     }

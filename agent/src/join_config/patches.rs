@@ -8,7 +8,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Entry, Said, Wanted, boot, due, forms, guarded_paths, inherit, is_held, is_of,
+    Class, Entry, ParsedPatch, Wanted, boot, due, forms, guarded_paths, inherit, is_held, is_of,
     merge_all, on_record, risk, wanted,
 };
 use ichor_talos::config::TalosConfig;
@@ -60,7 +60,7 @@ pub(super) async fn add(
         .status
         .as_ref()
         .and_then(|s| s.talos_version.as_deref());
-    let own: Vec<Said> = patches
+    let own: Vec<ParsedPatch> = patches
         .iter()
         .filter(|said| said.reaches(machine))
         .map(unguarded)
@@ -104,7 +104,7 @@ pub(super) async fn add(
             }
         };
         unproven.push(entry.clone());
-        let is_own = |said: &Said| {
+        let is_own = |said: &ParsedPatch| {
             // A role's first machine is alone with patches that are meant for many.
             said.patch.spec.target.role.is_none()
                 && said.contributes(entry, value)
@@ -168,7 +168,7 @@ pub(super) async fn add(
 /// Fails if only an unreachable peer has a value.
 async fn inherit_all<'p, F: Future<Output = Result<String, Error>>>(
     values: &mut Wanted,
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     peers: &[&'p TalosMachine],
     read_configuration: impl Fn(&'p TalosMachine) -> F,
@@ -201,17 +201,17 @@ async fn inherit_all<'p, F: Future<Output = Result<String, Error>>>(
 
 /// Guards protect the values that a cluster runs with. A new machine has none yet, and must match
 /// the others: with the default CNI, a control plane would install Flannel beside their network.
-fn unguarded(said: &Said) -> Said {
+fn unguarded(said: &ParsedPatch) -> ParsedPatch {
     let mut patch = said.patch.clone();
     patch.spec.allow = guarded_paths().map(str::to_owned).collect();
-    Said {
+    ParsedPatch {
         patch,
         entries: said.entries.clone(),
     }
 }
 
 /// An incomplete group can lock the agent out for good, so it waits for a trial after the join.
-fn drop_partial_groups(values: &mut Wanted, patches: &[Said], machine: &TalosMachine) {
+fn drop_partial_groups(values: &mut Wanted, patches: &[ParsedPatch], machine: &TalosMachine) {
     let wanted = wanted(patches, machine);
     let is_unknown = patches.iter().any(|said| said.entries.is_err());
     for group in [FIREWALL, LINKS] {
@@ -257,9 +257,9 @@ mod tests {
         TalosMachine::new("cp-4", from_value(spec).unwrap())
     }
 
-    fn from_secret(text: &str) -> Said {
+    fn from_secret(text: &str) -> ParsedPatch {
         let spec = json!({"clusterRef": {"name": "demo"}, "target": {"machines": ["cp-4"]}});
-        Said {
+        ParsedPatch {
             patch: TalosConfigPatch::new("p", from_value(spec).unwrap()),
             entries: secrets(text, &Plain),
         }

@@ -7,7 +7,9 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY}
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{Change, PlanError, Said, changes, due, is_newer, on_record, wanted};
+use ichor_machine_config::{
+    Change, ParsedPatch, PlanError, changes, due, is_newer, on_record, wanted,
+};
 use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 use tokio::sync::Semaphore;
@@ -46,7 +48,7 @@ enum Due {
 
 /// The patches, and the version of a machine, with which its record last matched its patches.
 #[derive(Default)]
-struct LastMatch(Mutex<(Weak<Vec<Said>>, Option<String>)>);
+struct LastMatch(Mutex<(Weak<Vec<ParsedPatch>>, Option<String>)>);
 
 /// The in-memory state of all machines' configuration.
 pub struct State {
@@ -211,7 +213,7 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
 /// machine have changed.
 fn pending_changes(
     matches: &Table<LastMatch>,
-    patches: &Arc<Vec<Said>>,
+    patches: &Arc<Vec<ParsedPatch>>,
     machine: &TalosMachine,
     all: &[&TalosMachine],
 ) -> Vec<Change> {
@@ -270,7 +272,7 @@ fn wake_queue(ctx: &Context, matches: &Table<LastMatch>, namespace: &str, cluste
 /// machines of its cluster.
 pub(crate) fn has_pending_work(
     machine: &TalosMachine,
-    patches: &[Said],
+    patches: &[ParsedPatch],
     all: &[&TalosMachine],
 ) -> bool {
     let mut pending = machine

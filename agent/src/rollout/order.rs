@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use ichor_api::conditions::{ConfigurationReason as Reason, JOINING};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::{Change, RecordIndex, Said, is_newer, is_of, on_record as entries};
+use ichor_machine_config::{
+    Change, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries,
+};
 
 use crate::error::PassError;
 use crate::procedures::configure::{Order, reported_reason, reports_held_change};
@@ -42,7 +44,7 @@ impl Order for CanaryFirst {
         &self,
         machine: &TalosMachine,
         changes: &[Change],
-        patches: &[Said],
+        patches: &[ParsedPatch],
         others: &[&'m TalosMachine],
     ) -> Option<&'m TalosMachine> {
         let own = entries(machine);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ichor_lock::{Clock, Operation};
 use kube::client::Body;
-use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;
 
 use super::context::Context;

@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names::GROUP};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    Context, PlanError, Said, guarded_paths, is_of, merge_all, secrets, title, validate, wanted,
-    yaml,
+    Context, ParsedPatch, PlanError, guarded_paths, is_of, merge_all, secrets, title, validate,
+    wanted, yaml,
 };
 use ichor_upgrade::Version;
 use serde_json::Value;
@@ -136,7 +136,7 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
         .into_iter()
         .map(|patch| read_patch(patch, &objects))
         .collect::<Result<Vec<_>>>()?;
-    let mut unused: Vec<&Said> = patches.iter().collect();
+    let mut unused: Vec<&ParsedPatch> = patches.iter().collect();
     let (mut all, mut node_labels) = (BTreeMap::new(), BTreeSet::new());
     for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", decode)? {
         if !is_own(&machine.spec.cluster_ref.name) || machine.spec.rejected {
@@ -238,7 +238,7 @@ fn of_kind<T>(
     Ok(all)
 }
 
-fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<Said> {
+fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<ParsedPatch> {
     let name = patch.metadata.name.clone().unwrap_or_default();
     // Guards protect running machines, and a base is not one.
     patch.spec.allow = guarded_paths().map(str::to_owned).collect();
@@ -247,12 +247,12 @@ fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<Said> {
             let reference = &source.secret_key_ref;
             let text = secret(objects, &reference.name, &reference.key)
                 .ok_or_else(|| RenderError::Secret(name.clone()))?;
-            Said {
+            ParsedPatch {
                 entries: secrets(&text, &InMemory),
                 patch,
             }
         }
-        None => Said::by(patch),
+        None => ParsedPatch::new(patch),
     };
     match said.entries {
         Ok(_) => Ok(said),
@@ -292,7 +292,7 @@ fn merge(
     base: String,
     name: &str,
     machine: &TalosMachine,
-    patches: &[Said],
+    patches: &[ParsedPatch],
     talos: &Version,
 ) -> Result<(String, Vec<String>)> {
     let talos = talos.to_string();

@@ -6,7 +6,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ichor_api::{MachineRole, TalosMachine};
-use ichor_machine_config::{Context, Said, Seal, merge_all, secrets, title, wanted, yaml};
+use ichor_machine_config::{Context, ParsedPatch, Seal, merge_all, secrets, title, wanted, yaml};
 use serde_json::json;
 
 use crate::Env;
@@ -134,12 +134,12 @@ fn changed_paths<'a>(
         manifest["spec"]["target"] = json!({"role": configuration.role});
         let patch = serde_json::from_value(manifest)?;
         parsed.push(if imported.is_secret {
-            Said {
+            ParsedPatch {
                 patch,
                 entries: secrets(&imported.text, &InMemory),
             }
         } else {
-            Said::by(patch)
+            ParsedPatch::new(patch)
         });
     }
     if let Some(error) = parsed.iter().find_map(|patch| patch.entries.as_ref().err()) {

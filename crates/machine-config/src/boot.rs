@@ -26,7 +26,7 @@ use crate::record::migrate::migrate;
 use crate::record::slot::Store;
 use crate::record::{owned_value, read_record};
 use crate::wanted::{adds_layer_of, current, withhold};
-use crate::{Change, Context, Entry, Said, Wanted, changes, is_newer, on_record, wanted};
+use crate::{Change, Context, Entry, ParsedPatch, Wanted, changes, is_newer, on_record, wanted};
 
 /// Whether the machine has booted with this change, and is not yet known to be healthy with it.
 pub fn is_verifying(entry: &ConfigurationEntry) -> bool {
@@ -141,7 +141,10 @@ fn observe_entry(
 
 /// The boot failure of `machine`, while its patches still request all the changes that failed.
 /// They failed together, so once one of them is edited the rest may work.
-pub fn active_failure<'m>(patches: &[Said], machine: &'m TalosMachine) -> Option<&'m BootFailure> {
+pub fn active_failure<'m>(
+    patches: &[ParsedPatch],
+    machine: &'m TalosMachine,
+) -> Option<&'m BootFailure> {
     let failure = machine.boot_failure()?;
     let wanted = wanted(patches, machine);
     let is_requested = |change| requested(&wanted, change);
@@ -150,7 +153,7 @@ pub fn active_failure<'m>(patches: &[Said], machine: &'m TalosMachine) -> Option
 
 /// The machine, possibly `machine` itself, whose failed boot withholds a change from `machine`.
 pub fn rejected_by<'m>(
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     all: &[&'m TalosMachine],
 ) -> Option<&'m TalosMachine> {
@@ -174,7 +177,11 @@ pub fn rejected_by<'m>(
 }
 
 /// Whether `machine` would boot with a change that has already failed.
-pub fn has_staged_failure(patches: &[Said], machine: &TalosMachine, all: &[&TalosMachine]) -> bool {
+pub fn has_staged_failure(
+    patches: &[ParsedPatch],
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+) -> bool {
     let staged = in_flight(on_record(machine));
     let failures = failures(patches, machine, all);
     failures
@@ -184,7 +191,7 @@ pub fn has_staged_failure(patches: &[Said], machine: &TalosMachine, all: &[&Talo
 }
 
 fn failures<'m>(
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     all: &[&'m TalosMachine],
 ) -> Vec<(&'m TalosMachine, &'m BootFailure)> {
@@ -197,7 +204,7 @@ fn failures<'m>(
 /// Replaces failed boot-time changes in `wanted` by the last working values.
 pub(super) fn constrain(
     mut wanted: Wanted,
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     all: &[&TalosMachine],
 ) -> Wanted {

@@ -46,6 +46,6 @@ pub use self::record::index::RecordIndex;
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
 pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
 pub use self::wanted::{
-    Change, Difference, Said, SharedWanted, Wanted, changes, differences, due, governing, inherit,
-    is_held, retries, wanted,
+    Change, Difference, ParsedPatch, SharedWanted, Wanted, changes, differences, due, governing,
+    inherit, is_held, retries, wanted,
 };

@@ -27,7 +27,7 @@ use crate::record::regroup::regroup;
 use crate::record::slot::Store;
 use crate::record::{Record, is_newer, read_record};
 use crate::wanted::{current, is_still_wanted, withhold};
-use crate::{Effect, Entry, Said, Seal, Wanted, boot, compare};
+use crate::{Effect, Entry, ParsedPatch, Seal, Wanted, boot, compare};
 
 /// The most that a record may hold, in bytes. etcd limits an object to 1.5 MiB.
 const RECORD_LIMIT: usize = 768 << 10;
@@ -36,7 +36,7 @@ const RECORD_LIMIT: usize = 768 << 10;
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// All patches.
-    pub patches: &'a [Said],
+    pub patches: &'a [ParsedPatch],
     /// The machine.
     pub machine: &'a TalosMachine,
     /// The Talos version that the machine runs.
@@ -52,7 +52,7 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// A context with the Talos version from the machine's status, and without a key.
-    pub fn new(patches: &'a [Said], machine: &'a TalosMachine) -> Self {
+    pub fn new(patches: &'a [ParsedPatch], machine: &'a TalosMachine) -> Self {
         let talos_version = machine
             .status
             .as_ref()

@@ -19,8 +19,8 @@ use super::*;
 const OLD: &str = "version: v1alpha1\nmachine:\n    type: worker # by hand\n    token: secret\n    sysctls:\n        vm.swappiness: \"60\"\ncluster:\n    etcd:\n        extraArgs: {}\n";
 const NEW: &str = "version: v1alpha1\nmachine:\n    type: worker\n---\napiVersion: v1alpha1\nkind: KubeNodeConfig\nlabels:\n    zone: a\n---\napiVersion: v1alpha1\nkind: SysctlConfig\nparams:\n    vm.swappiness: \"60\"\n";
 
-pub(super) fn patch(name: &str, priority: i32, text: &str) -> Said {
-    Said::by(serde_json::from_value(serde_json::json!({
+pub(super) fn patch(name: &str, priority: i32, text: &str) -> ParsedPatch {
+    ParsedPatch::new(serde_json::from_value(serde_json::json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": name},
         "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "priority": priority, "patch": text},
@@ -28,7 +28,7 @@ pub(super) fn patch(name: &str, priority: i32, text: &str) -> Said {
     .unwrap())
 }
 
-fn wanted(patches: &[Said]) -> Wanted {
+fn wanted(patches: &[ParsedPatch]) -> Wanted {
     super::wanted(patches, &object())
 }
 
@@ -75,7 +75,7 @@ fn merge_is_shared_only_by_machines_with_the_same_usable_patches() {
         patch("all", 0, &sysctl("all")),
         machine::inline("own", &sysctl("own")),
     ];
-    let merges = |patches: &[Said]| {
+    let merges = |patches: &[ParsedPatch]| {
         let mut shared = SharedWanted::new(patches);
         machines.each_ref().map(|machine| shared.of(machine))
     };
@@ -405,7 +405,7 @@ fn failed_change_is_withheld_from_other_machines() {
         patch("link", 0, &text)
     };
     let sysctl = patch("sysctl", 0, "machine: {sysctls: {vm.swappiness: 10}}");
-    let given = |patches: &[Said]| {
+    let given = |patches: &[ParsedPatch]| {
         let first = plan(&[], &wanted(patches), OLD, "boot").unwrap();
         first.entries
     };
@@ -453,7 +453,7 @@ fn higher_priority_wins_then_the_later_name() {
         patch("a", 0, &says("a")),
         patch("0", 1, &says("0")),
     ];
-    let of = |patches: &[Said]| wanted(patches).into_values().next().unwrap().0;
+    let of = |patches: &[ParsedPatch]| wanted(patches).into_values().next().unwrap().0;
     assert_eq!(
         (of(&patches), of(&patches[..2])),
         ("0".to_owned(), "b".to_owned())

@@ -18,16 +18,16 @@ use crate::{
 
 /// A patch and its parsed entries.
 #[derive(Debug)]
-pub struct Said {
+pub struct ParsedPatch {
     /// The patch.
     pub patch: TalosConfigPatch,
     /// The entries that the patch sets, or why it is unusable.
     pub entries: Result<Entries, PatchError>,
 }
 
-impl Said {
+impl ParsedPatch {
     /// Parses `patch`. A patch in a Secret counts as unusable, so it keeps its recorded values.
-    pub fn by(patch: TalosConfigPatch) -> Self {
+    pub fn new(patch: TalosConfigPatch) -> Self {
         let entries = match (dormancy(&patch), &patch.spec.patch_from) {
             (Some(why), _) => Err(why),
             (None, None) => parse(&patch.spec.patch, document_rules(&patch), None),
@@ -96,7 +96,12 @@ pub fn governing<'w>(
 
 /// Adds the values that `peer` runs where `values` has none, because the patches' current value is
 /// unproven, held or unusable. Only patches that also target `machine` count.
-pub fn inherit(values: &mut Wanted, patches: &[Said], machine: &TalosMachine, peer: &TalosMachine) {
+pub fn inherit(
+    values: &mut Wanted,
+    patches: &[ParsedPatch],
+    machine: &TalosMachine,
+    peer: &TalosMachine,
+) {
     let (wanted, patches) = (wanted(patches, machine), reaching(patches, machine));
     let running = on_record(peer).iter().filter(|own| {
         let is_staged = own.state == EntryState::Staged && own.previous.is_some();
@@ -123,7 +128,10 @@ pub fn inherit(values: &mut Wanted, patches: &[Said], machine: &TalosMachine, pe
 }
 
 /// The patches of `machine` in merge order: by priority, then by name.
-pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&'p Said> {
+pub(crate) fn reaching<'p>(
+    patches: &'p [ParsedPatch],
+    machine: &TalosMachine,
+) -> Vec<&'p ParsedPatch> {
     let mut patches: Vec<_> = patches
         .iter()
         .filter(|said| said.reaches(machine))
@@ -134,13 +142,13 @@ pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&
 
 /// Computes [`wanted`] once for all machines that have the same role and patches.
 pub struct SharedWanted<'p> {
-    patches: &'p [Said],
+    patches: &'p [ParsedPatch],
     known: Vec<(MachineRole, Vec<bool>, Arc<Wanted>)>,
 }
 
 impl<'p> SharedWanted<'p> {
     /// Starts without results.
-    pub fn new(patches: &'p [Said]) -> Self {
+    pub fn new(patches: &'p [ParsedPatch]) -> Self {
         Self {
             patches,
             known: Vec::new(),
@@ -166,7 +174,7 @@ impl<'p> SharedWanted<'p> {
 }
 
 /// Combines the patches of `machine`. An unusable patch keeps its recorded values.
-pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
+pub fn wanted(patches: &[ParsedPatch], machine: &TalosMachine) -> Wanted {
     let patches = reaching(patches, machine);
     let mut layers: Vec<Placed> = Vec::new();
     let replaces_section = |document: &Entry| {
@@ -261,13 +269,13 @@ pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
 
 /// The values that `machine` should have now: its patches, without changes that have failed on one
 /// of `others`, and without any change while a boot is being verified or reverted.
-pub fn due(patches: &[Said], machine: &TalosMachine, others: &[&TalosMachine]) -> Wanted {
+pub fn due(patches: &[ParsedPatch], machine: &TalosMachine, others: &[&TalosMachine]) -> Wanted {
     let wanted = without_failed_trials(patches, machine, others);
     boot::constrain(wanted, patches, machine, others)
 }
 
 fn without_failed_trials(
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     others: &[&TalosMachine],
 ) -> Wanted {
@@ -452,7 +460,7 @@ impl Difference {
 
 /// The differences according to the machine's record, without changes that failed on one of `others`.
 pub fn differences(
-    patches: &[Said],
+    patches: &[ParsedPatch],
     machine: &TalosMachine,
     others: &[&TalosMachine],
 ) -> Vec<Difference> {

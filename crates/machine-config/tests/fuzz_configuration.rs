@@ -8,8 +8,8 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{MachineRole, TalosMachine};
 use ichor_machine_config::patch_text::{PatchError, documents};
 use ichor_machine_config::{
-    Context, Said, Seal, Wanted, boot, differences, entries, is_in_between, is_secret, on_record,
-    patch, plan, secrets, undecryptable, wanted,
+    Context, ParsedPatch, Seal, Wanted, boot, differences, entries, is_in_between, is_secret,
+    on_record, patch, plan, secrets, undecryptable, wanted,
 };
 use ichor_text::is_unprintable;
 use proptest::prelude::*;
@@ -143,7 +143,7 @@ fn wanted_by(text: &str) -> Wanted {
         "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text},
     });
     wanted(
-        &[Said::by(serde_json::from_value(patch).unwrap())],
+        &[ParsedPatch::new(serde_json::from_value(patch).unwrap())],
         &machine(&[]),
     )
 }

@@ -5,7 +5,7 @@ pub(crate) mod plan;
 mod proposed;
 
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
-use ichor_machine_config::{Said, differences};
+use ichor_machine_config::{ParsedPatch, differences};
 use ichor_text::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;
@@ -22,7 +22,7 @@ use crate::view::config::{Machine, Report, Setting, Unchecked};
 use crate::view::status;
 
 /// The parsed patches of the session's namespace.
-pub(super) async fn patches(session: &Session) -> Result<Vec<Said>, Error> {
+pub(super) async fn patches(session: &Session) -> Result<Vec<ParsedPatch>, Error> {
     let namespace = &session.namespace;
     let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), namespace);
     let request = Request::many("list", PATCHES, Some(namespace));
@@ -33,16 +33,19 @@ pub(super) async fn patches(session: &Session) -> Result<Vec<Said>, Error> {
     let clusters = resources::clusters(session, Some(namespace), None)
         .await
         .unwrap_or_default();
-    let parsed = list.items.into_iter().map(Said::by).map(|mut said| {
-        let name = &said.patch.spec.cluster_ref.name;
-        if clusters
-            .iter()
-            .any(|cluster| name_of(&cluster.metadata) == name && manages_kubernetes(cluster))
-        {
-            said.entries = said.entries.map(|entries| entries.without_images(None));
-        }
-        said
-    });
+    let parsed =
+        list.items
+            .into_iter()
+            .map(ParsedPatch::new)
+            .map(|mut said| {
+                let name = &said.patch.spec.cluster_ref.name;
+                if clusters.iter().any(|cluster| {
+                    name_of(&cluster.metadata) == name && manages_kubernetes(cluster)
+                }) {
+                    said.entries = said.entries.map(|entries| entries.without_images(None));
+                }
+                said
+            });
     Ok(parsed.collect())
 }
 

@@ -65,12 +65,12 @@ pub async fn run(
         exit::REFUSED => output::blocked(io, output, &Error::Refused(stopped)),
         _ => {}
     }
-    if code == exit::DONE && is_well(&resources::machine(session, new_name).await?) {
+    if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
         Box::pin(patches::wait(session, new_name, None, io)).await?;
     }
     if code == exit::DONE && output.is_some() {
         let new = resources::machine(session, new_name).await?;
-        let state = if is_well(&new) {
+        let state = if is_ready(&new) {
             "is Ready"
         } else {
             "is not Ready yet"
@@ -210,7 +210,7 @@ async fn check_pair(
 /// Fails unless the machine named `with` is ready to take over from `old`.
 async fn require_joined(session: &Session, old: &str, with: &str) -> Result<(), Error> {
     let new = resources::machine(session, with).await?;
-    if !is_well(&new) {
+    if !is_ready(&new) {
         return Err(Error::WouldWait(format!(
             "{old} was not removed because its replacement {with} is not Ready.\nFind the cause, then run the same command again:\n  {}",
             session.suggest("kubectl ichor why", with, "")
@@ -236,7 +236,7 @@ async fn reinstall(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
-    let joins = machine.condition(JOINING).is_some() && !is_well(&machine);
+    let joins = machine.condition(JOINING).is_some() && !is_ready(&machine);
     let deleted = machine.is_being_deleted();
     if deleted || !(in_maintenance(&machine) || joins) {
         if !deleted && !machine.spec.approved && machine.identity().node_id.is_none() {
@@ -261,7 +261,7 @@ async fn reinstall(
         wait_for_maintenance(session, &machine, io).await?;
     }
     let code = join(session, name, args.yes, env, io).await?;
-    if code == exit::DONE && !is_well(&resources::machine(session, name).await?) {
+    if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
         return Err(Error::WouldWait(format!(
             "{name} has not joined the cluster yet. To watch:\n  {}",
             session.suggest("kubectl ichor status", name, "-w")
@@ -417,7 +417,7 @@ async fn join(
     Box::pin(approve::run(session, action, &args, None, env, io)).await
 }
 
-fn is_well(machine: &TalosMachine) -> bool {
+fn is_ready(machine: &TalosMachine) -> bool {
     let ready = machine.condition(READY);
     ready.is_some_and(|ready| ready.status == ConditionStatus::True)
 }

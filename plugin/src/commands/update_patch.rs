@@ -5,7 +5,7 @@ mod editor;
 use std::path::Path;
 
 use ichor_api::TalosConfigPatch;
-use ichor_machine_config::{Said, wait_for_boot};
+use ichor_machine_config::{ParsedPatch, wait_for_boot};
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
@@ -125,7 +125,7 @@ impl Update<'_> {
         let mut patch: TalosConfigPatch = serde_json::from_value(object.ok()?).ok()?;
         text.clone_into(&mut patch.spec.patch);
         patch.status = None;
-        let said = Said::by(patch);
+        let said = ParsedPatch::new(patch);
         let namespace = Some(self.session.namespace.as_str());
         let machines = resources::machines(self.session, namespace, None).await;
         let machines = machines.ok()?;

@@ -854,7 +854,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
                 cordoned: is_cordoned(machine),
             })
             .collect(),
-        going_on: trouble::going_on(group)
+        going_on: trouble::activities(group)
             .into_iter()
             .map(|matter| matter.on)
             .collect(),

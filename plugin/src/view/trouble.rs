@@ -184,7 +184,7 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
 }
 
 /// Returns a group's current activities, starting with those of the cluster itself.
-pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
+pub fn activities<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
     found.extend(operation::matters(group));
     found.extend(super::upgrade::unbooted(group));
@@ -499,7 +499,7 @@ pub fn merged<'a>(matters: &[Trouble<'a>], group: &Group<'_>) -> Vec<Trouble<'a>
 
 /// Returns a group's current activities, and the leftovers of earlier removals.
 pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
-    let mut found = going_on(group);
+    let mut found = activities(group);
     // Drop these summary conditions, because each entry is reported individually below.
     let summed_up = [
         ClusterReason::AbandonedRemoval,

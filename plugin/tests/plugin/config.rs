@@ -1,6 +1,6 @@
 //! Tests `config plan`, and how `config diff`, `status`, `why` and `replace` treat patches.
 
-use ichor_machine_config::{Context, Said, merge_all, wanted};
+use ichor_machine_config::{Context, ParsedPatch, merge_all, wanted};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, condition};
@@ -47,7 +47,9 @@ fn planned(cluster: &Cluster, input: impl ToString, field: &str) -> Value {
 
 /// Gives `w-1` the record that the agent writes for `p1`.
 fn record(cluster: &Cluster) {
-    let patches = [Said::by(serde_json::from_value(cluster.get(P1)).unwrap())];
+    let patches = [ParsedPatch::new(
+        serde_json::from_value(cluster.get(P1)).unwrap(),
+    )];
     let machine = serde_json::from_value(cluster.get("talosmachines/w-1")).unwrap();
     let text =
         "version: v1alpha1\nmachine:\n  type: worker\n  sysctls:\n    vm.swappiness: \"10\"\n";

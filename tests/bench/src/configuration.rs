@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use ichor_api::{TalosConfigPatch, TalosMachine, TalosMachineStatus};
-use ichor_machine_config::{Context, Plan, Said, merge_all, on_record, plan, wanted};
+use ichor_machine_config::{Context, ParsedPatch, Plan, merge_all, on_record, plan, wanted};
 use ichor_tests::error::{BedError, Result};
 use ichor_tests::sim::{Role, configuration};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub fn patches(count: usize) -> Result<Vec<TalosConfigPatch>> {
 fn patched(role: &str, patches: &[TalosConfigPatch], text: &str) -> Result<(TalosMachine, String)> {
     let spec = json!({"clusterRef": {"name": "demo"}, "role": role, "address": "192.0.2.1"});
     let mut machine = TalosMachine::new("machine-1", read(spec)?);
-    let said: Vec<Said> = patches.iter().cloned().map(Said::by).collect();
+    let said: Vec<ParsedPatch> = patches.iter().cloned().map(ParsedPatch::new).collect();
     let context = Context::new(&said, &machine);
     let Plan { entries, text, .. } =
         merge_all(&context, &[], &wanted(&said, &machine), text).map_err(refused)?;
@@ -60,7 +60,7 @@ fn planning(size: Size) -> Result<Row> {
     let (machine, text) = patched("worker", &patches, &text)?;
 
     let began = Instant::now();
-    let said: Vec<Said> = patches.into_iter().map(Said::by).collect();
+    let said: Vec<ParsedPatch> = patches.into_iter().map(ParsedPatch::new).collect();
     for _ in 0..machines {
         let context = Context::new(&said, &machine);
         let next = plan(
@@ -97,7 +97,7 @@ fn record_size() -> Result<Row> {
         patched("controlplane", &patches, &configuration(Role::ControlPlane))?;
     let received = json!(on_record(&machine)).to_string();
     machine.status = None;
-    let said = patches.map(Said::by);
+    let said = patches.map(ParsedPatch::new);
     let adopted = plan(
         &Context::new(&said, &machine),
         &[],

@@ -10,7 +10,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::patch_text::documents;
 use ichor_machine_config::schema::{self, LEGACY};
 use ichor_machine_config::{
-    Context, MOVED, Said, Seal, guarded_paths, plan, read, secrets, wanted,
+    Context, MOVED, ParsedPatch, Seal, guarded_paths, plan, read, secrets, wanted,
 };
 use ichor_tests::assets::build_script;
 use rand::prelude::*;
@@ -32,18 +32,18 @@ impl Seal for Unencrypted {
     }
 }
 
-fn said(name: usize, text: &str) -> Said {
+fn said(name: usize, text: &str) -> ParsedPatch {
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": name.to_string()},
         "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text, "allow": guarded_paths().collect::<Vec<_>>()},
     });
-    let mut said = Said::by(serde_json::from_value(patch).unwrap());
+    let mut said = ParsedPatch::new(serde_json::from_value(patch).unwrap());
     said.entries = said.entries.or_else(|_| secrets(text, &Unencrypted));
     said
 }
 
 /// Sends plans until there is nothing to send, which also shows that applying twice changes nothing.
-fn converge(patches: &[Said], record: &mut Vec<ConfigurationEntry>, config: &mut String) {
+fn converge(patches: &[ParsedPatch], record: &mut Vec<ConfigurationEntry>, config: &mut String) {
     let machine: TalosMachine = serde_json::from_value(json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "metadata": {"name": "m"},
         "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},

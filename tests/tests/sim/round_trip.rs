@@ -10,7 +10,7 @@ use std::process::Stdio;
 use ichor_api::TalosMachine;
 use ichor_import::{Env, Manifests, Options};
 use ichor_machine_config::yaml::{self, Node};
-use ichor_machine_config::{Context, Said, admit, patch_text, plan, secrets, wanted};
+use ichor_machine_config::{Context, ParsedPatch, admit, patch_text, plan, secrets, wanted};
 use rand::prelude::*;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -104,7 +104,7 @@ fn machine_object(machine: &Machine) -> Value {
 fn check_adoption(manifests: &Manifests, machine: &Machine) -> Result<(), String> {
     let mut patches = Vec::new();
     for patch in &manifests.patches {
-        let mut said = Said::by(serde_json::from_value(patch.clone()).unwrap());
+        let mut said = ParsedPatch::new(serde_json::from_value(patch.clone()).unwrap());
         admit(&said.patch.spec, true).map_err(|error| error.to_string())?;
         let is_own = |secret: &&Value| secret["metadata"]["name"] == patch["metadata"]["name"];
         if let Some(secret) = manifests.secrets.iter().find(is_own) {

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{DocumentRules, Entries, Said, document_rules, dormancy, parse};
+use ichor_machine_config::{DocumentRules, Entries, ParsedPatch, document_rules, dormancy, parse};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
@@ -34,7 +34,11 @@ impl Parser {
     }
 
     /// Parses one patch at a time, which bounds the memory in use.
-    pub async fn parse(&mut self, ctx: &Context, patches: Vec<TalosConfigPatch>) -> Vec<Said> {
+    pub async fn parse(
+        &mut self,
+        ctx: &Context,
+        patches: Vec<TalosConfigPatch>,
+    ) -> Vec<ParsedPatch> {
         let known = std::mem::take(self);
         let mut all = Vec::new();
         for patch in patches {
@@ -49,7 +53,7 @@ impl Parser {
                     *entries = entries.without_images(ctx.key.get().map(|key| key as _));
                 }
             }
-            all.push(Said { patch, entries });
+            all.push(ParsedPatch { patch, entries });
         }
         all
     }

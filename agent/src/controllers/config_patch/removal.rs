@@ -6,7 +6,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::machine::ConfigurationEntry;
-use ichor_machine_config::{Said, on_record, title};
+use ichor_machine_config::{ParsedPatch, on_record, title};
 use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
 
@@ -47,7 +47,7 @@ impl<'m> Candidates<'m> {
 pub(super) fn add(
     progress: Option<PatchedMachine>,
     reported: Option<&PatchedMachine>,
-    said: &Said,
+    said: &ParsedPatch,
     machine: &TalosMachine,
     candidates: &Candidates<'_>,
 ) -> Option<PatchedMachine> {

@@ -13,7 +13,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    DocumentRules, Entries, Entry, REJECTED_EARLIER, RecordIndex, Said, Wanted, boot,
+    DocumentRules, Entries, Entry, ParsedPatch, REJECTED_EARLIER, RecordIndex, Wanted, boot,
     document_rules, on_record, retries, risk,
 };
 use ichor_rules::deletion::list;
@@ -66,7 +66,7 @@ impl<'m> MachineView<'m> {
 /// The status that `patch` should have. `failed` are the machines with an active boot failure.
 pub(super) fn of(
     patch: &TalosConfigPatch,
-    said: &Said,
+    said: &ParsedPatch,
     machines: &[MachineView<'_>],
     ignored_images: &[String],
     failed: &[&TalosMachine],
@@ -218,7 +218,7 @@ pub(super) fn of(
 }
 
 /// The condition that `document_rules` reads back. `None` while an earlier release's patch cannot be read.
-fn legacy_rules(said: &Said) -> Option<(LegacyRulesReason, String)> {
+fn legacy_rules(said: &ParsedPatch) -> Option<(LegacyRulesReason, String)> {
     match said.entries.as_ref().map(Entries::legacy_documents) {
         Ok(documents) if !documents.is_empty() => Some((
             LegacyRulesReason::UnchangedSinceUpgrade,
@@ -272,14 +272,17 @@ fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String)
 type Contribution<'w> = (&'w Entry, &'w (String, String));
 
 /// The wanted entries of a machine that the patch sets, and that no other patch overrides.
-fn contributions<'w>(said: &Said, wanted: &'w Wanted) -> impl Iterator<Item = Contribution<'w>> {
+fn contributions<'w>(
+    said: &ParsedPatch,
+    wanted: &'w Wanted,
+) -> impl Iterator<Item = Contribution<'w>> {
     let own = said.entries.iter().flat_map(Entries::keys);
     own.filter_map(|entry| ichor_machine_config::governing(wanted, entry))
         .filter(|(entry, (value, _))| said.contributes(entry, value))
 }
 
 /// What an administrator could wrongly conclude from "applied".
-fn caveats(said: &Said, machines: &[MachineView<'_>]) -> Vec<String> {
+fn caveats(said: &ParsedPatch, machines: &[MachineView<'_>]) -> Vec<String> {
     let reached = machines.iter().filter(|view| said.reaches(view.machine));
     let mut notes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for entry in said.entries.iter().flat_map(Entries::keys) {
@@ -307,7 +310,7 @@ fn caveats(said: &Said, machines: &[MachineView<'_>]) -> Vec<String> {
 
 /// The state of the patch on a machine, if it sets anything there.
 fn progress(
-    said: &Said,
+    said: &ParsedPatch,
     view: &MachineView<'_>,
     failed: &[&TalosMachine],
 ) -> Option<PatchedMachine> {
@@ -486,7 +489,7 @@ mod tests {
             let text = format!("cluster: {{apiServer: {{extraArgs: {{a: old, b: {b}}}}}}}");
             let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text});
             let patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
-            let patches = [Said::by(patch)];
+            let patches = [ParsedPatch::new(patch)];
             let wanted = ichor_machine_config::wanted(&patches, &machine);
             let view = MachineView::new(Arc::new(wanted), &machine);
             assert_eq!(progress(&patches[0], &view, &[]).unwrap().state, expected);

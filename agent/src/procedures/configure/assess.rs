@@ -8,7 +8,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::is_disruptive;
 use ichor_machine_config::{
-    Change, Effect, Plan, RecordIndex, Said, Trial, Wanted, boot, on_record,
+    Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record,
 };
 use ichor_talos::TalosClient;
 
@@ -82,7 +82,7 @@ pub(super) struct Readings<'a> {
     pub order: &'static dyn Order,
     pub machine: TalosMachine,
     pub all: &'a [&'a TalosMachine],
-    pub patches: &'a [Said],
+    pub patches: &'a [ParsedPatch],
     pub wanted: Wanted,
     pub recorded: Vec<ConfigurationEntry>,
     pub changes: Vec<Change>,
@@ -295,12 +295,12 @@ pub fn settle_time(
     settings: &Settings,
     key: &Key,
     cluster: &TalosCluster,
-    patches: &[Said],
+    patches: &[ParsedPatch],
 ) -> Duration {
     let configuration = cluster.spec.configuration.as_ref();
     let settle = configuration.and_then(|c| c.settle.as_deref());
     let settle = settle.and_then(|text| crate::runtime::settings::duration(text).ok());
-    let of_cluster = |said: &Said| {
+    let of_cluster = |said: &ParsedPatch| {
         let namespace = said.patch.metadata.namespace.as_ref();
         namespace == Some(&key.namespace) && said.patch.spec.cluster_ref.name == key.cluster
     };

@@ -2,7 +2,7 @@
 
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::{Change, Said};
+use ichor_machine_config::{Change, ParsedPatch};
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -14,7 +14,7 @@ pub trait Order: Sync {
         &self,
         machine: &TalosMachine,
         changes: &[Change],
-        patches: &[Said],
+        patches: &[ParsedPatch],
         all: &[&'m TalosMachine],
     ) -> Option<&'m TalosMachine>;
 

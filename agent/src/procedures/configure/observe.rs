@@ -9,7 +9,7 @@ use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::only_boot_changes;
-use ichor_machine_config::{Said, Wanted, on_record};
+use ichor_machine_config::{ParsedPatch, Wanted, on_record};
 use ichor_rules::taken_back::with_taken_back;
 
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
@@ -294,11 +294,11 @@ async fn check_safeguards(
 async fn are_current(
     ctx: &Context,
     machine: &TalosMachine,
-    watched: &[Said],
+    watched: &[ParsedPatch],
     manages_kubernetes: bool,
 ) -> Result<bool, PassError> {
     // The cache drops component images once it has seen `spec.kubernetes.version`.
-    let sets_image = |said: &Said| {
+    let sets_image = |said: &ParsedPatch| {
         said.reaches(machine) && said.entries.as_ref().is_ok_and(|e| !e.images().is_empty())
     };
     if manages_kubernetes && watched.iter().any(sets_image) {
@@ -320,7 +320,7 @@ async fn are_current(
         .collect();
     let is_read = stored.keys().all(|uid| known.contains(uid));
     let given: BTreeSet<_> = on_record(machine).iter().map(|own| &own.patch).collect();
-    let is_same = |said: &Said| {
+    let is_same = |said: &ParsedPatch| {
         let old = &said.patch.metadata;
         let is_of = old.namespace == machine.metadata.namespace
             && said.patch.spec.cluster_ref == machine.spec.cluster_ref

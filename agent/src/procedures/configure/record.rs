@@ -7,7 +7,9 @@ use ichor_api::machine::{
     BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
 };
 use ichor_api::{TalosMachine, names};
-use ichor_machine_config::{Change, Said, Wanted, boot, changes, due, is_held, is_of, on_record};
+use ichor_machine_config::{
+    Change, ParsedPatch, Wanted, boot, changes, due, is_held, is_of, on_record,
+};
 use ichor_text::printable;
 
 use super::report::titles;
@@ -139,7 +141,7 @@ pub fn is_in_progress(machine: &TalosMachine) -> bool {
 }
 
 /// Whether `machine` is about to receive a change.
-pub fn lacks(machine: &TalosMachine, patches: &[Said], all: &[&TalosMachine]) -> bool {
+pub fn lacks(machine: &TalosMachine, patches: &[ParsedPatch], all: &[&TalosMachine]) -> bool {
     let recorded = on_record(machine);
     // A removal that has failed, or that has been sent, stays on record.
     let is_handled = |(entry, value): &Change| {

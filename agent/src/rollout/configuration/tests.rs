@@ -18,20 +18,20 @@ fn idle_machine() -> TalosMachine {
     .unwrap()
 }
 
-fn patches(value: &str) -> Arc<Vec<Said>> {
+fn patches(value: &str) -> Arc<Vec<ParsedPatch>> {
     let spec = json!({
         "clusterRef": {"name": "demo"},
         "target": {"selector": {"matchLabels": {"zone": "a"}}},
         "patch": json!({"machine": {"sysctls": {"a": value}}}).to_string(),
     });
     let patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
-    Arc::new(vec![Said::by(patch)])
+    Arc::new(vec![ParsedPatch::new(patch)])
 }
 
 /// The new values of the outstanding changes.
 fn pending(
     matches: &Table<LastMatch>,
-    patches: &Arc<Vec<Said>>,
+    patches: &Arc<Vec<ParsedPatch>>,
     all: &[&TalosMachine],
 ) -> Vec<Option<String>> {
     let changes = pending_changes(matches, patches, all[0], all);
@@ -39,7 +39,7 @@ fn pending(
 }
 
 /// A table in which [`idle_machine`] has matched the returned patches.
-fn matched() -> (Table<LastMatch>, Arc<Vec<Said>>) {
+fn matched() -> (Table<LastMatch>, Arc<Vec<ParsedPatch>>) {
     let (matches, patches) = (offline().table(|_| LastMatch::default()), patches("1"));
     assert!(pending(&matches, &patches, &[&idle_machine()]).is_empty());
     (matches, patches)

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_machine_config::Said;
+use ichor_machine_config::ParsedPatch;
 use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
 
@@ -19,7 +19,7 @@ pub struct Cache {
     pub clusters: OnceLock<Store<TalosCluster>>,
     pub operations: OnceLock<Store<TalosOperation>>,
     /// `None` until the patches have been listed.
-    pub patches: RwLock<Option<Arc<Vec<Said>>>>,
+    pub patches: RwLock<Option<Arc<Vec<ParsedPatch>>>>,
 }
 
 impl Context {
@@ -64,7 +64,7 @@ impl Context {
     }
 
     /// The cached patches of every cluster.
-    pub fn patches(&self) -> Option<Arc<Vec<Said>>> {
+    pub fn patches(&self) -> Option<Arc<Vec<ParsedPatch>>> {
         let patches = self
             .cache
             .patches

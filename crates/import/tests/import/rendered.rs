@@ -6,7 +6,7 @@ use std::path::Path;
 use ichor_api::{MachineRole, TalosMachine};
 use ichor_import::Options;
 use ichor_machine_config::patch_text::documents;
-use ichor_machine_config::{Context, Said, merge_all, wanted};
+use ichor_machine_config::{Context, ParsedPatch, merge_all, wanted};
 use serde_json::{Value, json};
 
 use crate::support::{Files, Outcome, options, run};
@@ -37,7 +37,7 @@ fn apply(config: &str, host: &str, patches: &[Value]) -> Option<String> {
     let said = |patch: &Value| {
         let mut patch = patch.clone();
         patch["spec"]["allow"] = ichor_machine_config::guarded_paths().collect();
-        let said = Said::by(serde_json::from_value(patch).unwrap());
+        let said = ParsedPatch::new(serde_json::from_value(patch).unwrap());
         said.entries.as_ref().unwrap();
         said
     };

@@ -12,7 +12,7 @@ struct Cluster {
     machines: Vec<TalosMachine>,
     configs: Vec<String>,
     boots: Vec<usize>,
-    patches: Vec<Said>,
+    patches: Vec<ParsedPatch>,
     reboots: Reboots,
 }
 

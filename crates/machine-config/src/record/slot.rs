@@ -13,7 +13,7 @@ use crate::forms::{Component, image_in};
 use crate::merge::{self, Rules};
 use crate::risk::{self, Sensitivity};
 use crate::schema::Type;
-use crate::{Context, Entry, Said, compare};
+use crate::{Context, Entry, ParsedPatch, compare};
 
 /// Stands in for the owner of a value whose patch is no longer recorded.
 pub(crate) const DELETED_PATCH: &str = "(deleted)";
@@ -46,8 +46,8 @@ impl Content {
 pub(crate) struct Store<'a> {
     pub context: &'a Context<'a>,
     /// The patches that reach the machine, in merge order.
-    pub patches: Vec<&'a Said>,
-    by_name: HashMap<&'a str, &'a Said>,
+    pub patches: Vec<&'a ParsedPatch>,
+    by_name: HashMap<&'a str, &'a ParsedPatch>,
     long: RefCell<LongStrings>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    pub fn patch(&self, name: &str) -> Option<&'a Said> {
+    pub fn patch(&self, name: &str) -> Option<&'a ParsedPatch> {
         self.by_name.get(name).copied()
     }
 

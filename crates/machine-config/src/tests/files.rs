@@ -5,7 +5,7 @@ use ichor_api::machine::EntryState::{Failed, Sending};
 
 use super::machine::{KEY, Machine, adopting, assert_equivalent, from_secret, inline, object};
 use crate::Effect::{AtBoot, Live, Tried};
-use crate::{Context, Entry, Said, due, merge_all, wanted};
+use crate::{Context, Entry, ParsedPatch, due, merge_all, wanted};
 
 const ORIGINAL: &str = "machine: {type: controlplane}";
 const FILE: &str = "machine: {files: [{path: /var/lib/oidc/auth.yaml, op: create, content: a}]}";
@@ -179,7 +179,7 @@ fn a_trial_that_failed_without_the_file_is_repeated_with_it() {
     }
 }
 
-fn arguments(name: &str, text: &str) -> Said {
+fn arguments(name: &str, text: &str) -> ParsedPatch {
     inline(name, &format!("cluster: {{apiServer: {text}}}"))
 }
 

@@ -8,7 +8,7 @@ use super::examples::read;
 use super::machine::{Machine, adopting, assert_equivalent, document, inline, object};
 use crate::Effect::Tried;
 use crate::forms::{Component, conflicts, predict};
-use crate::{Said, dormancy, validate, wanted};
+use crate::{ParsedPatch, dormancy, validate, wanted};
 
 const MOUNT: &str =
     "machine: {kubelet: {extraMounts: [{destination: /var/a, type: bind, source: /var/a}]}}";
@@ -207,7 +207,7 @@ fn interfaces(items: &[&str]) -> String {
     )
 }
 
-fn two_interfaces(make: fn(&str, &str) -> Said) -> [Said; 2] {
+fn two_interfaces(make: fn(&str, &str) -> ParsedPatch) -> [ParsedPatch; 2] {
     [
         make("a", &interfaces(&["mtu: 1400"])),
         make("b", &interfaces(&["dhcp: true"])),

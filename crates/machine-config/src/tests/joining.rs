@@ -2,7 +2,7 @@
 
 use super::machine::{KEY, Machine, assert_equivalent, from_secret, inline, object};
 use crate::patch_text::PatchError;
-use crate::{Context, Effect, Said, Wanted, inherit, merge_all};
+use crate::{Context, Effect, ParsedPatch, Wanted, inherit, merge_all};
 
 const ORIGINAL: &str = "machine: {}";
 
@@ -10,7 +10,7 @@ fn file(content: &str) -> String {
     format!("machine: {{files: [{{path: /var/a, op: create, content: {content}}}]}}")
 }
 
-fn join(patches: &[Said], peer: &Machine) -> Machine {
+fn join(patches: &[ParsedPatch], peer: &Machine) -> Machine {
     let (new, mut values) = (object(), Wanted::new());
     inherit(&mut values, patches, &new, &peer.object);
     let context = Context {

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::patch;
 use crate::config::Config;
 use crate::{
-    Context, Effect, Entry, Plan, PlanError, Said, Seal, Trial, is_in_between, plan, secrets,
-    wanted,
+    Context, Effect, Entry, ParsedPatch, Plan, PlanError, Seal, Trial, is_in_between, plan,
+    secrets, wanted,
 };
 
 /// Reverses the text and prefixes the key's name.
@@ -35,26 +35,26 @@ pub fn object() -> TalosMachine {
     .unwrap()
 }
 
-pub fn inline(name: &str, text: &str) -> Said {
+pub fn inline(name: &str, text: &str) -> ParsedPatch {
     let mut said = patch(name, 0, text);
     said.patch.spec.target = serde_json::from_value(json!({"machines": ["cp-1"]})).unwrap();
     said.entries.as_ref().unwrap();
     said
 }
 
-pub fn adopting(name: &str, text: &str) -> Said {
+pub fn adopting(name: &str, text: &str) -> ParsedPatch {
     let mut said = inline(name, text);
     said.patch.spec.adopt = true;
     said
 }
 
-pub fn allowing(mut said: Said, path: &str) -> Said {
+pub fn allowing(mut said: ParsedPatch, path: &str) -> ParsedPatch {
     said.patch.spec.allow.push(path.to_owned());
     said
 }
 
-pub fn from_secret(name: &str, text: &str) -> Said {
-    Said {
+pub fn from_secret(name: &str, text: &str) -> ParsedPatch {
+    ParsedPatch {
         entries: Ok(secrets(text, &KEY).unwrap()),
         ..inline(name, "machine: {}")
     }
@@ -107,7 +107,7 @@ impl Machine {
         }
     }
 
-    pub fn plan(&mut self, patches: &[Said]) -> Result<Plan, PlanError> {
+    pub fn plan(&mut self, patches: &[ParsedPatch]) -> Result<Plan, PlanError> {
         self.object
             .status
             .get_or_insert_default()
@@ -130,7 +130,7 @@ impl Machine {
     }
 
     /// Plans until nothing changes. Returns the effects of the changes that were sent.
-    pub fn apply(&mut self, patches: &[Said]) -> Vec<Effect> {
+    pub fn apply(&mut self, patches: &[ParsedPatch]) -> Vec<Effect> {
         let mut sent = Vec::new();
         for _ in 0..20 {
             assert!(
@@ -168,7 +168,7 @@ impl Machine {
     }
 
     /// Records a trial that Talos has reverted.
-    pub fn fail_trial(&mut self, patches: &[Said]) {
+    pub fn fail_trial(&mut self, patches: &[ParsedPatch]) {
         let plan = self.plan(patches).unwrap();
         assert_eq!(plan.effect, Effect::Tried);
         self.record = plan.entries;
@@ -187,7 +187,7 @@ impl Machine {
     }
 
     /// Boots, and checks that nothing is left to send.
-    pub fn reboot(&mut self, patches: &[Said]) {
+    pub fn reboot(&mut self, patches: &[ParsedPatch]) {
         self.boot();
         assert_eq!(self.apply(patches), []);
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::machine::{KEY, Machine, document, from_secret, inline};
 use crate::record::codec::sealed;
-use crate::{PlanError, Said, Seal, document_rules, parse};
+use crate::{ParsedPatch, PlanError, Seal, document_rules, parse};
 
 fn entry(map: &str, key: &str, value: &str, before: Option<&str>, patch: &str) -> Value {
     json!({"map": map, "key": key, "value": value, "before": before, "patch": patch, "state": "Applied"})
@@ -18,7 +18,7 @@ fn with_record(text: &str, record: &[Value]) -> Machine {
 
 /// A machine in the first record format, its patches, and its configuration without them. That format
 /// sorted list items, let zero values win and replaced documents from Secrets.
-fn released() -> (Machine, Vec<Said>, String) {
+fn released() -> (Machine, Vec<ParsedPatch>, String) {
     let long = "x".repeat(2000);
     let original = format!(
         "machine: {{certSANs: [own, had], nodeLabels: {{a: b}}, sysctls: {{a: {long}}}, kubelet: {{extraConfig: {{maxPods: 110}}}}}}"
@@ -159,15 +159,15 @@ fn a_patch_that_an_earlier_release_rejected_changes_nothing_until_it_is_edited()
             "observedGeneration": 2, "lastTransitionTime": "2026-01-01T00:00:00Z",
         }]}))
         .unwrap();
-        patches[0] = Said::by(patch.clone());
+        patches[0] = ParsedPatch::new(patch.clone());
         assert_eq!(machine.apply(&patches), [], "{message}");
         patch.metadata.generation = Some(3);
-        assert!(Said::by(patch).entries.is_ok());
+        assert!(ParsedPatch::new(patch).entries.is_ok());
     }
 }
 
 /// `text` in generation `generation`, with the status that b68d1e0 wrote for generation 1.
-fn applied_earlier(text: &str, generation: i64) -> Said {
+fn applied_earlier(text: &str, generation: i64) -> ParsedPatch {
     let mut patch = inline("p", text).patch;
     patch.metadata.generation = Some(generation);
     patch.status = serde_json::from_value(json!({"conditions": [{
@@ -175,7 +175,7 @@ fn applied_earlier(text: &str, generation: i64) -> Said {
         "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
     }]}))
     .unwrap();
-    Said::by(patch)
+    ParsedPatch::new(patch)
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
             let patch = applied_earlier("machine: {}", generation).patch;
             let key = is_secret.then_some(&KEY as &dyn Seal);
             let entries = parse(&text, document_rules(&patch), key);
-            [Said { patch, entries }]
+            [ParsedPatch { patch, entries }]
         };
         // The former value is the string "1.1" too, which that release stored as a number.
         let record = [entry(kind, "", &stored("1.1"), Some(&stored("1.1")), "p")];

@@ -252,7 +252,7 @@ pub fn transitioning(approved: usize, list: Option<&[Mem]>) -> Option<&'static s
 
 /// The status that a node's etcd reports about itself.
 #[derive(Clone, Debug)]
-pub struct Said {
+pub struct Reported {
     pub member: u64,
     pub leader: u64,
     pub term: u64,
@@ -266,11 +266,11 @@ pub struct Said {
 pub fn healthy_voters(
     list: &[(u64, bool, bool)],
     owners: &BTreeMap<u64, String>,
-    said: &BTreeMap<String, Option<Said>>,
+    said: &BTreeMap<String, Option<Reported>>,
     near: u64,
 ) -> BTreeSet<u64> {
     let voters: Vec<u64> = list.iter().filter(|m| !m.2).map(|m| m.0).collect();
-    let answer = |id: &u64| -> Option<&Said> {
+    let answer = |id: &u64| -> Option<&Reported> {
         let said = said.get(owners.get(id)?)?.as_ref()?;
         (said.member == *id).then_some(said)
     };

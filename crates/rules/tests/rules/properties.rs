@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select, subsequence};
 
 use crate::oracle;
-use crate::oracle::{Answer, Etcd, Mem, Place, Record, Said, Worker};
+use crate::oracle::{Answer, Etcd, Mem, Place, Record, Reported, Worker};
 use crate::support;
 use crate::support::{answer, control_planes, count, etcd, says_its_numbers, says_what_to_do};
 
@@ -331,8 +331,8 @@ const APPLIED: u64 = 1_000_000;
 
 impl Report {
     /// The oracle's form of this report, for the member `id` under `leader`.
-    fn said(&self, id: u64, leader: u64) -> Option<Said> {
-        let fine = Said {
+    fn said(&self, id: u64, leader: u64) -> Option<Reported> {
+        let fine = Reported {
             member: id,
             leader,
             applied: APPLIED,
@@ -343,25 +343,25 @@ impl Report {
         match *self {
             Self::Fine => Some(fine),
             Self::Silent => None,
-            Self::OtherMember => Some(Said {
+            Self::OtherMember => Some(Reported {
                 member: id % 3 + 1,
                 ..fine
             }),
-            Self::NoLeader => Some(Said { leader: 0, ..fine }),
-            Self::OtherLeader(leader) => Some(Said {
+            Self::NoLeader => Some(Reported { leader: 0, ..fine }),
+            Self::OtherLeader(leader) => Some(Reported {
                 leader,
                 term: 3,
                 ..fine
             }),
-            Self::SaysLearner => Some(Said {
+            Self::SaysLearner => Some(Reported {
                 learner: true,
                 ..fine
             }),
-            Self::Alarm => Some(Said {
+            Self::Alarm => Some(Reported {
                 alarm: true,
                 ..fine
             }),
-            Self::Behind(entries) => Some(Said {
+            Self::Behind(entries) => Some(Reported {
                 applied: APPLIED - entries,
                 ..fine
             }),
@@ -370,7 +370,7 @@ impl Report {
 }
 
 /// Converts the oracle's report to the rules' type.
-fn node_report(said: &Said) -> NodeReport {
+fn node_report(said: &Reported) -> NodeReport {
     NodeReport {
         member_id: said.member,
         leader: said.leader,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Context, Edit, Entry, Preview, Said, Wanted, admit, expected_hold, forms, governing,
-    is_of, on_record, risk_of_replacing, wanted,
+    Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, expected_hold, forms,
+    governing, is_of, on_record, risk_of_replacing, wanted,
 };
 
 use super::proposed::Input;
@@ -56,7 +56,7 @@ pub async fn run(
             &machines,
         ));
     }
-    let is_replaced = |old: &Said| {
+    let is_replaced = |old: &ParsedPatch| {
         report
             .patches
             .iter()
@@ -86,7 +86,7 @@ pub async fn run(
 }
 
 fn check(
-    proposed: &Said,
+    proposed: &ParsedPatch,
     has_text: bool,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
@@ -129,7 +129,12 @@ fn check(
 }
 
 /// `all` starts with the proposed patches, in the order of the report.
-fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &TalosMachine) {
+fn add_changes(
+    report: &mut Report,
+    all: &[ParsedPatch],
+    replaced: &[ParsedPatch],
+    machine: &TalosMachine,
+) {
     let target = Target {
         machine,
         wanted: wanted(all, machine),
@@ -179,7 +184,7 @@ struct Target<'a> {
 }
 
 impl Target<'_> {
-    fn previews(&self, patch: &Said) -> Vec<Preview> {
+    fn previews(&self, patch: &ParsedPatch) -> Vec<Preview> {
         let entries = patch.entries.iter().filter(|_| patch.reaches(self.machine));
         entries
             .flat_map(|entries| entries.preview(self.machine.spec.role, self.version))
@@ -192,7 +197,7 @@ impl Target<'_> {
             .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
     }
 
-    fn change(&self, proposed: &Said, preview: &Preview) -> Change {
+    fn change(&self, proposed: &ParsedPatch, preview: &Preview) -> Change {
         let decisive = governing(&self.wanted, &preview.entry);
         let replacing = decisive.and_then(|(entry, (value, _))| {
             let own = on_record(self.machine)
@@ -222,7 +227,7 @@ impl Target<'_> {
     }
 
     /// The limits and preconditions of a change.
-    fn notes(&self, proposed: &Said, preview: &Preview) -> Vec<String> {
+    fn notes(&self, proposed: &ParsedPatch, preview: &Preview) -> Vec<String> {
         let mut notes = Vec::new();
         if preview.edit == Edit::DeleteParts {
             notes.push("only the fields or items that the patch names".to_owned());
@@ -244,7 +249,12 @@ impl Target<'_> {
     }
 
     /// Why the agent would not apply the new value of `entry`.
-    fn hold(&self, proposed: &Said, old: Option<&Said>, entry: &Entry) -> Option<String> {
+    fn hold(
+        &self,
+        proposed: &ParsedPatch,
+        old: Option<&ParsedPatch>,
+        entry: &Entry,
+    ) -> Option<String> {
         let (entry, (value, _)) = governing(&self.wanted, entry)?;
         // The agent has seen the machine's configuration, but an edit may end its hold.
         let is_unedited = old.is_some_and(|old| old.patch.spec == proposed.patch.spec);
@@ -264,8 +274,8 @@ impl Target<'_> {
     /// The changes to the recorded entries that `proposed` no longer names.
     fn dropped(
         &self,
-        proposed: &Said,
-        old: Option<&Said>,
+        proposed: &ParsedPatch,
+        old: Option<&ParsedPatch>,
         mut named: BTreeSet<Entry>,
     ) -> Vec<Change> {
         // These return with their document, which has a row of its own.

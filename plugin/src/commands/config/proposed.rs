@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
-use ichor_machine_config::{DocumentRules, Said, document_rules, dormancy, parse, preview_secret};
+use ichor_machine_config::{
+    DocumentRules, ParsedPatch, document_rules, dormancy, parse, preview_secret,
+};
 use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -91,9 +93,9 @@ impl Input {
         &self,
         namespace: &str,
         clusters: &[TalosCluster],
-        stored: &[Said],
+        stored: &[ParsedPatch],
         role: Option<MachineRole>,
-    ) -> Result<Vec<Said>, Error> {
+    ) -> Result<Vec<ParsedPatch>, Error> {
         let mut patches = self.manifests.clone();
         let roles = role.map_or(
             vec![MachineRole::ControlPlane, MachineRole::Worker],
@@ -128,9 +130,9 @@ impl Input {
             patch.status = None;
             let rules = rules_for(&patch, stored);
             Ok(match self.secret(&patch) {
-                Some(text) => Said { entries: preview_secret(text, rules), patch },
-                None if patch.spec.patch_from.is_some() => Said::by(patch),
-                None => Said { entries: parse(&patch.spec.patch, rules, None), patch },
+                Some(text) => ParsedPatch { entries: preview_secret(text, rules), patch },
+                None if patch.spec.patch_from.is_some() => ParsedPatch::new(patch),
+                None => ParsedPatch { entries: parse(&patch.spec.patch, rules, None), patch },
             })
         });
         parsed.collect()
@@ -138,7 +140,7 @@ impl Input {
 }
 
 /// Applying the same spec again does not change how the agent reads a patch.
-fn rules_for(proposed: &TalosConfigPatch, stored: &[Said]) -> DocumentRules {
+fn rules_for(proposed: &TalosConfigPatch, stored: &[ParsedPatch]) -> DocumentRules {
     let mut stored = stored.iter().map(|said| &said.patch);
     stored
         .find(|old| old.metadata.name == proposed.metadata.name && old.spec == proposed.spec)

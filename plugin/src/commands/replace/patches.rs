@@ -98,7 +98,7 @@ fn needs_removal(new: &TalosMachine, old: &TalosMachine) -> bool {
         .condition(CONFIG_APPLIED)
         .and_then(|applied| ConfigurationReason::parse(&applied.reason));
     matches!(reason, Some(Waiting | RebootPending | NeedsUpgrade))
-        && (old.is_control_plane() || !super::is_well(old))
+        && (old.is_control_plane() || !super::is_ready(old))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use ichor_rules::{Rule, Verdict};
 use ichor_text::shell::Command;
 use serde::Serialize;
 
-use super::{check_pair, in_maintenance, is_dead, is_well, require_unmanaged, was_wiped};
+use super::{check_pair, in_maintenance, is_dead, is_ready, require_unmanaged, was_wiped};
 use crate::commands::removal::find;
 use crate::commands::remove::is_in_git;
 use crate::error::Error;
@@ -104,7 +104,7 @@ async fn reinstall(
 ) -> Result<Forecast, Error> {
     if !machine.is_being_deleted() {
         if in_maintenance(machine)
-            || (machine.condition(JOINING).is_some() && !is_well(machine))
+            || (machine.condition(JOINING).is_some() && !is_ready(machine))
             || (!machine.spec.approved && machine.identity().node_id.is_none())
         {
             return Ok((&[Step::Join], join_obstacle(machine)));
@@ -130,7 +130,8 @@ async fn exchange(
     let (name, with) = (name_of(&old.metadata), name_of(&new.metadata));
     let refused = refusal(check_pair(session, old, new).await)?;
     if new.identity().node_id.is_some() {
-        let unready = (!is_well(new)).then(|| wait(format!("{with} has joined, but is not Ready")));
+        let unready =
+            (!is_ready(new)).then(|| wait(format!("{with} has joined, but is not Ready")));
         return Ok((&[Step::Remove], refused.or(unready)));
     }
     let obstacle = refused.or_else(|| join_obstacle(new));
@@ -166,7 +167,7 @@ async fn exchange(
     }
     let down = voters
         .iter()
-        .find(|m| old.is_control_plane() && !is_well(m));
+        .find(|m| old.is_control_plane() && !is_ready(m));
     let down = down.map(|m| {
         wait(format!(
             "{} is not Ready, and etcd accepts no new member while one is down",
