@@ -40,6 +40,8 @@ struct Disruption {
     boot_id: Option<String>,
     /// A component needs a moment to stop.
     not_before: Duration,
+    /// A shutdown is complete, and the user decides how long the machine stays off.
+    is_shut_down: bool,
 }
 
 /// What a machine contributes to the cluster just before a disruption.
@@ -337,6 +339,11 @@ impl World {
             } else {
                 10 * u64::from(stops_api_server)
             });
+        let is_in_rollout = self.unfinished_operations().iter().any(|operation| {
+            let mut entries = items(&operation["status"]["machines"]).iter();
+            operation["spec"]["node"].is_null()
+                && entries.any(|m| m["name"] == *name && m["phase"] == "Running")
+        });
         let mut monitor = self.monitor();
         let is_new = monitor
             .disrupted
@@ -345,6 +352,7 @@ impl World {
                 Disruption {
                     boot_id,
                     not_before,
+                    is_shut_down: false,
                 },
             )
             .is_none();
@@ -373,9 +381,12 @@ impl World {
         }
         let others: Vec<Role> = monitor
             .disrupted
-            .keys()
-            .filter(|other| *other != name)
-            .map(|other| self.machine(other).role)
+            .iter()
+            .filter(|(other, _)| *other != name)
+            .map(|(other, disruption)| (self.machine(other).role, disruption.is_shut_down))
+            // A machine that is shut down limits only the rollouts over its own role.
+            .filter(|(role, is_off)| !is_off || (is_in_rollout && *role == machine.role))
+            .map(|(role, _)| role)
             .collect();
         let limit = self.cluster()["spec"]["workers"]["maxUnavailable"]
             .as_u64()

@@ -108,11 +108,13 @@ impl World {
             if after["phase"] == "Complete" && before["phase"] != "Complete" {
                 self.check_success(new);
                 let request = &new["spec"]["node"];
-                if request["action"] == "Shutdown" {
-                    // Ichor's step has ended, and the user decides how long the machine stays off.
-                    self.monitor()
+                if request["action"] == "Shutdown"
+                    && let Some(disruption) = self
+                        .monitor()
                         .disrupted
-                        .remove(text(&request["machineRef"]["name"]));
+                        .get_mut(text(&request["machineRef"]["name"]))
+                {
+                    disruption.is_shut_down = true;
                 }
             }
         }
