@@ -145,12 +145,14 @@ impl<R> Lease<'_, R> {
 
 impl<R> Drop for Lease<'_, R> {
     fn drop(&mut self) {
-        let mut state = self.pool.state();
+        let state = self.pool.state();
         // An idle resource would slow the other slots down. Tests that run alone are not queued in advance.
         let is_alone = state.slots.iter().filter(|slot| slot.leased).count() == 1;
         let is_awaited = state.waiting(state.slots[self.index].group).count() > 0;
-        let slot = &mut state.slots[self.index];
-        slot.resource = self.resource.take_if(|_| is_alone || is_awaited);
+        drop(state);
+        let kept = self.resource.take().filter(|_| is_alone || is_awaited);
+        let slot = &mut self.pool.state().slots[self.index];
+        slot.resource = kept;
         slot.leased = false;
         self.pool.changed.notify_all();
     }
