@@ -20,7 +20,7 @@ use crate::engine::Outcome;
 use crate::engine::state::MachineStates;
 use crate::error::PassError;
 use crate::join_config::rejoin;
-use crate::probe::owner::{self};
+use crate::probe::owner;
 use crate::procedures::{join, remove};
 use crate::rollout;
 use crate::runtime::context::Context;

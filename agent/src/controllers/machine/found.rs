@@ -10,7 +10,7 @@ use ichor_rules::unique::Same;
 
 use crate::probe::control_plane;
 use crate::probe::installation::System;
-use crate::probe::node::{self};
+use crate::probe::node;
 use crate::probe::owner::{self, Owner};
 use crate::procedures::join;
 use crate::status::Conditions;

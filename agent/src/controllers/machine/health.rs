@@ -11,7 +11,7 @@ use ichor_talos::recovery::ETCD_DIRECTORY;
 use super::found::Joined;
 use crate::probe::facts::Answer;
 use crate::probe::node::NodeSeen;
-use crate::probe::owner::{self};
+use crate::probe::owner;
 use crate::status::is_true;
 
 /// The readiness of a reachable machine. `unread` is the error from reading its Node, if any.

@@ -18,7 +18,7 @@ use crate::error::PassError;
 use crate::probe::facts::Answer;
 use crate::probe::installation::System;
 use crate::probe::node::{is_down, node};
-use crate::probe::owner::{self};
+use crate::probe::owner;
 use crate::probe::{NoAnswer, may_reconfigure, who};
 use crate::probe::{control_plane, etcd};
 use crate::runtime::context::Context;
