@@ -10,7 +10,7 @@ TEST_FLAGS ?=
 # The shards to run, instead of all: make proof SHARDS='backups manual'
 SHARDS ?=
 
-.PHONY: help test fmt lint deny programs build unit sim simulation e2e variants extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs build unit talos-api sim simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
@@ -31,16 +31,16 @@ help:
 
 # Downloaded or built once, kept outside the checkout.
 control-plane:
-	@tests/go/build.sh control-plane > /dev/null
+	@tests/support/go/build.sh control-plane > /dev/null
 
 # Builds Gitea, Argo CD and Flux.
 gitops:
 	@command -v redis-server > /dev/null || { echo "error: redis-server is not installed: Argo CD keeps its cache in Redis"; exit 1; }
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
-	@for part in gitea argocd flux; do tests/go/build-gitops.sh $$part > /dev/null || exit 1; done
+	@for part in gitea argocd flux; do tests/support/go/build-gitops.sh $$part > /dev/null || exit 1; done
 
 test:
-	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit sim simulation e2e
+	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit talos-api simulation e2e
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -50,7 +50,7 @@ lint:
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # Not part of `make test`, because the advisory database comes from a Git host.
-# tests/tests/sim/dependencies.rs checks bans and licenses without it.
+# tests/repository/dependencies.rs checks bans and licenses without it.
 deny:
 	@command -v cargo-deny > /dev/null || { echo "error: cargo-deny is not installed. Run: cargo install --locked cargo-deny"; exit 1; }
 	$(CARGO) deny --all-features check
@@ -60,8 +60,8 @@ deny:
 PROGRAMS := $(CARGO) build --workspace --locked --bin ichor-agent --bin kubectl-ichor
 TESTS := $(CARGO) test --workspace --locked
 # Binaries named *_proof belong to `make proof`.
-CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
-UNIT := --lib --bins --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/tools/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
+UNIT := --lib --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
 WITH_PROGRAMS := ICHOR_AGENT="$(CURDIR)/target/debug/ichor-agent" KUBECTL_ICHOR="$(CURDIR)/target/debug/kubectl-ichor"
 TIMES := $(CURDIR)/target/e2e-times.txt
 STARTS := $(CURDIR)/target/e2e-beds.txt
@@ -71,21 +71,21 @@ REPORT := 2>&1 | .ci/test-report.sh
 
 # Naming a test selects the tests' features, so that the workspace is not compiled twice.
 programs: control-plane
-	@for program in conformance etcdutl; do tests/go/build.sh $$program > /dev/null || exit 1; done
+	@for program in conformance etcdutl; do tests/support/go/build.sh $$program > /dev/null || exit 1; done
 	$(PROGRAMS) --test crds
 
 # Compiles all tiers together, which keeps every core busy.
 build:
-	$(TESTS) --no-run $(UNIT) --test sim --test simulation --test e2e
+	$(TESTS) --no-run $(UNIT) --test talos-api --test simulation --test e2e
 	@$(MAKE) --no-print-directory programs
 
 unit:
 	$(TESTS) --no-fail-fast $(UNIT) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	$(TESTS) --doc -- $(FILTER)
 
-sim: control-plane
-	@tests/go/build.sh conformance > /dev/null
-	$(TESTS) --test sim -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
+talos-api: control-plane
+	@tests/support/go/build.sh conformance > /dev/null
+	$(TESTS) --test talos-api -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
 # The agent in virtual time. To run one case: make simulation CASE=NAME
 simulation: control-plane
@@ -97,7 +97,7 @@ e2e variants proof: export GOMEMLIMIT := 800MiB
 
 e2e: export ICHOR_BEDS ?= 4
 
-# Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
+# Every test gets a thread, and tests/support/bed/src/shared.rs runs ICHOR_BEDS of them at a time.
 # Among so many processes, the idle threads of a Go program only cost time.
 e2e variants: programs
 	@: > "$(TIMES)"; : > "$(STARTS)"
@@ -105,24 +105,28 @@ e2e variants: programs
 		$(TESTS) --test $@ -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	@echo "Slowest tests (see $(TIMES)):"; sort -rn "$(TIMES)" | sed -n 1,5p
 	@[ $@ != e2e ] || [ "$$(wc -l < "$(STARTS)")" -le 4 ] || { cat "$(STARTS)"; \
-		echo "error: these tests started more than four clusters. Use one from tests/tests/e2e/beds.rs"; exit 1; }
+		echo "error: these tests started more than four clusters. Use one from tests/e2e/beds.rs"; exit 1; }
 
-# tests/cluster.mk runs the tests that need real Talos nodes.
-EXTENDED := $(WITH_PROGRAMS) $(TESTS) --test extended -- --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
-extended: programs gitops
-	$(EXTENDED) $(FILTER) $(REPORT)
+# tests/real/cluster.mk runs the tests that need real Talos nodes.
+REAL := $(WITH_PROGRAMS) $(TESTS) --test real -- --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
+real: programs gitops
+	$(REAL) $(FILTER) $(REPORT)
+
+# Aliases
+sim: talos-api
+extended: real
 
 demo: control-plane
 	$(PROGRAMS) --bin demo --bin playground
 	target/debug/demo
 
 proof:
-	@CARGO="$(CARGO)" tests/proof/run.sh run $(SHARDS)
+	@CARGO="$(CARGO)" tests/tools/proof/run.sh run $(SHARDS)
 
 proof-status:
-	@tests/proof/run.sh status
+	@tests/tools/proof/run.sh status
 
-include tests/cluster.mk
+include tests/real/cluster.mk
 
 # Measures release builds, which have no fail points.
 bench: control-plane
@@ -135,7 +139,7 @@ crds:
 	UPDATE=1 $(TESTS) --test crds
 
 generate: crds
-	UPDATE=1 $(TESTS) --test sim -- compatibility_table_is_current
+	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
 	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current reference_page_is_current
 
 install:
@@ -149,4 +153,4 @@ package:
 
 # The shipped image, file and chart on a fresh control plane, as an administrator would.
 install-test: programs
-	$(EXTENDED) install:: $(REPORT)
+	$(REAL) install:: $(REPORT)

@@ -22,5 +22,5 @@ unformatted=$(gofmt -l tests)
 
 # Vetting a package compiles its dependencies, so `make real-talos` vets those that import Talos.
 export CGO_ENABLED=0
-go -C tests/go/talos vet -trimpath ./fake-installer ./first ./node
-go -C tests/go/conformance vet -trimpath .
+go -C tests/support/go/talos vet -trimpath ./fake-installer ./first ./node
+go -C tests/support/go/conformance vet -trimpath .

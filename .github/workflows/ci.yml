@@ -23,7 +23,7 @@ jobs:
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: ~/.cache/ichor
-          key: test-programs-${{ hashFiles('tests/go/**') }}
+          key: test-programs-${{ hashFiles('tests/support/go/**') }}
       - run: .ci/run
 
   deny:

@@ -19,7 +19,7 @@ jobs:
         with:
           persist-credentials: false
       - id: list
-        run: echo "names=$(tests/proof/run.sh names | jq -Rnc '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(tests/tools/proof/run.sh names | jq -Rnc '[inputs]')" >> "$GITHUB_OUTPUT"
 
   proof:
     needs: shards
@@ -46,7 +46,7 @@ jobs:
           path: |
             ~/.cache/ichor/*
             !~/.cache/ichor/proof
-          key: proof-programs-${{ matrix.shard }}-${{ hashFiles('tests/go/**', 'tests/releases/*/schemas.json') }}
+          key: proof-programs-${{ matrix.shard }}-${{ hashFiles('tests/support/go/**', 'tests/releases/*/schemas.json') }}
       - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
       - if: startsWith(matrix.shard, 'qemu')
         run: sudo apt-get install --yes mtools ovmf qemu-system-x86 systemd-boot-efi

@@ -1,4 +1,4 @@
-//! Talos' configuration types, as `tests/go/conformance/types` generates them from its Go types.
+//! Talos' configuration types, as `tests/support/go/conformance/types` generates them from its Go types.
 
 use std::iter::Peekable;
 use std::sync::LazyLock;

@@ -1,6 +1,6 @@
 //! Checks that the commands in the manual are valid and tested, and that its links resolve.
 
-#[path = "../../../tests/src/docs.rs"]
+#[path = "../../../tests/support/bed/src/docs.rs"]
 #[allow(dead_code, reason = "the end-to-end tests use the rest")]
 mod pages;
 
@@ -13,9 +13,9 @@ use kubectl_ichor::cli::{Cli, parsed};
 
 /// The tests that run whole sections of the docs, identified by page and heading.
 const TYPING: [&str; 3] = [
-    "tests/tests/e2e/joining/base.rs",
-    "tests/tests/extended/install.rs",
-    "tests/tests/e2e/bed_playground.rs",
+    "tests/e2e/joining/base.rs",
+    "tests/real/install.rs",
+    "tests/e2e/bed_playground.rs",
 ];
 
 /// The sections that `make cluster-test` runs. An empty heading stands for the whole page.
@@ -58,7 +58,7 @@ fn read(path: impl AsRef<Path>) -> String {
 fn every_documented_command_is_tested_or_exempt() {
     let tests = TYPING.map(read).concat();
     let tests = tests.split_whitespace().collect::<Vec<_>>().join(" ");
-    let makefile = read("Makefile") + &read("tests/cluster.mk");
+    let makefile = read("Makefile") + &read("tests/real/cluster.mk");
     let targets: BTreeSet<&str> = makefile
         .lines()
         .filter(|line| line.starts_with(char::is_lowercase))
@@ -76,7 +76,7 @@ fn every_documented_command_is_tested_or_exempt() {
             named.extend(not_typed.map(|(begin, _)| *begin));
             let arguments = command.strip_prefix("make ");
             let target = arguments.and_then(|words| words.split_whitespace().next());
-            // tests/tests/variants/manual.rs runs the commands that are shown with their output.
+            // tests/variants/manual.rs runs the commands that are shown with their output.
             let known = not_typed.is_some()
                 || text.contains(&format!("$ {command}\n"))
                 || ON_REAL_TALOS

@@ -53,7 +53,7 @@ impl Rule {
 
 /// The objects in a file under `deploy`.
 pub fn shipped(file: &str) -> Vec<Value> {
-    let path = ichor_tests::assets::workspace_root()
+    let path = ichor_bed::assets::workspace_root()
         .join("deploy")
         .join(file);
     serde_saphyr::from_multiple(&std::fs::read_to_string(path).unwrap()).unwrap()

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use ichor_tests::assets::ControlPlanePrograms;
-use ichor_tests::controlplane::{ControlPlane, ControlPlaneOptions};
-use ichor_tests::process::Supervisor;
+use ichor_bed::assets::ControlPlanePrograms;
+use ichor_bed::controlplane::{ControlPlane, ControlPlaneOptions};
+use ichor_bed::process::Supervisor;
 use kube::Client;
 use kube::api::{DynamicObject, WatchEvent};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ichor_tests::sim::TalosVersion;
+use ichor_bed::sim::TalosVersion;
 use serde_json::{Value, json};
 
 use crate::api::resources::{MACHINE, OPERATION};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_tests::sim::TalosVersion;
+use ichor_bed::sim::TalosVersion;
 use serde_json::json;
 
 use super::steps::{

@@ -8,7 +8,7 @@ mod situations;
 use std::path::PathBuf;
 
 use ichor_agent::Settings;
-use ichor_tests::sim::SimOptions;
+use ichor_bed::sim::SimOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ struct Calls {
 
 fn check(situation: Situation, name: &str) {
     let path = |release| -> PathBuf {
-        ichor_tests::assets::workspace_root()
+        ichor_bed::assets::workspace_root()
             .join(format!("tests/releases/{release}/clusters/{name}.json"))
     };
     let [.., newest] = RELEASES.map(path);

@@ -9,8 +9,8 @@ mod reset;
 mod storage;
 
 use ichor_agent::Settings;
+use ichor_bed::sim::{SimOptions, TalosVersion};
 use ichor_talos::Stage;
-use ichor_tests::sim::{SimOptions, TalosVersion};
 
 use super::scenario_with;
 use super::steps::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ichor_tests::sim::Fault;
+use ichor_bed::sim::Fault;
 use serde_json::json;
 
 use super::operations::{

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use clap::CommandFactory as _;
+use ichor_bed::sim::{Call, Node};
 use ichor_lock::Journal;
 use ichor_talos::{
     ClientOptions, Network, Partitions, ResetRequest, Stream, TalosClient, TalosConfig,
 };
-use ichor_tests::sim::{Call, Node};
 use kubectl_ichor::cli::{self, Cli, Timeout};
 use kubectl_ichor::io::{Env, Io};
 use kubectl_ichor::session::Session;

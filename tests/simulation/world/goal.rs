@@ -1,6 +1,6 @@
 //! Compares the real state of the machines with the objects that describe it.
 
-use ichor_tests::sim::Role;
+use ichor_bed::sim::Role;
 use serde_json::Value;
 
 use super::World;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
-use ichor_tests::secrets::MARK;
-use ichor_tests::sim::Role;
+use ichor_bed::secrets::MARK;
+use ichor_bed::sim::Role;
 use serde_json::json;
 
 use super::{Topology, World, workload};

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use ichor_tests::sim::{Node, NodeState, Role};
+use ichor_bed::sim::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;
@@ -442,7 +442,7 @@ pub fn workload(name: &str, replicas: Option<usize>) -> Value {
 
 /// The taints with which a kubelet registers its Node.
 fn configured_taints(config: &str) -> Vec<Value> {
-    let documents = ichor_tests::sim::documents(config);
+    let documents = ichor_bed::sim::documents(config);
     let maps = documents
         .iter()
         .flat_map(|document| [&document["taints"], &document["machine"]["nodeTaints"]]);

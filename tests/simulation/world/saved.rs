@@ -17,7 +17,7 @@ const RESTART: Duration = Duration::from_mins(1);
 #[derive(Serialize, Deserialize)]
 pub struct SavedWorld {
     elapsed: Duration,
-    talos: ichor_tests::sim::Saved,
+    talos: ichor_bed::sim::Saved,
     objects: Vec<Value>,
 }
 

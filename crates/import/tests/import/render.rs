@@ -10,7 +10,7 @@ const HOSTS: [(&str, &str); 2] = [("cp-1", "controlplane"), ("w-1", "worker")];
 
 fn generated(minor: u8, role: &str) -> String {
     std::fs::read_to_string(format!(
-        "../../tests/fake-talos/src/config/v1.{minor}-{role}.yaml"
+        "../../tests/support/fake-talos/src/config/v1.{minor}-{role}.yaml"
     ))
     .unwrap()
 }

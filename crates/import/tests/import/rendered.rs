@@ -16,7 +16,7 @@ const KEY: &str = "c2ltdWxhdGVk";
 
 fn generated(minor: u8, host: &str) -> String {
     let path = format!(
-        "../../tests/fake-talos/src/config/v1.{minor}-{}.yaml",
+        "../../tests/support/fake-talos/src/config/v1.{minor}-{}.yaml",
         role(host).as_str()
     );
     std::fs::read_to_string(path).unwrap()

@@ -1,4 +1,4 @@
-//! The forms that Talos rejects together. `make sim` compares this table with Talos' library.
+//! The forms that Talos rejects together. `make talos-api` compares this table with Talos' library.
 
 use crate::risk::{covers, is_before_1_14};
 

@@ -27,7 +27,7 @@ fn example(name: &str) -> (String, Machine) {
         "v1.13"
     };
     let mut machine = Machine::new(&read(&format!(
-        "fake-talos/src/config/{version}-controlplane"
+        "support/fake-talos/src/config/{version}-controlplane"
     )));
     machine.version = version;
     (text, machine)

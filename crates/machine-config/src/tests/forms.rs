@@ -16,7 +16,7 @@ const NO_SECTION: &str = "machine: {kubelet: {$patch: delete}}";
 
 fn generated(version: &str) -> Machine {
     Machine::new(&read(&format!(
-        "fake-talos/src/config/{version}-controlplane"
+        "support/fake-talos/src/config/{version}-controlplane"
     )))
 }
 

@@ -24,7 +24,7 @@ fn last_label(machine: &Machine) -> Option<&str> {
 #[test]
 fn a_restricted_label_goes_to_the_node_and_not_to_talos() {
     for make in [inline, from_secret] {
-        let mut machine = worker(&read("fake-talos/src/config/v1.14-worker"));
+        let mut machine = worker(&read("support/fake-talos/src/config/v1.14-worker"));
         assert_eq!(machine.apply(&[make("p", LABEL)]), []);
         assert_eq!(last_label(&machine), Some(""));
         assert_eq!(machine.apply(&[]), []);
@@ -56,7 +56,7 @@ fn taints_go_to_talos_and_to_the_node_except_for_no_execute() {
             &format!("machine: {{nodeTaints: {{a: '{value}'}}}}"),
         )]
     };
-    let mut machine = worker(&read("fake-talos/src/config/v1.13-worker"));
+    let mut machine = worker(&read("support/fake-talos/src/config/v1.13-worker"));
     assert_eq!(machine.apply(&taint("b:NoSchedule")), [Live]);
     assert_eq!(machine.node[0].added_taints[0].value, "b");
     assert_eq!(machine.apply(&taint("NoExecute")), []);
@@ -80,7 +80,9 @@ fn the_expected_hold_is_the_actual_one() {
         ("v1.13", vec![no_labels, LABEL.to_owned()], true),
         ("v1.13", vec![LABEL.to_owned()], false),
     ] {
-        let mut machine = worker(&read(&format!("fake-talos/src/config/{version}-worker")));
+        let mut machine = worker(&read(&format!(
+            "support/fake-talos/src/config/{version}-worker"
+        )));
         let named = ["a", "b"].into_iter().zip(&texts);
         let patches: Vec<_> = named.map(|(name, text)| inline(name, text)).collect();
         let expected = crate::wanted(&patches, &machine.object)
@@ -105,7 +107,7 @@ fn changes_that_the_previous_release_held_wait_for_a_new_spec() {
             "taint",
         ),
     ] {
-        let mut machine = worker(&read("fake-talos/src/config/v1.13-worker"));
+        let mut machine = worker(&read("support/fake-talos/src/config/v1.13-worker"));
         let message = format!("not permitted. Use kubectl {verb} node");
         let held = json!([{"map": map, "key": key, "value": value, "patch": "p", "reason": "Unsupported", "message": message}]);
         machine.held = serde_json::from_value(held).unwrap();
@@ -132,7 +134,7 @@ fn changes_that_the_previous_release_held_wait_for_a_new_spec() {
 
 #[test]
 fn a_new_worker_gets_its_taints_even_if_it_registers_without_them() {
-    let mut machine = worker(&read("fake-talos/src/config/v1.13-worker"));
+    let mut machine = worker(&read("support/fake-talos/src/config/v1.13-worker"));
     let patches = [inline("p", "machine: {nodeTaints: {a: NoSchedule}}")];
     let context = crate::Context::new(&patches, &machine.object);
     let wanted = crate::wanted(&patches, &machine.object);

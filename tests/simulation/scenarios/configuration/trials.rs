@@ -1,6 +1,6 @@
 //! Trials of the components on which the agent itself depends.
 
-use ichor_tests::sim::TalosVersion::V1_14;
+use ichor_bed::sim::TalosVersion::V1_14;
 
 use super::{create, delete, having, until, until_unpatched};
 use crate::api::resources::{LEASE, MACHINE};

@@ -1,8 +1,8 @@
 //! Crosses each fail point of a removal with each fault that can happen while the agent is down.
 
+use ichor_bed::sim::Role;
 use ichor_failpoint::{Procedure, points};
 use ichor_talos::Stage;
-use ichor_tests::sim::Role;
 use serde_json::json;
 
 use super::on_machine;

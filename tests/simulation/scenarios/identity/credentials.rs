@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_tests::secrets::MARK;
-use ichor_tests::sim::{SimCluster, SimOptions};
+use ichor_bed::secrets::MARK;
+use ichor_bed::sim::{SimCluster, SimOptions};
 use serde_json::json;
 
 use crate::api::resources::{CLUSTER, MACHINE, SECRET};

@@ -1,7 +1,7 @@
 //! etcd member lists that do not match the TalosMachines.
 
 use ichor_api::names;
-use ichor_tests::sim::Member;
+use ichor_bed::sim::Member;
 use serde_json::{Value, json};
 
 use crate::api::items;

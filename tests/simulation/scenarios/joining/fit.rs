@@ -12,8 +12,8 @@ use crate::world::World;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ichor_api::names;
-use ichor_tests::sim::installer::EMPTY_SCHEMATIC;
-use ichor_tests::sim::{Role, configuration};
+use ichor_bed::sim::installer::EMPTY_SCHEMATIC;
+use ichor_bed::sim::{Role, configuration};
 use serde_json::json;
 
 /// Sets or removes the key `NAME.yaml` of the configuration Secret.

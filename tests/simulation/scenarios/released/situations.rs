@@ -13,9 +13,9 @@ use crate::scenarios::steps::{
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{BucketFault, Topology, World};
 
-use ichor_tests::sim::TalosVersion;
-use ichor_tests::sim::TalosVersion::{V1_13, V1_14};
-use ichor_tests::sim::installer::ImageFault;
+use ichor_bed::sim::TalosVersion;
+use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_bed::sim::installer::ImageFault;
 use serde_json::{Value, json};
 
 macro_rules! situations {

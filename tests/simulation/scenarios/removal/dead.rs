@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ichor_api::names;
 use ichor_api::names::SKIP_RESET;
+use ichor_bed::sim::Fault;
 use ichor_talos::Stage;
-use ichor_tests::sim::Fault;
 use serde_json::json;
 
 use super::{

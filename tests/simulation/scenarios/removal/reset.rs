@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ichor_agent::Settings;
 use ichor_api::names::{ACCEPT_REJOIN, SKIP_RESET};
+use ichor_bed::sim::{AfterWipe, SimOptions};
 use ichor_talos::Stage;
-use ichor_tests::sim::{AfterWipe, SimOptions};
 use serde_json::json;
 
 use super::{

@@ -1,7 +1,7 @@
 //! What holds an automatic upgrade.
 
-use ichor_tests::sim::TalosVersion::V1_13;
-use ichor_tests::sim::installer::ImageFault;
+use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_bed::sim::installer::ImageFault;
 use serde_json::json;
 
 use super::cancel;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ichor_bed::sim::Fault;
+use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
 use ichor_talos::ApplyMode;
-use ichor_tests::sim::Fault;
-use ichor_tests::sim::TalosVersion::{V1_13, V1_14};
 use ichor_upgrade::kubernetes::Component;
 use serde_json::json;
 

@@ -5,11 +5,11 @@ mod installers;
 use std::time::Duration;
 
 use ichor_api::conditions::NODE_READY;
+use ichor_bed::sim::Fault;
+use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_bed::sim::installer::ImageFault;
 use ichor_failpoint::{Procedure, points};
 use ichor_talos::ApplyMode;
-use ichor_tests::sim::Fault;
-use ichor_tests::sim::TalosVersion::V1_13;
-use ichor_tests::sim::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::{cancel, until_complete, until_reason};

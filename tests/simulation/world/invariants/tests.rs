@@ -1,8 +1,8 @@
 //! Acts as a faulty agent would, to prove that each invariant can fire.
 
+use ichor_bed::secrets::MARK;
+use ichor_bed::sim::Call;
 use ichor_talos::ApplyMode;
-use ichor_tests::secrets::MARK;
-use ichor_tests::sim::Call;
 use serde_json::{Value, json};
 
 use super::Invariant;

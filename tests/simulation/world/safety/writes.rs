@@ -1,6 +1,6 @@
 //! Checks the objects that the agent stores.
 
-use ichor_tests::sim::Node;
+use ichor_bed::sim::Node;
 use serde_json::Value;
 
 use crate::api::resources::{CLUSTER, EVENT, MACHINE, NODE, OPERATION, PATCH};
@@ -170,7 +170,7 @@ impl World {
             .map(|object| object.json())
             .chain([log, &journal])
         {
-            if let Some(found) = ichor_tests::secrets::told(text) {
+            if let Some(found) = ichor_bed::secrets::told(text) {
                 self.violate(Invariant::NoSecret, found);
             }
         }

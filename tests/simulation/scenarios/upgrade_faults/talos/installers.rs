@@ -9,9 +9,9 @@ use crate::scenarios::steps::{assert_mentions, healthy, holder};
 use crate::world::Topology::AllPurpose;
 use crate::world::World;
 
+use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_bed::sim::installer::{EMPTY_SCHEMATIC, ImageFault, System};
 use ichor_talos::ApplyMode;
-use ichor_tests::sim::TalosVersion::V1_13;
-use ichor_tests::sim::installer::{EMPTY_SCHEMATIC, ImageFault, System};
 use serde_json::json;
 
 /// Boots the worker with a changed system, and waits until the agent has read it.

@@ -1,0 +1,93 @@
+//! The current release opens the backups and the restore journals of earlier releases.
+
+use std::fs;
+use std::path::Path;
+
+use ichor_test_env::compatibility::fixture::{is_capturing, load_file};
+use ichor_test_env::compatibility::previous;
+use ichor_test_env::compatibility::stored_files::data;
+use ichor_test_env::recovery::fixture::{Fixture, scenario};
+use jiff::Timestamp;
+use regex::Regex;
+use serde_json::Value;
+
+/// Sets the journal's confirmation time to now, because a confirmation expires after 24 hours.
+fn confirm_now(journal: &Path) {
+    let stored = fs::read_to_string(journal).unwrap();
+    let time = Regex::new(r#""confirmedAt":[0-9]+"#).unwrap();
+    let now = format!(r#""confirmedAt":{}"#, Timestamp::now().as_second());
+    fs::write(journal, &*time.replace(&stored, now)).unwrap();
+}
+
+/// The first machine has been told to wipe its database, so the journal holds the only way forward.
+fn a_restore_finishes(release: &str) {
+    scenario(async || {
+        let mut fixture = Fixture::start(3).await;
+        fixture.put("data", data(release).as_bytes()).await;
+        fixture.snapshot("backup.snap").await;
+        fixture.put("data", b"later").await;
+        let mut values = Vec::new();
+        let current = fixture.workstation.program.clone();
+        if is_capturing(release) {
+            fixture.workstation.program = previous::directory().join("ichor-agent");
+        }
+        let flags = "--from backup.snap --rollback --yes";
+        fixture
+            .workstation
+            .is_killed(flags, "restore-reset-after-call")
+            .await;
+
+        let state = fixture.workstation.path("ichor-restore");
+        let journal = fs::read_to_string(state.join("journal")).unwrap();
+        let first: Value = serde_json::from_str(journal.lines().next().unwrap()).unwrap();
+        for (machine, slot) in first["planned"]["machines"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .zip(["cpA", "cpB", "cpC"])
+        {
+            for field in ["address", "nodeId", "bootId"] {
+                values.push((
+                    format!("${{{slot}.{field}}}"),
+                    machine[field].as_str().unwrap().to_owned(),
+                ));
+            }
+        }
+        for name in ["journal", "source.snap", "upload.snap"] {
+            let content = load_file(
+                release,
+                &format!("restore/{name}"),
+                &state.join(name),
+                &values,
+            );
+            fs::write(state.join(name), content).unwrap();
+        }
+        confirm_now(&state.join("journal"));
+
+        fixture.workstation.program = current;
+        assert!(
+            fixture
+                .workstation
+                .succeeds(flags)
+                .await
+                .contains("Resuming")
+        );
+        fixture.assert_data(release).await;
+        let mut calls = fixture.changing_calls();
+        calls.sort();
+        assert_eq!(
+            calls,
+            ["Bootstrap cp-1", "Reset cp-1", "Reset cp-2", "Reset cp-3"]
+        );
+    });
+}
+
+#[test]
+fn a_restore_of_2a6af6d_finishes() {
+    a_restore_finishes("2a6af6d");
+}
+
+#[test]
+fn a_restore_of_e004a3ce_finishes() {
+    a_restore_finishes("e004a3ce");
+}

@@ -1,0 +1,39 @@
+//! The current agent finishes a Talos upgrade of 2a6af6d.
+//!
+//! The fixture contains versions and hashes, so the test needs the initial state of its bed.
+
+use ichor_test_env::Stage;
+use ichor_test_env::compatibility::fixture::{load, upgrade};
+use ichor_test_env::compatibility::stored_work::{WORKERS, crash_at};
+use ichor_test_env::compatibility::{LOCK, create, object};
+use ichor_test_env::rollout::{rebooted, until_complete};
+use serde_json::json;
+
+use crate::beds;
+
+/// The operation is privileged, and has no admission record.
+#[test]
+fn a_talos_upgrade_of_2a6af6d_finishes() {
+    beds::SHARED_ETCD.run_first(async |bed| {
+        let stage = &Stage::unrestored(bed).await;
+        let spec = json!({"upgrade": {"talos": "v1.14.2", "target": {"machines": WORKERS}}});
+        let operation = [object("TalosOperation", "talos", spec)];
+        crash_at(stage, "install-after-call", create(stage, &operation, &[])).await;
+        let objects = [
+            ("TalosOperation", "talos"),
+            ("TalosMachine", "worker-1"),
+            LOCK,
+        ];
+        load(stage, "2a6af6d", "talos-upgrade", &objects).await;
+
+        upgrade(stage).await;
+        assert_eq!(until_complete(stage, "talos").await, [""; 0]);
+        assert_eq!(rebooted(stage), WORKERS);
+        for name in WORKERS {
+            let machine = stage.machine_of(name);
+            assert_eq!(machine.system().version, "v1.14.2");
+            assert_eq!(machine.installations().len(), 1);
+            stage.until_cordoned(name, false).await;
+        }
+    });
+}

@@ -1,0 +1,14 @@
+//! The agent runs on the machines that it manages and depends on their API servers.
+
+mod api_server;
+
+use ichor_test_env::{SOON, Stage};
+
+async fn kubectl(stage: &Stage, line: &str) -> String {
+    let args: Vec<_> = line.split(' ').collect();
+    let Ok(ran) = tokio::time::timeout(SOON, stage.kubectl(&args)).await else {
+        panic!("kubectl {line} did not finish\n{}", stage.picture().await);
+    };
+    assert_eq!(ran.code, 0, "{line}: {ran:?}");
+    ran.stdout
+}

@@ -1,0 +1,50 @@
+//! Tests removals whose finalizer was removed, or that lack consent.
+
+use ichor_api::names;
+use ichor_test_env::{denied, on_stage};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use kube::api::{DeleteParams, PostParams};
+use serde_json::json;
+
+use crate::beds;
+
+#[test]
+fn cascading_deletion_without_allow_delete_is_held() {
+    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+        // Adding an owner reference requires allow-delete.
+        let owners: Api<ConfigMap> = Api::default_namespaced(stage.admin.clone());
+        let owner = json!({"metadata": {"name": "owner"}});
+        let owner = owners
+            .create(
+                &PostParams::default(),
+                &serde_json::from_value(owner).unwrap(),
+            )
+            .await
+            .unwrap();
+        let owned = json!({"metadata": {"ownerReferences": [{
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "name": "owner",
+            "uid": owner.metadata.uid,
+        }]}});
+        let refused = denied(stage.try_patch("worker-1", owned.clone()).await);
+        assert!(refused.contains(names::ALLOW_DELETE), "{refused}");
+        stage.allow_delete("worker-1").await;
+        stage.patch("worker-1", owned).await;
+        stage.annotate("worker-1", names::ALLOW_DELETE, None).await;
+
+        // Admission allows the garbage collector's deletion, and the agent holds the removal.
+        owners
+            .delete("owner", &DeleteParams::default())
+            .await
+            .unwrap();
+        let message = stage.stands("worker-1", "Held").await;
+        assert!(message.contains(names::ALLOW_DELETE), "{message}");
+        stage.until_unlocked().await;
+        stage.until_cordoned("worker-1", false).await;
+        assert_eq!(stage.changing_calls(), [""; 0]);
+        stage.allow_delete("worker-1").await;
+        stage.gone("worker-1").await;
+    });
+}

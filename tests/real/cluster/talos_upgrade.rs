@@ -1,0 +1,258 @@
+//! Upgrades real Talos from 1.13 to 1.14 under the agent's own pods.
+
+use std::time::Instant;
+
+use ichor_api::conditions::BACKED_UP;
+use ichor_api::names::CLUSTERS_NAMESPACE;
+use ichor_api::operation::OperationPhase::{Complete, Failed, Paused};
+use ichor_api::{TalosCluster, TalosOperation};
+use ichor_bed::backups::Backups;
+use ichor_bed::cluster::{Cluster, Layout, MINUTE};
+use ichor_bed::real_talos::FIRST_WORKER;
+use ichor_bed::wait::until;
+use kube::Api;
+use kube::api::ListParams;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::clients::{Database, stored_in_api, write_to_api};
+use super::{agents, apply, install, message, report, run, scenario_with, until_operations};
+
+const OLD: &str = "v1.13.9";
+const NEW: &str = "v1.14.1";
+const KUBERNETES: &str = "v1.34.3";
+
+fn old_talos(control_planes: usize) -> Layout {
+    Layout {
+        previous_talos: true,
+        ..Layout::control_planes(control_planes)
+    }
+}
+
+/// Changes the TalosCluster as a commit would: with one `kubectl apply` of its whole manifest.
+async fn commit(cluster: &Cluster, edit: impl FnOnce(&mut Value)) {
+    let api: Api<TalosCluster> = Api::namespaced(cluster.client.clone(), CLUSTERS_NAMESPACE);
+    let mut spec = json!(api.get("main").await.unwrap().spec);
+    edit(&mut spec);
+    let manifest = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster", "metadata": {"name": "main"}, "spec": spec});
+    apply(cluster, manifest).await;
+}
+
+/// Waits until `count` upgrades are complete, and the cluster reports that. None may stop.
+async fn until_up_to_date(cluster: &Cluster, count: usize) {
+    until_operations(cluster, "the upgrade", 45 * MINUTE, |operations| {
+        let stopped = operations
+            .iter()
+            .find(|o| matches!(o.phase(), Paused | Failed));
+        assert!(stopped.is_none(), "{stopped:?}");
+        let upgrades = operations.iter().filter(|o| o.upgrade_request().is_some());
+        upgrades.filter(|o| o.phase() == Complete).count() == count
+    })
+    .await;
+    run(
+        cluster,
+        "kubectl wait tcl/main --for=condition=UpToDate --timeout=3m",
+    )
+    .await;
+}
+
+#[test]
+fn one_commit_upgrades_three_nodes_under_a_database() {
+    let layout = Layout {
+        previous_kubernetes: true,
+        ..old_talos(3)
+    };
+    scenario_with(layout, async |cluster| {
+        install(cluster).await;
+        let database = Database::start(cluster).await;
+        let (client, home) = (cluster.client.clone(), cluster.terminal.home());
+        let gateway = [10, 77, 0, 1].into();
+        let _bucket = Backups::start(client, CLUSTERS_NAMESPACE, "main", home, gateway)
+            .await
+            .unwrap();
+        let primary = Database::primary(cluster).await;
+        let plan = run(cluster, &format!("kubectl ichor plan reboot {primary}")).await;
+        assert!(plan.contains("CloudNativePG"), "{plan}");
+
+        let (stop, started) = (CancellationToken::new(), Instant::now());
+        let upgrade = async {
+            commit(cluster, |spec| {
+                spec["talos"]["version"] = json!(NEW);
+                spec["kubernetes"]["version"] = json!(KUBERNETES);
+            })
+            .await;
+            until_up_to_date(cluster, 2).await;
+            report(
+                "Talos 1.13 to 1.14 and Kubernetes 1.33 to 1.34 on three nodes",
+                started,
+            );
+            Database::until_healthy(cluster).await;
+            stop.cancel();
+        };
+        let (api, rows, ()) =
+            tokio::join!(write_to_api(cluster, &stop), database.write(&stop), upgrade);
+        api.verify(
+            "the API through the virtual IP",
+            &stored_in_api(cluster).await,
+        );
+        rows.verify("PostgreSQL", &database.stored().await);
+
+        for node in 1..=3 {
+            assert_eq!(cluster.nodes.boots(node), [OLD, NEW]);
+            let etcd = cluster
+                .nodes
+                .client(node)
+                .unwrap()
+                .etcd_status()
+                .await
+                .unwrap();
+            assert_eq!(etcd.storage_version, "3.7.0");
+        }
+        let kubelets = run(cluster, "kubectl get nodes -o jsonpath={..kubeletVersion}").await;
+        assert_eq!(kubelets, [KUBERNETES; 3].join(" "));
+        assert_backup_came_first(cluster).await;
+        agents(cluster).await;
+        run(
+            cluster,
+            "kubectl ichor why; kubectl ichor doctor; kubectl ichor history",
+        )
+        .await;
+    });
+}
+
+async fn assert_backup_came_first(cluster: &Cluster) {
+    let api: Api<TalosOperation> = Api::namespaced(cluster.client.clone(), CLUSTERS_NAMESPACE);
+    let operations = api.list(&ListParams::default()).await.unwrap().items;
+    let statuses = || operations.iter().filter_map(|o| o.status.as_ref());
+    let backups =
+        statuses().filter(|status| status.backup.is_some() && status.phase == Some(Complete));
+    let verified = backups
+        .filter_map(|status| status.finished_at.clone())
+        .min()
+        .unwrap();
+    let machines = statuses().flat_map(|status| &status.machines);
+    assert!(
+        machines
+            .filter_map(|m| m.started_at.as_ref())
+            .all(|at| *at >= verified)
+    );
+    run(
+        cluster,
+        &format!("kubectl wait tcl/main --for=condition={BACKED_UP}"),
+    )
+    .await;
+}
+
+#[test]
+fn a_single_node_upgrades_with_allow_downtime() {
+    scenario_with(old_talos(1), async |cluster| {
+        install(cluster).await;
+        let started = Instant::now();
+        commit(cluster, |spec| {
+            spec["talos"]["version"] = json!(NEW);
+            (spec["rollout"], spec["upgrades"]) =
+                (json!({"allowDowntime": true}), json!({"backup": "Skip"}));
+        })
+        .await;
+        until_up_to_date(cluster, 1).await;
+        report("Talos 1.13 to 1.14 on a single node", started);
+        assert_eq!(cluster.nodes.boots(1), [OLD, NEW]);
+        cluster.system_pods_ready().await.unwrap();
+        agents(cluster).await;
+        run(cluster, "kubectl ichor why; kubectl ichor doctor").await;
+        super::forms::moves_the_kubelet_to_its_document(cluster).await;
+    });
+}
+
+#[test]
+fn a_broken_pod_network_stops_at_the_first_worker_until_its_rollback() {
+    let layout = Layout {
+        workers: 2,
+        ..old_talos(1)
+    };
+    scenario_with(layout, async |cluster| {
+        // Flannel cannot create its VXLAN device beside this one, as on a kernel without VXLAN.
+        for worker in layout.nodes().skip(1) {
+            cluster.nodes.add_defect(
+                worker,
+                NEW,
+                "ip link add taken type vxlan id 1 dstport 4789",
+            );
+        }
+        install(cluster).await;
+        let operation = |name: &str, mut spec: Value| {
+            spec["clusterRef"] = json!({"name": "main"});
+            json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation", "metadata": {"name": name}, "spec": spec})
+        };
+        commit(cluster, |spec| spec["upgrades"] = json!({"backup": "Skip"})).await;
+        apply(
+            cluster,
+            operation(
+                "upgrade",
+                json!({"upgrade": {"talos": NEW, "target": {"role": "worker"}}}),
+            ),
+        )
+        .await;
+        let waits = |all: &[TalosOperation]| {
+            all.iter()
+                .any(|o| message(o).contains("DaemonSet kube-system/kube-flannel"))
+        };
+        until_operations(cluster, "the wait for Flannel", 10 * MINUTE, waits).await;
+
+        // The pod is briefly Ready after each restart.
+        let crashes = "kubectl -n kube-system get pods -l k8s-app=flannel --field-selector spec.nodeName=worker-1,status.phase=Running -o jsonpath={..containerStatuses[0].restartCount}";
+        run(
+            cluster,
+            &format!("until [ \"$({crashes})\" -ge 4 ]; do sleep 5; done 2>/dev/null"),
+        )
+        .await;
+        until_operations(cluster, "the wait to continue", MINUTE, waits).await;
+        assert_eq!(cluster.nodes.boots(FIRST_WORKER + 1), [OLD]);
+        let node = run(cluster, "kubectl get node worker-1 --no-headers").await;
+        assert_eq!(node.split_whitespace().nth(1), Some("Ready"));
+
+        let started = Instant::now();
+        apply(
+            cluster,
+            operation(
+                "rollback",
+                json!({"rollback": {"target": {"machines": ["worker-1"]}}}),
+            ),
+        )
+        .await;
+        let is_done = |all: &[TalosOperation]| {
+            all.iter()
+                .any(|o| o.spec.rollback.is_some() && o.phase() == Complete)
+        };
+        until_operations(cluster, "the rollback", 10 * MINUTE, is_done).await;
+        cluster.system_pods_ready().await.unwrap();
+        report("a worker with a broken pod network rolled back", started);
+        let has_stopped = |all: &[TalosOperation]| {
+            all.iter()
+                .any(|o| o.spec.upgrade.is_some() && o.phase() == Paused)
+        };
+        until_operations(cluster, "the upgrade to pause", 2 * MINUTE, has_stopped).await;
+        assert_eq!(cluster.nodes.boots(FIRST_WORKER), [OLD, NEW, OLD]);
+        assert_eq!(cluster.nodes.boots(FIRST_WORKER + 1), [OLD]);
+        shuts_down_and_returns(cluster).await;
+    });
+}
+
+async fn shuts_down_and_returns(cluster: &Cluster) {
+    run(
+        cluster,
+        "kubectl delete top upgrade; kubectl ichor shutdown worker-2 -w",
+    )
+    .await;
+    let is_off = async || {
+        let is_going_down = cluster.nodes.is_going_down(FIRST_WORKER + 1);
+        (!is_going_down).then_some(()).ok_or_else(String::new)
+    };
+    until(5 * MINUTE, "worker-2 to power off", is_off)
+        .await
+        .unwrap();
+    cluster.nodes.power_on(FIRST_WORKER + 1).await.unwrap();
+    let uncordoned = "until [ -z \"$(kubectl get node worker-2 -o jsonpath={.spec.unschedulable})\" ]; do sleep 2; done";
+    run(cluster, uncordoned).await;
+    assert_eq!(cluster.nodes.boots(FIRST_WORKER + 1), [OLD, OLD]);
+}

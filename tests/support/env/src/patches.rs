@@ -1,0 +1,96 @@
+//! Creates TalosConfigPatches and waits for their results.
+
+use ichor_api::{TalosConfigPatch, names};
+use ichor_bed::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_machine_config::on_record;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::json;
+
+use super::Stage;
+
+pub fn patches(stage: &Stage) -> Api<TalosConfigPatch> {
+    Api::namespaced(stage.admin.clone(), NAMESPACE)
+}
+
+pub fn patch(name: &str, role: &str, text: &str) -> TalosConfigPatch {
+    serde_json::from_value(json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
+        "metadata": {"name": name},
+        "spec": {"clusterRef": {"name": CLUSTER}, "target": {"role": role}, "patch": text},
+    }))
+    .unwrap()
+}
+
+/// A patch for one machine.
+pub fn patch_for(name: &str, machine: &str, text: &str) -> TalosConfigPatch {
+    let mut patch = patch(name, "worker", text);
+    (patch.spec.target.role, patch.spec.target.machines) = (None, Some(vec![machine.to_owned()]));
+    patch
+}
+
+/// Waits until the patch's `Ready` condition has `reason`, and returns its message.
+pub async fn until(stage: &Stage, name: &str, reason: &str) -> String {
+    let check = |patch: &TalosConfigPatch| {
+        let mut conditions = patch.status.iter().flat_map(|status| &status.conditions);
+        match conditions.find(|c| c.type_ == "Ready") {
+            Some(ready)
+                if ready.reason == reason
+                    && ready.observed_generation == patch.metadata.generation =>
+            {
+                Ok(ready.message.clone())
+            }
+            _ => Err(format!("{:?}", patch.status)),
+        }
+    };
+    let what = format!("{name} to be {reason}");
+    stage.history.patches.until(stage, name, &what, check).await
+}
+
+/// Creates or updates a patch.
+pub async fn apply(stage: &Stage, patch: &TalosConfigPatch) {
+    let (name, params) = (patch.name_any(), PatchParams::apply("test").force());
+    let applied = patches(stage)
+        .patch(&name, &params, &Patch::Apply(patch))
+        .await;
+    applied.unwrap();
+}
+
+pub async fn delete(stage: &Stage, name: &str) {
+    let deleted = patches(stage).delete(name, &DeleteParams::default()).await;
+    deleted.unwrap();
+}
+
+/// Stores `text` in the Secret `name`, and returns a patch for workers that refers to it.
+pub async fn from_secret(stage: &Stage, name: &str, text: &str) -> TalosConfigPatch {
+    let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let secret = Patch::Apply(json!({
+        "apiVersion": "v1", "kind": "Secret",
+        "metadata": {"name": name, "labels": {names::CREDENTIALS: "configuration"}},
+        "stringData": {"patch": text},
+    }));
+    secrets
+        .patch(name, &PatchParams::apply("test").force(), &secret)
+        .await
+        .unwrap();
+    let mut patch = patch(name, "worker", "");
+    let source = json!({"secretKeyRef": {"name": name, "key": "patch"}});
+    patch.spec.patch_from = serde_json::from_value(source).unwrap();
+    patch
+}
+
+/// Waits until no machine has a recorded or pending change.
+pub async fn until_unpatched(stage: &Stage) {
+    stage
+        .wait("all records to be empty", async || {
+            for machine in stage.machines().list(&ListParams::default()).await.unwrap() {
+                if machine.waits_for_boot() || !on_record(&machine).is_empty() {
+                    return Err(format!("{}: {:?}", machine.name_any(), machine.status));
+                }
+            }
+            Ok(())
+        })
+        .await;
+    stage.until_unlocked().await;
+}

@@ -1,0 +1,55 @@
+//! Tests reboots and shutdowns.
+
+use ichor_api::operation::OperationPhase;
+use ichor_bed::shared::SharedBed;
+use ichor_test_env::on_stage;
+use ichor_test_env::reboot::{create, operations, told, until};
+use kube::api::DeleteParams;
+use serde_json::json;
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options = ichor_test_env::options();
+    options.agent_args.push("--keep-operations=20s".to_owned());
+    options.agent_args.push("--volume-wait=10m".to_owned());
+    options
+});
+
+#[test]
+fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
+    on_stage(&BED, async |stage| {
+        let [first, second, _] = &stage.voters;
+        let node = stage.machine_of(first);
+        // Set this first, because a simulated reboot finishes immediately.
+        node.hold_learner(true);
+        let target = json!({"reboot": {"target": {"machines": [first, second]}}});
+        let name = create(stage, target).await;
+        let rebooted = async || match told(stage, "Reboot").as_slice() {
+            [] => Err("not told".to_owned()),
+            _ => Ok(()),
+        };
+        stage.wait("the reboot", rebooted).await;
+        let leave = async || {
+            // The reboot can cut off the response to a leave that took effect.
+            let machine = stage.machine(first).await;
+            if machine
+                .condition("Joined")
+                .is_some_and(|c| c.reason == "MemberGone")
+            {
+                return Ok(());
+            }
+            let left = ichor_test_env::leave_by_hand(stage.bed, first).await;
+            left.map_err(|e| e.to_string())
+        };
+        // Retry while its Talos API restarts.
+        stage.wait("the machine to leave etcd", leave).await;
+        node.power_cycle().await;
+        let message = until(stage, &name, OperationPhase::Paused, "promoted").await;
+        let resume = format!("kubectl ichor resume {name}");
+        assert!(message.contains(&resume), "{message}");
+        assert_eq!(told(stage, "Reboot"), [first.as_str()], "{message}");
+        stage.until_unlocked().await;
+        node.hold_learner(false);
+        let api = operations(stage);
+        api.delete(&name, &DeleteParams::default()).await.unwrap();
+    });
+}

@@ -1,0 +1,89 @@
+//! Replaces three control planes at once: three new ones join, then the three old ones are deleted
+//! simultaneously.
+
+use ichor_api::ConditionStatus;
+use ichor_api::conditions::HEALTHY;
+use ichor_bed::bed::BedOptions;
+use ichor_bed::shared::SharedBed;
+use ichor_test_env::on_stage;
+
+// Three old control planes and three new ones, including the spare.
+static BED: SharedBed = SharedBed::new(|| BedOptions {
+    control_planes: 5,
+    ..ichor_test_env::options()
+});
+
+#[test]
+fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
+    on_stage(&BED, async |stage| {
+        let new: Vec<&str> = (1..=6)
+            .filter_map(|n| stage.bed.node(&format!("cp-{n}")).ok())
+            .map(|node| node.name.as_str())
+            .filter(|name| !stage.voters.iter().any(|v| v == name))
+            .collect();
+        assert_eq!(new.len(), 3, "{new:?}");
+        for name in &new {
+            stage.join(name).await;
+            stage.approve(name).await;
+        }
+        for old in &stage.voters {
+            stage.allow_delete(old).await;
+        }
+        let deleted =
+            futures::future::join_all(stage.voters.iter().map(|old| stage.try_delete(old))).await;
+        for answer in deleted {
+            answer.unwrap();
+        }
+        // There must never be fewer than three voters or two removals in progress.
+        assert_eq!(stage.etcd_voters().await.len(), 6);
+        let list = kube::api::ListParams::default();
+        stage
+            .wait("all three to be gone", async || {
+                let members = stage.bed.etcd_members().await.map_err(|e| e.to_string())?;
+                assert!(members.len() >= 3, "{members:?}");
+                let machines = stage.machines().list(&list).await.unwrap();
+                let going: Vec<_> = machines.iter().filter(|m| m.is_being_deleted()).collect();
+                if going.is_empty() {
+                    Ok(())
+                } else {
+                    Err(format!("{} are left", going.len()))
+                }
+            })
+            .await;
+        stage.until_voters(&new).await;
+
+        let calls: Vec<String> = stage
+            .changing_calls()
+            .into_iter()
+            .filter(|call| !call.starts_with("EtcdForfeit"))
+            .collect();
+        assert_eq!(calls.len(), 6, "{calls:?}");
+        for pair in calls.chunks(2) {
+            let (_, name) = pair[0].split_once(" of ").unwrap();
+            assert_eq!(
+                pair,
+                [
+                    format!("EtcdLeaveCluster of {name}"),
+                    format!("Reset of {name}")
+                ],
+                "{calls:?}"
+            );
+            assert!(stage.voters.iter().any(|v| v == name), "{calls:?}");
+        }
+        stage
+            .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
+            .await;
+        // A fourth removal would leave two voters.
+        stage.delete(new[0]).await;
+        let message = stage.stands(new[0], "BelowDeclaredCount").await;
+        assert!(
+            message.contains("spec.controlPlane.count is 3"),
+            "{message}"
+        );
+        assert_eq!(stage.changing_calls().len(), calls.len() + forfeits(stage));
+    });
+}
+
+fn forfeits(stage: &ichor_test_env::Stage) -> usize {
+    stage.calls_of("EtcdForfeitLeadership").len()
+}
