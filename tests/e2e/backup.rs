@@ -14,7 +14,7 @@ use ichor_backup::layers::Identities;
 use ichor_backup::{layers, snapshot};
 use ichor_bed::backups::Backups;
 use ichor_test_env::backup::{plugin, yearly};
-use ichor_test_env::{Stage, on_stage};
+use ichor_test_env::{TestEnv, with_env};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
@@ -34,24 +34,24 @@ fn decrypt(backups: &Backups, key: &str) -> Vec<u8> {
     snapshot
 }
 
-async fn warnings(stage: &Stage, reason: &str) -> usize {
-    let events: Api<Event> = Api::all(stage.admin.clone());
+async fn warnings(env: &TestEnv, reason: &str) -> usize {
+    let events: Api<Event> = Api::all(env.admin.clone());
     let selector = ListParams::default().fields(&format!("type=Warning,reason={reason}"));
     events.list(&selector).await.unwrap().items.len()
 }
 
 #[test]
 fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
-        let changes = warnings(stage, "BackupDestinationChanged").await;
-        let backups = Backups::enable(stage.bed).await.unwrap();
+    with_env(&beds::SHARED_ETCD, async |env| {
+        let changes = warnings(env, "BackupDestinationChanged").await;
+        let backups = Backups::enable(env.bed).await.unwrap();
         backups
             .patch(json!({"schedule": yearly(), "keep": 1}))
             .await
             .unwrap();
-        stage.until_cluster(BACKED_UP, True, "Verified").await;
-        assert!(warnings(stage, "BackupDestinationChanged").await > changes);
-        let scheduled = stage.cluster().await.last_backup().unwrap().clone();
+        env.until_cluster(BACKED_UP, True, "Verified").await;
+        assert!(warnings(env, "BackupDestinationChanged").await > changes);
+        let scheduled = env.cluster().await.last_backup().unwrap().clone();
         assert_eq!(scheduled.trigger, BackupTrigger::Scheduled);
 
         // From talos-backup, from another cluster with the same name, and from a later release.
@@ -80,12 +80,11 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
 
         let marker = b"written just before the backup";
         let put = json!({"key": BASE64_STANDARD.encode("/backup"), "value": BASE64_STANDARD.encode(marker)});
-        stage
-            .machine_of(&stage.voters[0])
+        env.machine_of(&env.voters[0])
             .etcd_kv("put", put)
             .await
             .unwrap();
-        let created = plugin(stage, "--context editor backup create -w", 0).await;
+        let created = plugin(env, "--context editor backup create -w", 0).await;
         let key = created["backup"]["key"].as_str().unwrap();
         let database = decrypt(&backups, key);
         assert!(database.windows(marker.len()).any(|bytes| bytes == marker));
@@ -96,19 +95,18 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
 
         expected.extend([key.to_owned(), format!("{key}.json")]);
         assert_eq!(backups.s3.keys(), expected);
-        let listed = plugin(stage, "--context viewer backup list", 0).await;
+        let listed = plugin(env, "--context viewer backup list", 0).await;
         assert_eq!(
             listed["backups"],
             json!([created["backup"], own, scheduled])
         );
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        stage
-            .kubectl(&[
-                "delete",
-                "top",
-                created["operation"]["name"].as_str().unwrap(),
-            ])
-            .await;
+        assert_eq!(env.changing_calls(), [""; 0]);
+        env.kubectl(&[
+            "delete",
+            "top",
+            created["operation"]["name"].as_str().unwrap(),
+        ])
+        .await;
         backups.disable().await.unwrap();
     });
 }

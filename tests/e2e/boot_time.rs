@@ -3,14 +3,14 @@
 use ichor_api::operation::OperationPhase;
 use ichor_test_env::boot_time::{having, receivers, stage_argument, until_reverted};
 use ichor_test_env::patches::{delete, until, until_unpatched};
-use ichor_test_env::{SOON, Stage, on_stage};
+use ichor_test_env::{SOON, TestEnv, with_env};
 
 use crate::beds;
 
-async fn kubectl(stage: &Stage, line: &str) -> String {
+async fn kubectl(env: &TestEnv, line: &str) -> String {
     let args: Vec<_> = line.split(' ').collect();
-    let Ok(ran) = tokio::time::timeout(SOON * 2, stage.kubectl(&args)).await else {
-        panic!("kubectl {line} did not finish\n{}", stage.picture().await);
+    let Ok(ran) = tokio::time::timeout(SOON * 2, env.kubectl(&args)).await else {
+        panic!("kubectl {line} did not finish\n{}", env.picture().await);
     };
     assert_eq!(ran.code, 0, "{line}: {ran:?}");
     ran.stdout
@@ -18,62 +18,61 @@ async fn kubectl(stage: &Stage, line: &str) -> String {
 
 #[test]
 fn a_value_that_breaks_etcd_reaches_one_control_plane_and_is_reverted() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
+    with_env(&beds::SHARED_ETCD, async |env| {
         // Valid by itself, but etcd exits because its election timeout is shorter.
-        stage_argument(stage, "heartbeat-interval: 5000").await;
-        let staged = having(stage, "heartbeat");
+        stage_argument(env, "heartbeat-interval: 5000").await;
+        let staged = having(env, "heartbeat");
         assert_eq!(staged.len(), 1, "{staged:?}");
         let canary = staged[0];
-        let mut order = stage.voters.clone();
+        let mut order = env.voters.clone();
         order.sort_by_key(|name| name != canary);
-        let created = kubectl(stage, &format!("ichor reboot {} -o name", order.join(" "))).await;
+        let created = kubectl(env, &format!("ichor reboot {} -o name", order.join(" "))).await;
         let (_, operation) = created.trim().split_once('/').unwrap();
 
-        until_reverted(stage, canary).await;
-        let message = until(stage, "etcd", "Refused").await;
+        until_reverted(env, canary).await;
+        let message = until(env, "etcd", "Refused").await;
         assert!(
             message.contains(canary) && message.contains("heartbeat-interval"),
             "{message}"
         );
-        let history = &stage.history.operations;
+        let history = &env.history.operations;
         history
-            .until(stage, operation, "the rolling reboot to pause", |o| {
+            .until(env, operation, "the rolling reboot to pause", |o| {
                 (o.phase() == OperationPhase::Paused)
                     .then_some(())
                     .ok_or(format!("{:?}", o.status))
             })
             .await;
-        kubectl(stage, &format!("delete talosoperation {operation}")).await;
-        stage
-            .stays("the value is not retried", async || {
-                let staged = having(stage, "heartbeat");
-                staged.is_empty().then_some(()).ok_or(format!("{staged:?}"))
-            })
-            .await;
-        assert_eq!(receivers(stage, "ApplyConfiguration"), [canary; 2]);
-        assert_eq!(receivers(stage, "Reboot"), [canary; 2]);
-        let history = kubectl(stage, "ichor history").await;
+        kubectl(env, &format!("delete talosoperation {operation}")).await;
+        env.stays("the value is not retried", async || {
+            let staged = having(env, "heartbeat");
+            staged.is_empty().then_some(()).ok_or(format!("{staged:?}"))
+        })
+        .await;
+        assert_eq!(receivers(env, "ApplyConfiguration"), [canary; 2]);
+        assert_eq!(receivers(env, "Reboot"), [canary; 2]);
+        let history = kubectl(env, "ichor history").await;
         for (name, user) in [("revert-", "<automatic>"), (operation, "admin")] {
             let row = history.lines().find(|row| row.contains(name));
             assert!(row.is_some_and(|row| row.contains(user)), "{history}");
         }
-        let why = stage.kubectl(&["ichor", "why", canary]).await;
+        let why = env.kubectl(&["ichor", "why", canary]).await;
         assert!(
             why.stdout
                 .contains(&format!("kubectl ichor resume {canary}")),
             "{why:?}"
         );
 
-        kubectl(stage, &format!("ichor resume {canary}")).await;
-        until(stage, "etcd", "RebootPending").await;
-        assert_eq!(having(stage, "heartbeat").len(), 1);
+        kubectl(env, &format!("ichor resume {canary}")).await;
+        until(env, "etcd", "RebootPending").await;
+        assert_eq!(having(env, "heartbeat").len(), 1);
         // Canceling a staged change needs no reboot.
-        delete(stage, "etcd").await;
-        until_unpatched(stage).await;
+        delete(env, "etcd").await;
+        until_unpatched(env).await;
         assert_eq!(
             (
-                having(stage, "heartbeat").len(),
-                receivers(stage, "Reboot").len()
+                having(env, "heartbeat").len(),
+                receivers(env, "Reboot").len()
             ),
             (0, 2)
         );

@@ -20,7 +20,7 @@ use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::{
     LOCK, create, kubectl, object, patch, until_phase, until_reconciled, until_unpatched,
 };
-use ichor_test_env::{on_stage, patches};
+use ichor_test_env::{patches, with_env};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
             .map(|entry| entry.unwrap().path())
             .collect::<Vec<_>>()
     };
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         for release in directory(&ichor_test_env::compatibility::fixture::releases())
             .iter()
             .filter(|path| path.is_dir())
@@ -54,9 +54,9 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
                              "names": {"kind": format!("Old{kind}"), "plural": plural}},
                 })
             });
-            create(stage, &crds.collect::<Vec<_>>(), &[]).await;
+            create(env, &crds.collect::<Vec<_>>(), &[]).await;
             kubectl(
-                stage,
+                env,
                 &[
                     "wait",
                     "crd",
@@ -92,34 +92,32 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
                 }
             }
             assert!(!objects.is_empty());
-            create(stage, &objects, &["--dry-run=server"]).await;
+            create(env, &objects, &["--dry-run=server"]).await;
         }
     });
 }
 
 /// The old agent sent the etcd leave, and stopped with the lock held before it recorded the result.
 fn finishes_a_removal(release: &str) {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        let [a, old, c] = &stage.voters;
-        stage.join_spare().await;
-        stage.stop_at("leave-after-call", old).await;
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        let [a, old, c] = &env.voters;
+        env.join_spare().await;
+        env.stop_at("leave-after-call", old).await;
         load(
-            stage,
+            env,
             release,
             "removal",
             &[("TalosCluster", CLUSTER), ("TalosMachine", old), LOCK],
         )
         .await;
-        assert!(stage.lock_holder().await.is_some());
+        assert!(env.lock_holder().await.is_some());
 
-        upgrade(stage).await;
-        stage.gone(old).await;
-        stage.until_voters(&[a, c, &stage.spare]).await;
-        stage
-            .until_stage(old, ichor_talos::Stage::Maintenance)
-            .await;
-        stage.until_unlocked().await;
-        let mut calls = stage.changing_calls();
+        upgrade(env).await;
+        env.gone(old).await;
+        env.until_voters(&[a, c, &env.spare]).await;
+        env.until_stage(old, ichor_talos::Stage::Maintenance).await;
+        env.until_unlocked().await;
+        let mut calls = env.changing_calls();
         calls.retain(|call| !call.starts_with("EtcdForfeitLeadership"));
         assert_eq!(
             calls,
@@ -143,38 +141,36 @@ fn a_removal_of_b68d1e0_finishes() {
 
 #[test]
 fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        stage.blocked_pod("worker-2").await;
-        stage
-            .patch("worker-2", json!({"spec": {"drain": {"timeout": 1}}}))
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        env.blocked_pod("worker-2").await;
+        env.patch("worker-2", json!({"spec": {"drain": {"timeout": 1}}}))
             .await;
         let reboot = json!({"reboot": {"target": {"machines": ["worker-1", "worker-2"]}}});
-        create(stage, &[object("TalosOperation", "rolling", reboot)], &[]).await;
-        until_phase(stage, "rolling", OperationPhase::Paused).await;
-        stage.until_unlocked().await;
+        create(env, &[object("TalosOperation", "rolling", reboot)], &[]).await;
+        until_phase(env, "rolling", OperationPhase::Paused).await;
+        env.until_unlocked().await;
         load(
-            stage,
+            env,
             "b68d1e0",
             "paused-reboot",
             &[("TalosOperation", "rolling"), LOCK],
         )
         .await;
-        stage.free("worker-2").await;
+        env.free("worker-2").await;
 
-        upgrade(stage).await;
-        stage
-            .patch("worker-2", json!({"spec": {"drain": null}}))
+        upgrade(env).await;
+        env.patch("worker-2", json!({"spec": {"drain": null}}))
             .await;
-        stage.observed_after(Timestamp::now()).await;
-        until_phase(stage, "rolling", OperationPhase::Paused).await;
-        assert_eq!(stage.changing_calls(), ["Reboot of worker-1"]);
-        kubectl(stage, &["ichor", "resume", "rolling"]).await;
-        until_phase(stage, "rolling", OperationPhase::Complete).await;
+        env.observed_after(Timestamp::now()).await;
+        until_phase(env, "rolling", OperationPhase::Paused).await;
+        assert_eq!(env.changing_calls(), ["Reboot of worker-1"]);
+        kubectl(env, &["ichor", "resume", "rolling"]).await;
+        until_phase(env, "rolling", OperationPhase::Complete).await;
         assert_eq!(
-            stage.changing_calls(),
+            env.changing_calls(),
             ["Reboot of worker-1", "Reboot of worker-2"]
         );
-        stage.until_cordoned("worker-2", false).await;
+        env.until_cordoned("worker-2", false).await;
 
         // Released reasons that `ichor-api` does not declare.
         for reason in ["Sent", "Complete"] {
@@ -185,37 +181,34 @@ fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
                     .then_some(())
                     .ok_or(format!("{:?}", o.status))
             };
-            stage
-                .history
+            env.history
                 .operations
-                .ever(stage, "rolling", reason, reported)
+                .ever(env, "rolling", reason, reported)
                 .await;
         }
-        for (name, reason) in [("worker-2", "Node"), (stage.voters[0].as_str(), "Member")] {
-            stage
-                .until_condition(name, JOINED, ConditionStatus::True, reason)
+        for (name, reason) in [("worker-2", "Node"), (env.voters[0].as_str(), "Member")] {
+            env.until_condition(name, JOINED, ConditionStatus::True, reason)
                 .await;
         }
     });
 }
 
 /// By default, the agent waits for minutes before it reverts the last patches of a cluster.
-async fn delete_patches(stage: &ichor_test_env::Stage, [first, second]: [&str; 2]) {
-    stage
-        .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
+async fn delete_patches(env: &ichor_test_env::TestEnv, [first, second]: [&str; 2]) {
+    env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
         .await;
-    kubectl(stage, &["delete", "tcp", first, second]).await;
+    kubectl(env, &["delete", "tcp", first, second]).await;
 }
 
 #[test]
 fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let service = |key: &str| {
             format!(
                 "---\napiVersion: v1alpha1\nkind: ExtensionServiceConfig\nname: vpn\nenvironment: [KEY={MARK}-{key}]\n"
             )
         };
-        let node = stage.machine_of("worker-1");
+        let node = env.machine_of("worker-1");
         let original = node.config();
         // The fixture's machine had no such list.
         let own = original.replace("    certSANs: []\n", "").replacen(
@@ -232,7 +225,7 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
         let from = json!({"target": {"machines": ["worker-1"]}, "patchFrom": {"secretKeyRef": {"name": "vpn", "key": "patch"}}});
         let tuning = "machine:\n  sysctls: {vm.swappiness: \"10\", fs.file-max: \"500000\"}\n  certSANs: [node.example]\n";
         create(
-            stage,
+            env,
             &[
                 secret,
                 object("TalosConfigPatch", "vpn", from),
@@ -241,16 +234,16 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
             &[],
         )
         .await;
-        patches::until(stage, "vpn", "Applied").await;
-        patches::until(stage, "tuning", "Applied").await;
-        stage.until_unlocked().await;
+        patches::until(env, "vpn", "Applied").await;
+        patches::until(env, "tuning", "Applied").await;
+        env.until_unlocked().await;
         let objects = [
             ("Secret", "ichor-records"),
             ("TalosConfigPatch", "tuning"),
             ("TalosConfigPatch", "vpn"),
             ("TalosMachine", "worker-1"),
         ];
-        load(stage, "b68d1e0", "configuration", &objects).await;
+        load(env, "b68d1e0", "configuration", &objects).await;
         // That release replaced a document from a Secret as a whole.
         let released = own
             .replace(&service("own"), &service("patched"))
@@ -259,12 +252,11 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
         node.reconfigure(released, ApplyMode::Now);
         // The fixture's ciphertext is now the only copy of the machine's own value.
         assert!(!node.config().contains(&format!("{MARK}-own")));
-        let calls = stage.changing_calls();
+        let calls = env.changing_calls();
 
-        upgrade(stage).await;
-        until_reconciled(stage, "worker-1").await;
-        stage
-            .until_condition("worker-1", CONFIG_APPLIED, ConditionStatus::True, "Applied")
+        upgrade(env).await;
+        until_reconciled(env, "worker-1").await;
+        env.until_condition("worker-1", CONFIG_APPLIED, ConditionStatus::True, "Applied")
             .await;
         let is_migrated = |m: &TalosMachine| {
             let entries = ichor_machine_config::on_record(m);
@@ -274,19 +266,17 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
                     .all(|own| own.version.is_some() && !own.is_open());
             is_done.then_some(()).ok_or(format!("{entries:?}"))
         };
-        stage
-            .until_machine("worker-1", "have a migrated record", is_migrated)
+        env.until_machine("worker-1", "have a migrated record", is_migrated)
             .await;
-        stage
-            .stays("nothing is sent", async || {
-                let now = stage.changing_calls();
-                (now == calls).then_some(()).ok_or(format!("{now:?}"))
-            })
-            .await;
-        patches::until(stage, "vpn", "Applied").await;
-        patches::until(stage, "tuning", "Applied").await;
-        delete_patches(stage, ["tuning", "vpn"]).await;
-        until_unpatched(stage, "worker-1").await;
+        env.stays("nothing is sent", async || {
+            let now = env.changing_calls();
+            (now == calls).then_some(()).ok_or(format!("{now:?}"))
+        })
+        .await;
+        patches::until(env, "vpn", "Applied").await;
+        patches::until(env, "tuning", "Applied").await;
+        delete_patches(env, ["tuning", "vpn"]).await;
+        until_unpatched(env, "worker-1").await;
         let parsed = |text: &str| serde_saphyr::from_multiple::<Value>(text).unwrap();
         assert_eq!(parsed(&node.config()), parsed(&own));
         node.reconfigure(original, ApplyMode::Now);
@@ -295,9 +285,9 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
 
 #[test]
 fn requests_that_either_release_declined_stay_inactive() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         // Admission needs a running agent, which must not start the operations.
-        let faults = stage.bed.proxy().faults();
+        let faults = env.bed.proxy().faults();
         let unavailable = Fault::Status {
             code: 503,
             after: false,
@@ -314,12 +304,12 @@ fn requests_that_either_release_declined_stay_inactive() {
                 json!({"node": {"machineRef": {"name": "worker-1"}, "action": action}}),
             )
         });
-        create(stage, &operations, &[]).await;
-        load(stage, "b68d1e0", "declined", &[("TalosOperation", "reset")]).await;
+        create(env, &operations, &[]).await;
+        load(env, "b68d1e0", "declined", &[("TalosOperation", "reset")]).await;
         let text = "machine:\n  sysctls:\n    fs.file-max: \"1000\"\n";
-        create(stage, &[patch("dormant", "worker-1", text)], &[]).await;
+        create(env, &[patch("dormant", "worker-1", text)], &[]).await;
         load(
-            stage,
+            env,
             "2bda4db",
             "declined",
             &[
@@ -330,12 +320,12 @@ fn requests_that_either_release_declined_stay_inactive() {
         .await;
         faults.clear();
 
-        upgrade(stage).await;
-        until_phase(stage, "shutdown", OperationPhase::Failed).await;
-        until_phase(stage, "reset", OperationPhase::Failed).await;
+        upgrade(env).await;
+        until_phase(env, "shutdown", OperationPhase::Failed).await;
+        until_phase(env, "reset", OperationPhase::Failed).await;
         // A later patch for the same machine proves that the rollout has run.
         create(
-            stage,
+            env,
             &[patch(
                 "later",
                 "worker-1",
@@ -344,28 +334,23 @@ fn requests_that_either_release_declined_stay_inactive() {
             &[],
         )
         .await;
-        patches::until(stage, "later", "Applied").await;
-        assert!(
-            !stage
-                .machine_of("worker-1")
-                .config()
-                .contains("fs.file-max")
-        );
-        patches::until(stage, "dormant", "NotActedOn").await;
-        assert_eq!(stage.changing_calls(), ["ApplyConfiguration of worker-1"]);
-        delete_patches(stage, ["dormant", "later"]).await;
-        until_unpatched(stage, "worker-1").await;
+        patches::until(env, "later", "Applied").await;
+        assert!(!env.machine_of("worker-1").config().contains("fs.file-max"));
+        patches::until(env, "dormant", "NotActedOn").await;
+        assert_eq!(env.changing_calls(), ["ApplyConfiguration of worker-1"]);
+        delete_patches(env, ["dormant", "later"]).await;
+        until_unpatched(env, "worker-1").await;
     });
 }
 
 #[test]
 fn a_cluster_with_a_text_alarm_of_2bda4db_is_read_and_updated() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let path = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/etcd/properties/alarms/items";
         let set_schema = async |schema: &Value| {
             let patch = json!([{"op": "replace", "path": path, "value": schema}]).to_string();
             kubectl(
-                stage,
+                env,
                 &[
                     "patch",
                     "crd",
@@ -378,14 +363,14 @@ fn a_cluster_with_a_text_alarm_of_2bda4db_is_read_and_updated() {
             .await;
         };
         set_schema(&json!({"type": "string"})).await;
-        load(stage, "2bda4db", "alarm", &[("TalosCluster", CLUSTER)]).await;
+        load(env, "2bda4db", "alarm", &[("TalosCluster", CLUSTER)]).await;
         let current = json!(<ichor_api::TalosCluster as kube::CustomResourceExt>::crd());
         set_schema(current.pointer(path).unwrap()).await;
 
-        let ran = stage.kubectl(&["ichor", "status", "-o", "wide"]).await;
+        let ran = env.kubectl(&["ichor", "status", "-o", "wide"]).await;
         assert!(ran.stdout.contains("NOSPACE"), "{ran:?}");
-        upgrade(stage).await;
-        let status = stage.observed_after(Timestamp::now()).await;
+        upgrade(env).await;
+        let status = env.observed_after(Timestamp::now()).await;
         assert_eq!(status.etcd.unwrap().alarms, []);
     });
 }

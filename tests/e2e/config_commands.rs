@@ -4,7 +4,7 @@ use ichor_bed::bed::objects::{NAMESPACE, TALOSCONFIG};
 use ichor_bed::secrets::MARK;
 use ichor_talos::ApplyMode;
 use ichor_test_env::patches::{delete, until, until_unpatched};
-use ichor_test_env::{SOON, on_stage};
+use ichor_test_env::{SOON, with_env};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -22,24 +22,23 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[test]
 fn an_imported_talconfig_is_adopted_without_changing_a_machine() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
-        let talosconfig = ByteString(utf16(&stage.bed.sim().talosconfig().unwrap()));
-        let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    with_env(&beds::SHARED_ETCD, async |env| {
+        let talosconfig = ByteString(utf16(&env.bed.sim().talosconfig().unwrap()));
+        let secrets: Api<Secret> = Api::namespaced(env.admin.clone(), NAMESPACE);
         let data = Patch::Merge(json!({"data": {"talosconfig": talosconfig}}));
         secrets
             .patch(TALOSCONFIG, &PatchParams::default(), &data)
             .await
             .unwrap();
-        stage
-            .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
+        env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
             .await;
         // A new agent has no cached credentials.
-        let agents = stage.bed.agents().unwrap();
+        let agents = env.bed.agents().unwrap();
         agents.kill(None).await.unwrap();
         agents.start_again(None).await.unwrap();
         agents.wait_ready(1, SOON).await.unwrap();
 
-        let worker = stage.machine_of("worker-1");
+        let worker = env.machine_of("worker-1");
         let before = format!(
             "{}---\napiVersion: v1alpha1\nkind: LinkConfig\nname: eth7\nmtu: 9000\n\
              ---\napiVersion: v1alpha1\nkind: ExtensionServiceConfig\nname: vpn\nenvironment:\n  - KEY={MARK}\n",
@@ -47,12 +46,12 @@ fn an_imported_talconfig_is_adopted_without_changing_a_machine() {
         );
         worker.reconfigure(before.clone(), ApplyMode::Now);
         let write = |name: &str, text: &str| {
-            let path = stage.bed.state().join(name);
+            let path = env.bed.state().join(name);
             std::fs::write(&path, utf16(text)).unwrap();
             path.to_str().unwrap().to_owned()
         };
         let run = async |words: &[&str]| {
-            let ran = stage.kubectl(words).await;
+            let ran = env.kubectl(words).await;
             assert!(
                 ran.code == 0 && !format!("{ran:?}").contains(MARK),
                 "{words:?}: {ran:?}"
@@ -99,7 +98,7 @@ nodes:
             "node-worker-1-secret",
         ];
         for name in names {
-            until(stage, name, "Applied").await;
+            until(env, name, "Applied").await;
         }
         run(&["ichor", "config", "diff"]).await;
         assert!(
@@ -108,10 +107,10 @@ nodes:
                 .contains("worker-2")
         );
         for name in names {
-            delete(stage, name).await;
+            delete(env, name).await;
         }
-        until_unpatched(stage).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
+        until_unpatched(env).await;
+        assert_eq!(env.changing_calls(), [""; 0]);
         assert_eq!(worker.config(), before);
     });
 }

@@ -3,47 +3,46 @@
 mod base;
 
 use ichor_test_env::joining::{fingerprint, given, in_order, until_healthy};
-use ichor_test_env::on_stage;
+use ichor_test_env::with_env;
 
 use crate::beds;
 
 #[test]
 fn confirming_the_fingerprint_joins_a_fourth_control_plane() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        let shown = fingerprint(stage).await;
-        let asked = stage
-            .types(&format!("kubectl ichor approve {}", stage.spare), "y\n", "")
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        let shown = fingerprint(env).await;
+        let asked = env
+            .types(&format!("kubectl ichor approve {}", env.spare), "y\n", "")
             .await;
         assert_eq!(asked.code, 0, "{asked:?}");
         for part in [shown.as_str(), "/dev/sda"] {
             assert!(asked.stdout.contains(part), "{part}: {asked:?}");
         }
-        assert_eq!(stage.etcd_voters().await.len(), 4);
-        assert_eq!(given(stage), 1);
-        until_healthy(stage).await;
-        stage.until_unlocked().await;
+        assert_eq!(env.etcd_voters().await.len(), 4);
+        assert_eq!(given(env), 1);
+        until_healthy(env).await;
+        env.until_unlocked().await;
     });
 }
 
 #[test]
 fn one_command_replaces_a_running_control_plane() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        fingerprint(stage).await;
-        let (old, new) = (&stage.voters[1], &stage.spare);
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        fingerprint(env).await;
+        let (old, new) = (&env.voters[1], &env.spare);
         // An existing voter cannot be the replacement.
-        let with = format!("--with={}", stage.voters[0]);
+        let with = format!("--with={}", env.voters[0]);
         let refused = ["ichor", "replace", old, &with, "--yes"];
-        let refused = stage.kubectl(&refused).await;
+        let refused = env.kubectl(&refused).await;
         assert_eq!(refused.code, 3, "{refused:?}");
-        assert!(!stage.machine(old).await.is_being_deleted());
+        assert!(!env.machine(old).await.is_being_deleted());
 
         let line = format!("kubectl ichor replace {old} --with {new}");
-        let ran = stage.types(&line, &format!("{old}\ny\n"), "").await;
+        let ran = env.types(&line, &format!("{old}\ny\n"), "").await;
         assert_eq!(ran.code, 0, "{ran:?}");
-        stage
-            .until_voters(&[&stage.voters[0], new, &stage.voters[2]])
+        env.until_voters(&[&env.voters[0], new, &env.voters[2]])
             .await;
         let configured = format!("ApplyConfiguration of {new}");
-        in_order(stage, &configured, &format!("EtcdLeaveCluster of {old}"));
+        in_order(env, &configured, &format!("EtcdLeaveCluster of {old}"));
     });
 }

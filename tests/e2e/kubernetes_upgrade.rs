@@ -22,8 +22,8 @@ fn each_step_once() -> Vec<&'static str> {
 
 #[test]
 fn checks_and_pulls_come_first_and_then_every_component_in_order() {
-    on_old_version(&beds::SHARED_ETCD, async |stage| {
-        let [first, .., worker] = MACHINES.map(|name| stage.machine_of(name));
+    on_old_version(&beds::SHARED_ETCD, async |env| {
+        let [first, .., worker] = MACHINES.map(|name| env.machine_of(name));
         edit(
             worker,
             "ghcr.io/siderolabs/kubelet:v1.36.3",
@@ -34,7 +34,7 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
             "---\napiVersion: v1alpha1\nkind: KubeInlineManifestConfig\nname: inline\nmanifest: '{inline}'\n"
         );
         first.reconfigure(first.config() + &inline, ApplyMode::Now);
-        let before = MACHINES.map(|name| stage.machine_of(name).config());
+        let before = MACHINES.map(|name| env.machine_of(name).config());
         let coredns = json!({
             "metadata": {"name": "coredns"},
             "spec": {"selector": {"matchLabels": {"k8s-app": "coredns"}}, "template": {
@@ -43,7 +43,7 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
             }},
         });
         let deployments = Api::<k8s_openapi::api::apps::v1::Deployment>::namespaced(
-            stage.admin.clone(),
+            env.admin.clone(),
             "kube-system",
         );
         deployments
@@ -62,23 +62,22 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
             "label role cilium helm.toolkit.fluxcd.io/name=cilium",
             "create configmap talos-bootstrap-manifests-inventory --from-literal=kube-system_flannel__ConfigMap= --from-literal=kube-system_cilium_rbac.authorization.k8s.io_Role=",
         ] {
-            system(stage, line).await;
+            system(env, line).await;
         }
         let foreign = "get configmap coredns inline flannel -o yaml";
-        let untouched = system(stage, foreign).await;
+        let untouched = system(env, foreign).await;
 
         edit(
             worker,
             "-fat\n",
             "-fat\nextraArgs: {feature-gates: SidecarContainers=true, containerd: /run/socket}\n",
         );
-        stage
-            .bed
+        env.bed
             .sim()
             .registry()
             .set_fault("v1.37.0-fat", Some(ImageFault::Missing));
-        request(stage, "minor", NEW).await;
-        let message = until_reason(stage, "minor", "RemovedFeatureInUse")
+        request(env, "minor", NEW).await;
+        let message = until_reason(env, "minor", "RemovedFeatureInUse")
             .await
             .status
             .unwrap()
@@ -87,27 +86,27 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
             assert!(message.contains(name), "{message}");
         }
         worker.reconfigure(before[4].clone(), ApplyMode::Now);
-        let blocked = until_reason(stage, "minor", "ImageUnavailable").await;
+        let blocked = until_reason(env, "minor", "ImageUnavailable").await;
         assert_eq!(blocked.kubernetes_step(), KubernetesStep::Preflight);
-        assert!(stage.changing_calls().is_empty());
+        assert!(env.changing_calls().is_empty());
 
-        stage.bed.sim().registry().set_fault("v1.37.0-fat", None);
+        env.bed.sim().registry().set_fault("v1.37.0-fat", None);
         for step in [
             KubernetesStep::Controllers,
             KubernetesStep::Kubelet,
             KubernetesStep::Manifests,
         ] {
-            until(stage, "minor", "the next step", |o| {
+            until(env, "minor", "the next step", |o| {
                 o.kubernetes_step() >= step
             })
             .await;
         }
-        assert!(until_complete(stage, "minor").await.is_empty());
-        assert_eq!(configured(stage), each_step_once());
-        assert_eq!(stage.changing_calls().len(), each_step_once().len());
+        assert!(until_complete(env, "minor").await.is_empty());
+        assert_eq!(configured(env), each_step_once());
+        assert_eq!(env.changing_calls().len(), each_step_once().len());
         for (name, before) in MACHINES.into_iter().zip(before) {
-            assert_eq!(stage.machine_of(name).config(), before.replace(OLD, NEW));
-            let node = stage.nodes().get(name).await.unwrap();
+            assert_eq!(env.machine_of(name).config(), before.replace(OLD, NEW));
+            let node = env.nodes().get(name).await.unwrap();
             assert_eq!(node.status.unwrap().node_info.unwrap().kubelet_version, NEW);
         }
         assert!(
@@ -117,7 +116,7 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
                 .any(|image| image.ends_with("kube-proxy:v1.37.0"))
         );
 
-        let images = system(stage, "get deploy/coredns ds/kube-proxy -o jsonpath={.items[*].spec.template.spec.containers[0].image}").await;
+        let images = system(env, "get deploy/coredns ds/kube-proxy -o jsonpath={.items[*].spec.template.spec.containers[0].image}").await;
         assert_eq!(
             images,
             "registry.example/coredns:v1.14.2 registry.k8s.io/kube-proxy:v1.37.0"
@@ -135,8 +134,8 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
                 .any(|f| f.manager.as_deref() == Some("talos")
                     && f.operation.as_deref() == Some("Apply"))
         );
-        assert_eq!(system(stage, foreign).await, untouched);
-        let ended = until(stage, "minor", "the report", |o| {
+        assert_eq!(system(env, foreign).await, untouched);
+        let ended = until(env, "minor", "the report", |o| {
             o.phase() == OperationPhase::Complete
         })
         .await;

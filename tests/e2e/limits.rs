@@ -3,7 +3,7 @@
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_machine_config::patch_text::limits::Limit;
 use ichor_test_env::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
-use ichor_test_env::{SOON, Stage, denied, on_stage};
+use ichor_test_env::{SOON, TestEnv, denied, with_env};
 use kube::api::PostParams;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
@@ -109,10 +109,10 @@ fn oversized() -> Vec<(&'static str, String, Limit)> {
 }
 
 /// Makes the agent's allocations fail beyond the limit. Returns its process ID.
-async fn cap_memory(stage: &Stage) -> i32 {
-    let pid = stage
+async fn cap_memory(env: &TestEnv) -> i32 {
+    let pid = env
         .wait("the agent's process", async || {
-            let agents = stage.bed.agents().unwrap().status().await;
+            let agents = env.bed.agents().unwrap().status().await;
             agents
                 .iter()
                 .find_map(|agent| agent.pid)
@@ -141,15 +141,14 @@ fn assert_peak_memory(pid: i32) {
 
 #[test]
 fn the_agent_survives_oversized_patches_within_its_memory_limit() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
-        let (inputs, agents) = (oversized(), stage.bed.agents().unwrap());
-        stage
-            .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
+    with_env(&beds::SHARED_ETCD, async |env| {
+        let (inputs, agents) = (oversized(), env.bed.agents().unwrap());
+        env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
             .await;
-        let pid = cap_memory(stage).await;
+        let pid = cap_memory(env).await;
         for (name, text, limit) in &inputs {
             let refusal = denied(
-                patches(stage)
+                patches(env)
                     .create(&PostParams::default(), &patch(name, "worker", text))
                     .await,
             );
@@ -160,32 +159,32 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
         // While no agent runs, an administrator's patches are stored unchecked.
         agents.kill(None).await.unwrap();
         for (name, text, _) in &inputs {
-            apply(stage, &patch(name, "worker", text)).await;
+            apply(env, &patch(name, "worker", text)).await;
             apply(
-                stage,
-                &from_secret(stage, &format!("secret-{name}"), text).await,
+                env,
+                &from_secret(env, &format!("secret-{name}"), text).await,
             )
             .await;
         }
         agents.start_again(None).await.unwrap();
-        let pid = cap_memory(stage).await;
+        let pid = cap_memory(env).await;
         agents.wait_ready(1, SOON).await.unwrap();
         for (name, _, limit) in &inputs {
-            let stored = until(stage, name, "Unusable").await;
+            let stored = until(env, name, "Unusable").await;
             assert!(stored.contains(&limit.to_string()), "{name}: {stored}");
-            let secret = until(stage, &format!("secret-{name}"), "Unusable").await;
+            let secret = until(env, &format!("secret-{name}"), "Unusable").await;
             assert!(secret.contains(&limit.to_string()), "{name}: {secret}");
         }
 
         let largest = format!("{UDEV}[{}]", "x,".repeat(49_000));
-        apply(stage, &patch("largest", "worker", &largest)).await;
-        until(stage, "largest", "Applied").await;
+        apply(env, &patch("largest", "worker", &largest)).await;
+        until(env, "largest", "Applied").await;
         for (name, ..) in &inputs {
-            delete(stage, name).await;
-            delete(stage, &format!("secret-{name}")).await;
+            delete(env, name).await;
+            delete(env, &format!("secret-{name}")).await;
         }
-        delete(stage, "largest").await;
-        until_unpatched(stage).await;
+        delete(env, "largest").await;
+        until_unpatched(env).await;
         assert_peak_memory(pid);
         let status = agents.status().await;
         assert!(status.iter().all(|agent| agent.crashes == 0), "{status:?}");
@@ -194,20 +193,19 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
 
 #[test]
 fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
-        let file = stage.bed.state().join("import.yaml");
+    with_env(&beds::SHARED_ETCD, async |env| {
+        let file = env.bed.state().join("import.yaml");
         let import = async |text: &str| {
             std::fs::write(&file, text).unwrap();
-            stage
-                .kubectl(&[
-                    "ichor",
-                    "config",
-                    "import",
-                    file.to_str().unwrap(),
-                    "--of=demo",
-                    "--output=json",
-                ])
-                .await
+            env.kubectl(&[
+                "ichor",
+                "config",
+                "import",
+                file.to_str().unwrap(),
+                "--of=demo",
+                "--output=json",
+            ])
+            .await
         };
         for (name, text, limit) in oversized() {
             let ran = import(&text).await;

@@ -1,10 +1,6 @@
 //! End-to-end tests: a real API server, the agent, the plugin and simulated machines.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
-#![allow(
-    clippy::duplicate_mod,
-    reason = "the same cases run for Argo CD and Flux"
-)]
 
 mod backup;
 mod bed_playground;
@@ -21,8 +17,7 @@ mod joining;
 mod kubernetes_upgrade;
 mod limits;
 mod manual;
-mod override_argocd;
-mod override_flux;
+mod override_gate;
 mod override_trail;
 mod permissions;
 mod reboot;

@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
 
 use self::table::{Needs, table};
-use ichor_test_env::{Stage, on_stage};
+use ichor_test_env::{TestEnv, with_env};
 
 const WRITER: &str = "writer";
 const HOLDER: &str = "writer-with-override";
@@ -26,7 +26,7 @@ const RECIPIENT: &str = "age14fls2wdatzdjc5r4yg4rhp4czeqk9czws42r26ezzgqgelq20vz
 
 /// Sends a request as `user`, or as the administrator. Returns the message of a refusal.
 async fn send(
-    stage: &Stage,
+    env: &TestEnv,
     user: Option<&str>,
     method: Method,
     path: &str,
@@ -43,15 +43,11 @@ async fn send(
     }
     let request = request.header("Content-Type", media);
     let request = request.body(body.to_string().into_bytes()).unwrap();
-    stage
-        .admin
-        .request(request)
-        .await
-        .map_err(|e| e.to_string())
+    env.admin.request(request).await.map_err(|e| e.to_string())
 }
 
 /// Lets all `USERS` write Ichor's resources, and gives three of them one more permission.
-async fn grant(stage: &Stage) {
+async fn grant(env: &TestEnv) {
     let resources = [
         "talosclusters",
         "talosconfigpatches",
@@ -73,7 +69,7 @@ async fn grant(stage: &Stage) {
         let binding = json!({"metadata": {"name": name}, "roleRef": {"kind": "Role", "name": name}, "subjects": subjects.collect::<Vec<_>>()});
         for (plural, object) in [("roles", role), ("rolebindings", binding)] {
             let created = send(
-                stage,
+                env,
                 None,
                 Method::POST,
                 &format!("{RBAC}/{plural}"),
@@ -90,13 +86,13 @@ async fn grant(stage: &Stage) {
         }
     }
     let cluster = format!("{OBJECTS}/talosclusters/demo");
-    let is_bound = async || send(stage, Some(WRITER), Method::GET, &cluster, &Value::Null).await;
-    stage.wait("the bindings to take effect", is_bound).await;
+    let is_bound = async || send(env, Some(WRITER), Method::GET, &cluster, &Value::Null).await;
+    env.wait("the bindings to take effect", is_bound).await;
 }
 
-async fn revoke(stage: &Stage) {
+async fn revoke(env: &TestEnv) {
     let binding = format!("{RBAC}/rolebindings/{WRITER}");
-    send(stage, None, Method::DELETE, &binding, &json!({}))
+    send(env, None, Method::DELETE, &binding, &json!({}))
         .await
         .unwrap();
 }
@@ -135,7 +131,7 @@ fn merge(target: &mut Value, patch: &Value) {
 
 /// Sets a field in a dry run: on the existing TalosCluster, or on a new object of another kind.
 async fn try_to_set(
-    stage: &Stage,
+    env: &TestEnv,
     user: &str,
     kind: &str,
     patches: [Value; 2],
@@ -153,23 +149,17 @@ async fn try_to_set(
         merge(&mut body, patch);
     }
     let path = format!("{OBJECTS}/{path}?dryRun=All&fieldValidation=Strict");
-    send(stage, Some(user), method, &path, &body).await
+    send(env, Some(user), method, &path, &body).await
 }
 
 #[test]
 fn admission_decides_as_the_table_says() {
-    on_stage(&crate::beds::SEPARATE_ETCD, async |stage| {
-        grant(stage).await;
+    with_env(&crate::beds::SEPARATE_ETCD, async |env| {
+        grant(env).await;
         let clusters = format!("{OBJECTS}/talosclusters");
-        send(
-            stage,
-            None,
-            Method::POST,
-            &clusters,
-            &object("TalosCluster"),
-        )
-        .await
-        .unwrap();
+        send(env, None, Method::POST, &clusters, &object("TalosCluster"))
+            .await
+            .unwrap();
         let certificate = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
         let mut wrong = Vec::new();
         for (kind, entries) in table() {
@@ -192,7 +182,7 @@ fn admission_decides_as_the_table_says() {
                 let with = json!({"spec": entry.with.clone().unwrap_or(json!({}))});
                 for user in users {
                     let result =
-                        try_to_set(stage, user, &kind, [with.clone(), entry.patch(&value)]).await;
+                        try_to_set(env, user, &kind, [with.clone(), entry.patch(&value)]).await;
                     let refusal = result.err();
                     let is_right = match &refusal {
                         None => allowed.contains(user),
@@ -209,27 +199,27 @@ fn admission_decides_as_the_table_says() {
         }
         let powers = format!("{clusters}/powers");
         let consent = json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}});
-        send(stage, None, Method::PATCH, &powers, &consent)
+        send(env, None, Method::PATCH, &powers, &consent)
             .await
             .unwrap();
-        send(stage, None, Method::DELETE, &powers, &json!({}))
+        send(env, None, Method::DELETE, &powers, &json!({}))
             .await
             .unwrap();
-        let is_gone = async || match stage.clusters().get_opt("powers").await.unwrap() {
+        let is_gone = async || match env.clusters().get_opt("powers").await.unwrap() {
             Some(_) => Err("it still exists".to_owned()),
             None => Ok(()),
         };
-        stage.wait("the TalosCluster to be deleted", is_gone).await;
-        revoke(stage).await;
+        env.wait("the TalosCluster to be deleted", is_gone).await;
+        revoke(env).await;
         assert!(wrong.is_empty(), "{wrong:#?}");
     });
 }
 
 /// Waits until `status.audit` and an Event attribute `action` to `user`, and returns the detail.
-async fn audited(stage: &Stage, action: AuditAction, user: &str) -> String {
-    let events: Api<Event> = Api::namespaced(stage.admin.clone(), "default");
+async fn audited(env: &TestEnv, action: AuditAction, user: &str) -> String {
+    let events: Api<Event> = Api::namespaced(env.admin.clone(), "default");
     let find = async || {
-        let mut records = stage.cluster().await.status.unwrap().audit.into_iter();
+        let mut records = env.cluster().await.status.unwrap().audit.into_iter();
         let record = records.rfind(|record| record.action == action && record.user == user);
         let record = record.ok_or("no record")?;
         let selector = ListParams::default().fields("reason=Audit");
@@ -240,21 +230,21 @@ async fn audited(stage: &Stage, action: AuditAction, user: &str) -> String {
             .then_some(record.detail)
             .ok_or("no Event".to_owned())
     };
-    stage.wait(action.phrase(), find).await
+    env.wait(action.phrase(), find).await
 }
 
-async fn backups_cannot_be_redirected_without_override(stage: &Stage, backups: &Backups) {
+async fn backups_cannot_be_redirected_without_override(env: &TestEnv, backups: &Backups) {
     let cluster = format!("{OBJECTS}/talosclusters/demo");
     let set = async |user: &str, backup: &Value| {
         let patch = json!({"spec": {"backup": backup}});
-        send(stage, Some(user), Method::PATCH, &cluster, &patch).await
+        send(env, Some(user), Method::PATCH, &cluster, &patch).await
     };
-    let original = json!(stage.cluster().await.spec.backup);
+    let original = json!(env.cluster().await.spec.backup);
     let redirected = json!({"recipients": [RECIPIENT], "s3": {"prefix": "a\u{202e}b"}});
     let refusal = set(WRITER, &redirected).await.unwrap_err();
     assert!(refusal.contains("[rule: backup-gate]"), "{refusal}");
     set(WRITER, &Value::Null).await.unwrap();
-    audited(stage, AuditAction::BackupsDisabled, WRITER).await;
+    audited(env, AuditAction::BackupsDisabled, WRITER).await;
     let refusal = set(WRITER, &original).await.unwrap_err();
     assert!(refusal.contains("[rule: backup-gate]"), "{refusal}");
 
@@ -267,18 +257,18 @@ async fn backups_cannot_be_redirected_without_override(stage: &Stage, backups: &
         .patch(json!({"recipients": original["recipients"], "s3": s3}))
         .await
         .unwrap();
-    let location = audited(stage, AuditAction::BackupDestinationSet, HOLDER).await;
+    let location = audited(env, AuditAction::BackupDestinationSet, HOLDER).await;
     assert!(
         location.starts_with(&backups.s3.endpoint) && location.ends_with(r"/a\u{202e}b"),
         "{location}"
     );
     let is_override = async || {
-        let mut overrides = stage.cluster().await.status.unwrap().overrides.into_iter();
+        let mut overrides = env.cluster().await.status.unwrap().overrides.into_iter();
         overrides
             .find(|record| record.user == HOLDER)
             .ok_or_else(String::new)
     };
-    let changed = stage.wait("the override", is_override).await.changed;
+    let changed = env.wait("the override", is_override).await.changed;
     assert!(
         changed.contains(&"spec.backup.recipients".to_owned()),
         "{changed:?}"
@@ -286,7 +276,7 @@ async fn backups_cannot_be_redirected_without_override(stage: &Stage, backups: &
 }
 
 /// Creates an operation, and claims in its status that someone else did.
-async fn request(stage: &Stage, user: &str, name: &str, annotations: Value, mut spec: Value) {
+async fn request(env: &TestEnv, user: &str, name: &str, annotations: Value, mut spec: Value) {
     spec["clusterRef"] = json!({"name": "demo"});
     let mut operation = object("TalosOperation");
     operation["metadata"] = json!({"name": name});
@@ -294,39 +284,32 @@ async fn request(stage: &Stage, user: &str, name: &str, annotations: Value, mut 
     operation["spec"] = spec;
     operation["status"] = json!({"admission": {"machineUID": "", "requestedBy": "mallory"}});
     let operations = format!("{OBJECTS}/talosoperations");
-    send(stage, Some(user), Method::POST, &operations, &operation)
+    send(env, Some(user), Method::POST, &operations, &operation)
         .await
         .unwrap();
 }
 
-async fn history_of(stage: &Stage, name: &str) -> Value {
+async fn history_of(env: &TestEnv, name: &str) -> Value {
     let find = async || {
-        let ran = stage.kubectl(&["ichor", "history", "-o", "json"]).await;
+        let ran = env.kubectl(&["ichor", "history", "-o", "json"]).await;
         let entries: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap();
         let entry = entries.into_iter().find(|entry| entry["operation"] == name);
         entry.ok_or(ran.stdout)
     };
-    stage.wait(&format!("{name} in the history"), find).await
+    env.wait(&format!("{name} in the history"), find).await
 }
 
 #[test]
 fn sensitive_writes_are_refused_or_attributed() {
-    on_stage(&crate::beds::SEPARATE_ETCD, async |stage| {
-        grant(stage).await;
-        let backups = Backups::enable(stage.bed).await.unwrap();
-        backups_cannot_be_redirected_without_override(stage, &backups).await;
+    with_env(&crate::beds::SEPARATE_ETCD, async |env| {
+        grant(env).await;
+        let backups = Backups::enable(env.bed).await.unwrap();
+        backups_cannot_be_redirected_without_override(env, &backups).await;
 
         backups.patch(json!({"keep": 1})).await.unwrap();
         let kept = backups.take().await.unwrap();
-        request(
-            stage,
-            WRITER,
-            "saved",
-            json!({}),
-            json!({"etcdSnapshot": {}}),
-        )
-        .await;
-        let entry = history_of(stage, "saved").await;
+        request(env, WRITER, "saved", json!({}), json!({"etcdSnapshot": {}})).await;
+        let entry = history_of(env, "saved").await;
         assert_eq!(
             [&entry["requestedBy"], &entry["outcome"]],
             [WRITER, "Complete"]
@@ -339,44 +322,42 @@ fn sensitive_writes_are_refused_or_attributed() {
         let upgrade =
             json!({"image": "registry.test/installer:v1.14.1", "target": {"role": "worker"}});
         request(
-            stage,
+            env,
             HOLDER,
             "steered",
             json!({names::PAUSE: "true"}),
             json!({"upgrade": upgrade}),
         )
         .await;
-        let operations: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), "default");
+        let operations: Api<TalosOperation> = Api::namespaced(env.admin.clone(), "default");
         let has_begun = async || {
             let status = operations.get("steered").await.unwrap().status;
             status
                 .and_then(|status| status.phase)
                 .ok_or_else(String::new)
         };
-        stage
-            .wait("the agent to accept the upgrade", has_begun)
-            .await;
+        env.wait("the agent to accept the upgrade", has_begun).await;
         let path = format!("{OBJECTS}/talosoperations/steered");
         let skip = json!({"metadata": {"annotations": {names::SKIP_STORAGE_WAIT: "true"}}});
-        send(stage, Some(WRITER), Method::PATCH, &path, &skip)
+        send(env, Some(WRITER), Method::PATCH, &path, &skip)
             .await
             .unwrap();
-        audited(stage, AuditAction::StorageWaitSkipped, WRITER).await;
-        send(stage, Some(WRITER), Method::DELETE, &path, &json!({}))
+        audited(env, AuditAction::StorageWaitSkipped, WRITER).await;
+        send(env, Some(WRITER), Method::DELETE, &path, &json!({}))
             .await
             .unwrap();
-        audited(stage, AuditAction::Canceled, WRITER).await;
-        let entry = history_of(stage, "steered").await;
+        audited(env, AuditAction::Canceled, WRITER).await;
+        let entry = history_of(env, "steered").await;
         assert_eq!(
             [&entry["requestedBy"], &entry["audit"][1]["user"]],
             [HOLDER, WRITER]
         );
 
         let saved = format!("{OBJECTS}/talosoperations/saved");
-        send(stage, None, Method::DELETE, &saved, &json!({}))
+        send(env, None, Method::DELETE, &saved, &json!({}))
             .await
             .unwrap();
         backups.disable().await.unwrap();
-        revoke(stage).await;
+        revoke(env).await;
     });
 }

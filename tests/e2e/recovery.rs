@@ -6,7 +6,7 @@ mod refusals;
 mod sources;
 
 use ichor_bed::s3::BUCKET;
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 use ichor_test_env::recovery::fixture::workstation;
 use ichor_test_env::recovery::{assert_restored, back_up};
 
@@ -15,8 +15,8 @@ use crate::beds;
 #[test]
 fn kubernetes_recovers_from_the_bucket_alone() {
     beds::SHARED_ETCD.run_last(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        let (backups, version) = back_up(stage).await;
+        let env = &TestEnv::unrestored(bed).await;
+        let (backups, version) = back_up(env).await;
         ichor_test_env::recovery::fixture::lose_all(bed.sim()).await;
         let workstation = workstation(bed.sim()).await;
         std::fs::copy(&backups.identity_file, workstation.path("key")).unwrap();
@@ -30,8 +30,8 @@ fn kubernetes_recovers_from_the_bucket_alone() {
                 .await
                 .contains("default/worker-1")
         );
-        assert_restored(stage, false, &version).await;
-        assert_eq!(stage.etcd_voters().await, stage.voters);
-        assert_eq!(stage.changing_calls(), ["Bootstrap of cp-1"]);
+        assert_restored(env, false, &version).await;
+        assert_eq!(env.etcd_voters().await, env.voters);
+        assert_eq!(env.changing_calls(), ["Bootstrap of cp-1"]);
     });
 }

@@ -4,49 +4,48 @@ mod admission;
 mod health;
 
 use ichor_api::TalosOperation;
-use ichor_test_env::{Ran, Stage};
+use ichor_test_env::{Ran, TestEnv};
 use serde_json::{Value, json};
 
 /// Runs kubectl with the words of `line`, followed by `more`.
-async fn kubectl(stage: &Stage, line: &str, more: &[&str]) -> Ran {
+async fn kubectl(env: &TestEnv, line: &str, more: &[&str]) -> Ran {
     let arguments: Vec<_> = line.split(' ').chain(more.iter().copied()).collect();
-    stage.kubectl(&arguments).await
+    env.kubectl(&arguments).await
 }
 
-async fn succeeds(stage: &Stage, line: &str, more: &[&str]) -> String {
-    let ran = kubectl(stage, line, more).await;
+async fn succeeds(env: &TestEnv, line: &str, more: &[&str]) -> String {
+    let ran = kubectl(env, line, more).await;
     assert_eq!(ran.code, 0, "{line}: {ran:?}");
     ran.stdout
 }
 
-async fn merge(stage: &Stage, object: &str, patch: Value) {
+async fn merge(env: &TestEnv, object: &str, patch: Value) {
     succeeds(
-        stage,
+        env,
         &format!("patch {object} --type=merge -p"),
         &[&patch.to_string()],
     )
     .await;
 }
 
-async fn try_apply(stage: &Stage, object: Value) -> Ran {
+async fn try_apply(env: &TestEnv, object: Value) -> Ran {
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &object).unwrap();
     kubectl(
-        stage,
+        env,
         "apply --validate=false -f",
         &[file.path().to_str().unwrap()],
     )
     .await
 }
 
-async fn apply(stage: &Stage, object: Value) {
-    let ran = try_apply(stage, object).await;
+async fn apply(env: &TestEnv, object: Value) {
+    let ran = try_apply(env, object).await;
     assert_eq!(ran.code, 0, "{ran:?}");
 }
 
-async fn configure(stage: &Stage, rollout: Value) {
-    stage
-        .patch_cluster(json!({"spec": {"rollout": rollout}}))
+async fn configure(env: &TestEnv, rollout: Value) {
+    env.patch_cluster(json!({"spec": {"rollout": rollout}}))
         .await;
 }
 
@@ -56,16 +55,15 @@ fn reboot_of_workers(name: &str) -> Value {
         "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "worker"}}}})
 }
 
-fn rebooted(stage: &Stage) -> Vec<String> {
-    stage
-        .calls_of("Reboot")
+fn rebooted(env: &TestEnv) -> Vec<String> {
+    env.calls_of("Reboot")
         .into_iter()
         .map(|call| call.node)
         .collect()
 }
 
 /// Waits until the operation has a condition with this reason that names `subject`.
-async fn until(stage: &Stage, name: &str, reason: &str, subject: &str) {
+async fn until(env: &TestEnv, name: &str, reason: &str, subject: &str) {
     let check = |operation: &TalosOperation| {
         let mut conditions = operation.status.iter().flat_map(|s| &s.conditions);
         if conditions.any(|c| c.reason == reason && c.message.contains(subject))
@@ -75,11 +73,7 @@ async fn until(stage: &Stage, name: &str, reason: &str, subject: &str) {
         }
         Err(format!("{:?}", operation.status))
     };
-    let found = stage
-        .history
-        .operations
-        .until(stage, name, reason, check)
-        .await;
+    let found = env.history.operations.until(env, name, reason, check).await;
     let conditions = &found.status.as_ref().unwrap().conditions;
     assert!(
         conditions.iter().any(|c| c.reason == reason),
@@ -89,10 +83,10 @@ async fn until(stage: &Stage, name: &str, reason: &str, subject: &str) {
 
 /// Asserts that the rollout waits after rebooting `done`, with no lock and no cordon, and that
 /// `why` names `subject`.
-async fn is_held(stage: &Stage, name: &str, reason: &str, subject: &str, done: &[&str]) {
-    until(stage, name, reason, subject).await;
-    stage.until_unlocked().await;
-    let why = kubectl(stage, "ichor why", &[]).await.stdout;
+async fn is_held(env: &TestEnv, name: &str, reason: &str, subject: &str, done: &[&str]) {
+    until(env, name, reason, subject).await;
+    env.until_unlocked().await;
+    let why = kubectl(env, "ichor why", &[]).await.stdout;
     assert!(
         why.split_whitespace()
             .collect::<Vec<_>>()
@@ -101,14 +95,14 @@ async fn is_held(stage: &Stage, name: &str, reason: &str, subject: &str, done: &
         "{subject}: {why}"
     );
     for worker in ["worker-1", "worker-2"] {
-        let node = stage.nodes().get(worker).await.unwrap();
+        let node = env.nodes().get(worker).await.unwrap();
         assert_ne!(node.spec.unwrap().unschedulable, Some(true), "{worker}");
     }
-    assert_eq!(rebooted(stage), done);
+    assert_eq!(rebooted(env), done);
 }
 
-async fn completes(stage: &Stage, name: &str) {
-    until(stage, name, "Complete", "").await;
-    assert_eq!(rebooted(stage), ["worker-1", "worker-2"]);
-    succeeds(stage, "delete top", &[name]).await;
+async fn completes(env: &TestEnv, name: &str) {
+    until(env, name, "Complete", "").await;
+    assert_eq!(rebooted(env), ["worker-1", "worker-2"]);
+    succeeds(env, "delete top", &[name]).await;
 }

@@ -13,7 +13,7 @@ use ichor_bed::process::{Process, Supervisor};
 use ichor_bed::shared::SharedBed;
 use serde_json::json;
 
-use ichor_test_env::{Stage, on_stage};
+use ichor_test_env::{TestEnv, with_env};
 
 // Each test leaves its cluster restored.
 static GARAGE: SharedBed = SharedBed::own(options);
@@ -48,19 +48,19 @@ fn config(endpoint: String) -> Config {
     }
 }
 
-async fn until_succeeds(stage: &Stage, server: &Process, command: impl Fn() -> Command) {
+async fn until_succeeds(env: &TestEnv, server: &Process, command: impl Fn() -> Command) {
     let started = async || {
         let output = command().output().unwrap();
         let failure = || format!("{output:?} {}", server.log_tail(5));
         output.status.success().then_some(()).ok_or_else(failure)
     };
-    stage.wait("the S3 server to start", started).await;
+    env.wait("the S3 server to start", started).await;
 }
 
 #[test]
 fn the_standard_tools_restore_a_backup_from_garage() {
     let program = fetch("garage");
-    on_stage(&GARAGE, async |stage| {
+    with_env(&GARAGE, async |env| {
         let temporary = tempfile::tempdir().unwrap();
         let directory = temporary.path();
         let (rpc, s3) = (free_port().unwrap(), free_port().unwrap());
@@ -82,7 +82,7 @@ fn the_standard_tools_restore_a_backup_from_garage() {
         };
         let supervisor = Supervisor::new(directory, &[]).unwrap();
         let server = supervisor.spawn("garage", garage("server")).unwrap();
-        until_succeeds(stage, &server, || garage("status")).await;
+        until_succeeds(env, &server, || garage("status")).await;
         let node = run(&mut garage("node id -q"));
         for words in [
             &format!("layout assign -z lab -c 1G {}", &node[..16]),
@@ -93,7 +93,7 @@ fn the_standard_tools_restore_a_backup_from_garage() {
         ] {
             run(&mut garage(words));
         }
-        Box::pin(back_up_and_restore(stage, directory, &config)).await;
+        Box::pin(back_up_and_restore(env, directory, &config)).await;
 
         // talos-backup writes such keys if its prefix ends with a slash. MinIO does not store them.
         let key = "old//demo-2026-01-01T00:00:00+01:00.snap.zst.age";
@@ -101,7 +101,7 @@ fn the_standard_tools_restore_a_backup_from_garage() {
         let (store, size) = (Store::new(&config).unwrap(), file.metadata().unwrap().len());
         store.upload(key, file, size).await.unwrap();
         for from in ["old/", key] {
-            let output = rehearse(stage, directory, &config, from).await;
+            let output = rehearse(env, directory, &config, from).await;
             assert!(output.contains(key), "{output}");
         }
         server.kill().await.unwrap();
@@ -115,7 +115,7 @@ fn the_standard_tools_restore_a_backup_from_minio_with_object_lock_and_a_self_si
     const CERTIFICATE: &str =
         "req -x509 -newkey rsa:2048 -nodes -subj /CN=127.0.0.1 -keyout private.key -out public.crt";
     let program = fetch("minio");
-    on_stage(&MINIO, async |stage| {
+    with_env(&MINIO, async |env| {
         let temporary = tempfile::tempdir().unwrap();
         let directory = temporary.path();
         run(Command::new("openssl")
@@ -174,22 +174,22 @@ fn the_standard_tools_restore_a_backup_from_minio_with_object_lock_and_a_self_si
             curl
         };
         let locked = ["-H", "x-amz-bucket-object-lock-enabled: true"];
-        until_succeeds(stage, &server, || put("backups", locked)).await;
+        until_succeeds(env, &server, || put("backups", locked)).await;
         run(&mut put("backups?object-lock=", ["--data", RETENTION]));
-        Box::pin(back_up_and_restore(stage, directory, &config)).await;
+        Box::pin(back_up_and_restore(env, directory, &config)).await;
         server.kill().await.unwrap();
     });
 }
 
 /// Runs `ichor-agent restore --dry-run`, and returns its output.
-async fn rehearse(stage: &Stage, directory: &Path, config: &Config, from: &str) -> String {
+async fn rehearse(env: &TestEnv, directory: &Path, config: &Config, from: &str) -> String {
     let agent = own_program("ichor-agent", "ICHOR_AGENT", |line| {
         eprintln!("{line}");
     });
-    let talosconfig = stage.bed.sim().talosconfig().unwrap();
+    let talosconfig = env.bed.sim().talosconfig().unwrap();
     fs::write(directory.join("talosconfig"), talosconfig).unwrap();
-    let address = |name: &String| stage.machine_of(name).address().to_string();
-    let nodes: Vec<_> = stage.voters.iter().map(address).collect();
+    let address = |name: &String| env.machine_of(name).address().to_string();
+    let nodes: Vec<_> = env.voters.iter().map(address).collect();
     let mut command = tokio::process::Command::new(agent.await.unwrap());
     command
         .current_dir(directory)
@@ -216,7 +216,7 @@ async fn rehearse(stage: &Stage, directory: &Path, config: &Config, from: &str) 
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn back_up_and_restore(stage: &Stage, directory: &Path, config: &Config) {
+async fn back_up_and_restore(env: &TestEnv, directory: &Path, config: &Config) {
     let (id, secret) = (&config.access_key_id, &config.secret_access_key);
     // The commands of the guide.
     let page = ["docs/backups.md", "docs/reference/backups.md"]
@@ -230,7 +230,7 @@ async fn back_up_and_restore(stage: &Stage, directory: &Path, config: &Config) {
     };
     documented("age-keygen -o");
     let recipient = documented("age-keygen -y");
-    let backups = Backups::enable(stage.bed).await.unwrap();
+    let backups = Backups::enable(env.bed).await.unwrap();
     backups.set_credentials(id, secret).await.unwrap();
     let s3 = json!({"endpoint": config.endpoint, "ca": config.ca});
     backups
@@ -249,15 +249,9 @@ async fn back_up_and_restore(stage: &Stage, directory: &Path, config: &Config) {
         .await
         .unwrap();
     backups.take().await.unwrap();
-    assert_eq!(
-        stage.kubectl(&["create", "configmap", "kept"]).await.code,
-        0
-    );
+    assert_eq!(env.kubectl(&["create", "configmap", "kept"]).await.code, 0);
     let key = backups.take().await.unwrap().key;
-    assert_eq!(
-        stage.kubectl(&["delete", "configmap", "kept"]).await.code,
-        0
-    );
+    assert_eq!(env.kubectl(&["delete", "configmap", "kept"]).await.code, 0);
 
     let store = Store::new(config).unwrap();
     let keys = async || {
@@ -278,24 +272,22 @@ async fn back_up_and_restore(stage: &Stage, directory: &Path, config: &Config) {
         .unwrap()
         .unwrap();
     documented("age --decrypt");
-    let output = rehearse(stage, directory, config, "demo/").await;
+    let output = rehearse(env, directory, config, "demo/").await;
     assert!(output.contains(&key), "{output}");
-    stage
-        .bed
+    env.bed
         .restore_etcd(&directory.join("etcd.snapshot"))
         .await
         .unwrap();
-    assert_eq!(stage.kubectl(&["get", "configmap", "kept"]).await.code, 0);
+    assert_eq!(env.kubectl(&["get", "configmap", "kept"]).await.code, 0);
 
     // The snapshot contains its own unfinished operation, which must not take another backup.
     let finished = async || {
-        let ran = stage
+        let ran = env
             .kubectl(&["get", "top", "-o", "jsonpath={.items[*].status.backup.key}"])
             .await;
         (ran.stdout == key).then_some(()).ok_or(ran.stdout)
     };
-    stage
-        .wait("the restored operation to find its backup", finished)
+    env.wait("the restored operation to find its backup", finished)
         .await;
     assert_eq!(keys().await, expected);
     // The restored database passes verification too, and the hold prevents pruning.

@@ -10,7 +10,7 @@ use picture::Series;
 use prometheus::Prometheus;
 use serde_json::Value;
 
-use ichor_test_env::on_stage;
+use ichor_test_env::with_env;
 
 static BED: SharedBed = SharedBed::own(|| BedOptions {
     workers: 3,
@@ -46,21 +46,21 @@ async fn alerts_fire_as_expected_and_suggest_a_command() {
 /// With `UPDATE=1`, regenerates the dashboard image in the docs.
 #[test]
 fn dashboard_shows_a_blocked_removal() {
-    on_stage(&BED, async |stage| {
-        let prometheus = Prometheus::start(stage).await;
-        stage.blocked_pod("worker-1").await;
-        stage.delete("worker-1").await;
-        stage.stands("worker-1", "DrainFailed").await;
-        prometheus.alert(stage, "pending").await;
-        stage.delete("worker-2").await;
-        stage.stands("worker-2", "ClusterLockHeld").await;
+    with_env(&BED, async |env| {
+        let prometheus = Prometheus::start(env).await;
+        env.blocked_pod("worker-1").await;
+        env.delete("worker-1").await;
+        env.stands("worker-1", "DrainFailed").await;
+        prometheus.alert(env, "pending").await;
+        env.delete("worker-2").await;
+        env.stands("worker-2", "ClusterLockHeld").await;
 
-        let alert = prometheus.alert(stage, "firing").await;
+        let alert = prometheus.alert(env, "firing").await;
         assert_eq!(alert["labels"]["machine"], "worker-1", "{alert}");
         // The command in the alert names the blocking PodDisruptionBudget.
         let text = alert["annotations"]["description"].as_str().unwrap();
         let (_, command) = text.split_once("kubectl ").unwrap();
-        let typed = stage.kubectl(&command.split(' ').collect::<Vec<_>>()).await;
+        let typed = env.kubectl(&command.split(' ').collect::<Vec<_>>()).await;
         assert!(typed.stdout.contains("budget-worker-1"), "{typed:?}");
 
         let dashboard = shipped("ichor.json");

@@ -37,6 +37,7 @@ const WRAPPERS: &[(&str, &[&str])] = &[
             "ichor-bench",
             "ichor-talos",
             "ichor-simulation",
+            "ichor-test-env",
             "ichor-tests",
         ],
     ),

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-use crate::support::{Gate, SOON, Sim};
+use ichor_test_env::talos_api::{Gate, SOON, Sim};
 
 pub async fn program(arguments: &[&str]) -> Command {
     let program: PathBuf = build_script("conformance", |line| eprintln!("{line}"))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ichor_bed::wait::until;
 use ichor_talos::CallError;
 
-use crate::support::{CALL, SOON, Sim};
+use ichor_test_env::talos_api::{CALL, SOON, Sim};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_refuses_to_remove_a_healthy_member_while_another_is_down() {

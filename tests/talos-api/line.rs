@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::support::{CALL, SOON, Sim, keep_os};
+use ichor_test_env::talos_api::{CALL, SOON, Sim, keep_os};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_response_is_an_unknown_outcome_although_the_call_succeeded() {

@@ -12,6 +12,5 @@ mod merge;
 mod removal;
 mod round_trip;
 mod stranger;
-mod support;
 mod traps;
 mod who;

@@ -6,7 +6,7 @@ use ichor_talos::model::PlatformConfig;
 use ichor_talos::proto::machine;
 use ichor_talos::{CallError, Partitions, ResetRequest, ResetWatch, Stage, maintenance};
 
-use crate::support::{CALL, SOON, Sim, keep_os};
+use ichor_test_env::talos_api::{CALL, SOON, Sim, keep_os};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_plane_can_rejoin_after_leave_and_reset() {

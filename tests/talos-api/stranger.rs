@@ -9,7 +9,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 use tokio::io::AsyncReadExt as _;
 
-use crate::support::Sim;
+use ichor_test_env::talos_api::Sim;
 
 /// Requests a client certificate and accepts any.
 #[derive(Debug)]

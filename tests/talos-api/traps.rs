@@ -10,7 +10,7 @@ use ichor_talos::{
     CallError, ResetRequest, ResetStart, ResetWatch, Stage, TalosClient, maintenance,
 };
 
-use crate::support::{CALL, SOON, Sim, keep_os};
+use ichor_test_env::talos_api::{CALL, SOON, Sim, keep_os};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_reset_after_removal_by_id_reboots_the_node_unwiped() {

@@ -3,7 +3,7 @@
 use ichor_bed::sim::TalosVersion;
 use ichor_talos::{CallError, MachineType, Stage};
 
-use crate::support::Sim;
+use ichor_test_env::talos_api::Sim;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_control_plane_reports_its_identity() {

@@ -9,7 +9,7 @@ use ichor_api::TalosOperationStatus;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BACKED_UP, FAILED};
 use ichor_bed::backups::Backups;
-use ichor_test_env::{BED, on_stage};
+use ichor_test_env::{BED, with_env};
 use serde_json::json;
 
 fn failure(status: &TalosOperationStatus) -> &str {
@@ -19,19 +19,19 @@ fn failure(status: &TalosOperationStatus) -> &str {
 
 #[test]
 fn the_schedule_repeats_and_replaces_the_oldest_backup() {
-    on_stage(&BED, async |stage| {
-        let backups = Backups::enable(stage.bed).await.unwrap();
+    with_env(&BED, async |env| {
+        let backups = Backups::enable(env.bed).await.unwrap();
         backups
             .patch(json!({"schedule": "* * * * *", "keep": 1}))
             .await
             .unwrap();
-        stage.until_cluster(BACKED_UP, True, "Verified").await;
-        let first = stage.cluster().await.last_backup().unwrap().key.clone();
+        env.until_cluster(BACKED_UP, True, "Verified").await;
+        let first = env.cluster().await.last_backup().unwrap().key.clone();
         let replaced = async || match backups.s3.keys() {
             keys if keys.len() == 2 && keys[0] > first => Ok(()),
             keys => Err(keys.join(", ")),
         };
-        stage.wait("the second backup", replaced).await;
+        env.wait("the second backup", replaced).await;
         backups.disable().await.unwrap();
     });
 }

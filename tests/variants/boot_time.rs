@@ -4,7 +4,7 @@ use ichor_bed::bed::BedOptions;
 use ichor_bed::shared::SharedBed;
 use ichor_test_env::boot_time::{having, receivers, stage_argument, until_reverted};
 use ichor_test_env::patches::{delete, until_unpatched};
-use ichor_test_env::{SOON, on_stage};
+use ichor_test_env::{SOON, with_env};
 
 static BED: SharedBed = SharedBed::slow(options);
 
@@ -17,25 +17,25 @@ fn options() -> BedOptions {
 
 #[test]
 fn after_a_power_cycle_the_revert_survives_crashes_and_reboots_once() {
-    on_stage(&BED, async |stage| {
-        stage_argument(stage, "heartbeat-interval: 4000").await;
-        let (canary, agents) = (having(stage, "heartbeat")[0], stage.bed.agents().unwrap());
+    with_env(&BED, async |env| {
+        stage_argument(env, "heartbeat-interval: 4000").await;
+        let (canary, agents) = (having(env, "heartbeat")[0], env.bed.agents().unwrap());
         let pod = agents
             .failpoint("configure-after-call", None)
             .await
             .unwrap();
-        stage.machine_of(canary).power_cycle().await;
-        stage.until_stopped("configure-after-call").await;
+        env.machine_of(canary).power_cycle().await;
+        env.until_stopped("configure-after-call").await;
         agents
             .failpoint("reboot-after-call", Some(&pod))
             .await
             .unwrap();
-        stage.until_stopped("reboot-after-call").await;
+        env.until_stopped("reboot-after-call").await;
         agents.start_new_pods(None, SOON).await.unwrap();
-        until_reverted(stage, canary).await;
-        assert_eq!(receivers(stage, "Reboot"), [canary]);
-        assert_eq!(receivers(stage, "ApplyConfiguration"), [canary; 2]);
-        delete(stage, "etcd").await;
-        until_unpatched(stage).await;
+        until_reverted(env, canary).await;
+        assert_eq!(receivers(env, "Reboot"), [canary]);
+        assert_eq!(receivers(env, "ApplyConfiguration"), [canary; 2]);
+        delete(env, "etcd").await;
+        until_unpatched(env).await;
     });
 }

@@ -18,7 +18,7 @@ use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::{
     create, kubectl, object, patch, until_phase, until_reconciled, until_unpatched,
 };
-use ichor_test_env::{Stage, on_stage, patches};
+use ichor_test_env::{TestEnv, patches, with_env};
 use serde_json::json;
 
 // These tests replace the encryption key and change a CRD.
@@ -26,59 +26,56 @@ static BED: SharedBed = SharedBed::slow(ichor_test_env::options);
 
 #[test]
 fn a_change_that_b68d1e0_staged_takes_effect_and_can_be_reverted() {
-    on_stage(&BED, async |stage| {
-        let name = stage.voters[0].as_str();
+    with_env(&BED, async |env| {
+        let name = env.voters[0].as_str();
         let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
         let is_active = || {
-            stage
-                .machine_of(name)
+            env.machine_of(name)
                 .active_config()
                 .contains("snapshot-count")
         };
         let reboot = async |operation: &str| {
             let node = json!({"node": {"machineRef": {"name": name}, "action": "Reboot"}});
-            create(stage, &[object("TalosOperation", operation, node)], &[]).await;
-            until_phase(stage, operation, OperationPhase::Complete).await;
+            create(env, &[object("TalosOperation", operation, node)], &[]).await;
+            until_phase(env, operation, OperationPhase::Complete).await;
         };
-        create(stage, &[patch("etcd", name, text)], &[]).await;
-        patches::until(stage, "etcd", "RebootPending").await;
+        create(env, &[patch("etcd", name, text)], &[]).await;
+        patches::until(env, "etcd", "RebootPending").await;
         let staged = async || {
-            stage
-                .machine_of(name)
+            env.machine_of(name)
                 .config()
                 .contains("snapshot-count")
                 .then_some(())
                 .ok_or_else(String::new)
         };
-        stage.wait("the change to be staged", staged).await;
-        stage.until_unlocked().await;
+        env.wait("the change to be staged", staged).await;
+        env.until_unlocked().await;
         load(
-            stage,
+            env,
             "b68d1e0",
             "staged",
             &[("TalosConfigPatch", "etcd"), ("TalosMachine", name)],
         )
         .await;
 
-        upgrade(stage).await;
-        until_reconciled(stage, name).await;
+        upgrade(env).await;
+        until_reconciled(env, name).await;
         assert!(!is_active());
         reboot("activate").await;
-        patches::until(stage, "etcd", "Applied").await;
+        patches::until(env, "etcd", "Applied").await;
         assert!(is_active());
-        assert_eq!(stage.calls_of("ApplyConfiguration").len(), 1);
+        assert_eq!(env.calls_of("ApplyConfiguration").len(), 1);
 
-        kubectl(stage, &["delete", "tcp", "etcd"]).await;
-        stage
-            .until_condition(
-                name,
-                CONFIG_APPLIED,
-                ConditionStatus::False,
-                "RebootPending",
-            )
-            .await;
+        kubectl(env, &["delete", "tcp", "etcd"]).await;
+        env.until_condition(
+            name,
+            CONFIG_APPLIED,
+            ConditionStatus::False,
+            "RebootPending",
+        )
+        .await;
         reboot("revert").await;
-        until_unpatched(stage, name).await;
+        until_unpatched(env, name).await;
         assert!(!is_active());
     });
 }
@@ -88,13 +85,13 @@ fn a_change_that_b68d1e0_staged_takes_effect_and_can_be_reverted() {
 fn a_change_that_b68d1e0_staged_everywhere_is_withdrawn_until_the_canary_has_booted() {
     static BED: SharedBed = SharedBed::own(crate::compatibility::previous::current);
     BED.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
+        let env = &TestEnv::unrestored(bed).await;
         let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
         let spec = json!({"target": {"role": "controlplane"}, "patch": text});
-        create(stage, &[object("TalosConfigPatch", "etcd", spec)], &[]).await;
+        create(env, &[object("TalosConfigPatch", "etcd", spec)], &[]).await;
         let having = |config: fn(&Node) -> String| {
-            let names = stage.voters.iter().map(String::as_str);
-            let has_it = |name: &&str| config(stage.machine_of(name)).contains("snapshot-count");
+            let names = env.voters.iter().map(String::as_str);
+            let has_it = |name: &&str| config(env.machine_of(name)).contains("snapshot-count");
             names.filter(has_it).collect::<Vec<_>>()
         };
         let until_one_has_it = async || {
@@ -102,30 +99,30 @@ fn a_change_that_b68d1e0_staged_everywhere_is_withdrawn_until_the_canary_has_boo
                 [one] => Ok(one),
                 ref all => Err(format!("{all:?}")),
             };
-            stage.wait("one machine to have the change", one).await
+            env.wait("one machine to have the change", one).await
         };
         until_one_has_it().await;
-        stage.until_unlocked().await;
+        env.until_unlocked().await;
         bed.agents().unwrap().kill(None).await.unwrap();
-        for name in &stage.voters {
-            let node = stage.machine_of(name);
+        for name in &env.voters {
+            let node = env.machine_of(name);
             let staged = "\n    etcd:\n        extraArgs: {snapshot-count: \"20000\"}\n";
             node.reconfigure(node.active_config().replace("\n    etcd:\n", staged), ApplyMode::Staged);
             let boot = [("${cpA.bootID}".to_owned(), node.now().boot_id)];
             let old = ichor_test_env::compatibility::fixture::read(&ichor_test_env::compatibility::fixture::releases().join("b68d1e0/staged.json"), &boot);
             let status = json!({"status": {"configuration": old[1]["status"]["configuration"], "pendingBootChanges": null}});
-            kubectl(stage, &["patch", "tm", name, "--subresource=status", "--type=merge", "-p", &status.to_string()]).await;
+            kubectl(env, &["patch", "tm", name, "--subresource=status", "--type=merge", "-p", &status.to_string()]).await;
         }
-        assert_eq!(having(Node::config), stage.voters);
+        assert_eq!(having(Node::config), env.voters);
 
-        upgrade(stage).await;
+        upgrade(env).await;
         until_one_has_it().await;
-        stage.until_unlocked().await;
-        assert_eq!((having(Node::active_config), stage.calls_of("Reboot").len()), (vec![], 0));
-        patches::until(stage, "etcd", "RebootPending").await;
-        let diff = stage.kubectl(&["ichor", "config", "diff"]).await;
-        assert!(stage.voters.iter().all(|name| diff.stdout.contains(name)), "{diff:?}");
-        kubectl(stage, &["ichor", "reboot", "--pending", "-w"]).await;
-        assert_eq!(having(Node::active_config), stage.voters);
+        env.until_unlocked().await;
+        assert_eq!((having(Node::active_config), env.calls_of("Reboot").len()), (vec![], 0));
+        patches::until(env, "etcd", "RebootPending").await;
+        let diff = env.kubectl(&["ichor", "config", "diff"]).await;
+        assert!(env.voters.iter().all(|name| diff.stdout.contains(name)), "{diff:?}");
+        kubectl(env, &["ichor", "reboot", "--pending", "-w"]).await;
+        assert_eq!(having(Node::active_config), env.voters);
     });
 }

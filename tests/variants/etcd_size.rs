@@ -6,42 +6,42 @@ use ichor_api::cluster::EtcdDatabase;
 use ichor_bed::shared::SharedBed;
 use ichor_bed::sim::EtcdClient;
 use ichor_talos::ApplyMode;
-use ichor_test_env::{Stage, on_stage, talosctl};
+use ichor_test_env::{TestEnv, talosctl, with_env};
 use serde_json::{Value, json};
 
 static BED: SharedBed = SharedBed::new(ichor_test_env::options);
 
 const QUOTA: i64 = 20 << 20;
 
-async fn kv(stage: &Stage, method: &str, request: Value) -> Result<Value, String> {
-    let url = stage.machine_of(&stage.voters[0]).client_url();
+async fn kv(env: &TestEnv, method: &str, request: Value) -> Result<Value, String> {
+    let url = env.machine_of(&env.voters[0]).client_url();
     let response = EtcdClient::default().kv(&url, method, request).await;
     response.map_err(|error| error.to_string())
 }
 
-async fn put(stage: &Stage, bytes: usize) -> Result<Value, String> {
+async fn put(env: &TestEnv, bytes: usize) -> Result<Value, String> {
     let value = STANDARD.encode(vec![1; bytes]);
-    kv(stage, "put", json!({"key": "YQ==", "value": value})).await
+    kv(env, "put", json!({"key": "YQ==", "value": value})).await
 }
 
 /// Waits until the status shows three healthy members whose databases are all `expected`.
-async fn until_databases(stage: &Stage, what: &str, expected: impl Fn(EtcdDatabase) -> bool) {
+async fn until_databases(env: &TestEnv, what: &str, expected: impl Fn(EtcdDatabase) -> bool) {
     let holds = async || {
         // etcd counts pages as free only after further writes.
-        put(stage, 1).await?;
-        let etcd = stage.cluster().await.status.unwrap().etcd.unwrap();
+        put(env, 1).await?;
+        let etcd = env.cluster().await.status.unwrap().etcd.unwrap();
         let mut databases = etcd.members.iter().map(|member| member.database);
         (etcd.healthy == 3 && databases.all(|database| database.is_some_and(&expected)))
             .then_some(())
             .ok_or_else(|| format!("{etcd:?}"))
     };
-    stage.wait(what, holds).await;
+    env.wait(what, holds).await;
 }
 
 /// Waits until `doctor` reports `state` for etcd, and returns that check.
-async fn doctor(stage: &Stage, state: &str) -> Value {
+async fn doctor(env: &TestEnv, state: &str) -> Value {
     let holds = async || {
-        let ran = stage.kubectl(&["ichor", "doctor", "--timeout=0", "-o", "json"]);
+        let ran = env.kubectl(&["ichor", "doctor", "--timeout=0", "-o", "json"]);
         let checks: Vec<Value> = serde_json::from_str(&ran.await.stdout).unwrap();
         let mut checks = checks.into_iter();
         let check = checks.find(|check| check["check"] == "etcd of demo in default");
@@ -52,19 +52,19 @@ async fn doctor(stage: &Stage, state: &str) -> Value {
             Err(check.to_string())
         }
     };
-    stage.wait(state, holds).await
+    env.wait(state, holds).await
 }
 
 /// Sends the calls of a talosctl command.
-async fn run(stage: &Stage, command: &str) {
+async fn run(env: &TestEnv, command: &str) {
     let words: Vec<_> = command.trim_end_matches(" &&").split(' ').collect();
     let ["talosctl", "-n", addresses, "etcd", action @ ..] = words.as_slice() else {
         panic!("{command}");
     };
     for address in addresses.split(',') {
-        let is_named = |name: &&String| stage.machine_of(name).address().to_string() == address;
-        let name = stage.voters.iter().find(is_named).expect(command);
-        let mut client = talosctl(stage.bed, name).await;
+        let is_named = |name: &&String| env.machine_of(name).address().to_string() == address;
+        let name = env.voters.iter().find(is_named).expect(command);
+        let mut client = talosctl(env.bed, name).await;
         match action {
             ["defrag"] => client.etcd_defragment(()).await.map(drop),
             ["alarm", "disarm"] => client.etcd_alarm_disarm(()).await.map(drop),
@@ -77,42 +77,42 @@ async fn run(stage: &Stage, command: &str) {
 
 #[test]
 fn doctor_warns_before_the_quota_and_its_commands_end_nospace() {
-    on_stage(&BED, async |stage| {
-        until_databases(stage, "the default quota", |d| d.quota == Some(2 << 30)).await;
+    with_env(&BED, async |env| {
+        until_databases(env, "the default quota", |d| d.quota == Some(2 << 30)).await;
         let argument =
             format!("\n    etcd:\n        extraArgs: {{quota-backend-bytes: \"{QUOTA}\"}}\n");
-        for name in &stage.voters {
-            let node = stage.machine_of(name);
+        for name in &env.voters {
+            let node = env.machine_of(name);
             let config = node.config().replace("\n    etcd:\n", &argument);
             node.reconfigure(config, ApplyMode::Staged);
             node.power_cycle().await;
         }
-        until_databases(stage, "the new quota", |d| d.quota == Some(QUOTA)).await;
+        until_databases(env, "the new quota", |d| d.quota == Some(QUOTA)).await;
 
         // Large values leave so many free pages that the file would reach the quota.
         for _ in 0..760 {
-            put(stage, 20_000).await.unwrap();
+            put(env, 20_000).await.unwrap();
         }
-        until_databases(stage, "the data", |d| d.size_in_use > QUOTA / 10 * 7).await;
-        let check = doctor(stage, "Warning").await.to_string();
+        until_databases(env, "the data", |d| d.size_in_use > QUOTA / 10 * 7).await;
+        let check = doctor(env, "Warning").await.to_string();
         assert!(check.contains("would not free enough space"), "{check}");
 
-        let revision = put(stage, 1).await.unwrap()["header"]["revision"].clone();
+        let revision = put(env, 1).await.unwrap()["header"]["revision"].clone();
         let compaction = json!({"revision": revision, "physical": true});
-        kv(stage, "compaction", compaction).await.unwrap();
-        until_databases(stage, "the compaction", |d| d.size_in_use < d.size / 2).await;
-        let full = stage.machine_of(&stage.voters[1]);
+        kv(env, "compaction", compaction).await.unwrap();
+        until_databases(env, "the compaction", |d| d.size_in_use < d.size / 2).await;
+        let full = env.machine_of(&env.voters[1]);
         full.etcd_alarm("NOSPACE", true).await.unwrap();
-        put(stage, 1).await.unwrap_err();
+        put(env, 1).await.unwrap_err();
 
-        let check = doctor(stage, "Wrong").await;
+        let check = doctor(env, "Wrong").await;
         for command in check["commands"].as_array().unwrap() {
-            run(stage, command.as_str().unwrap()).await;
+            run(env, command.as_str().unwrap()).await;
         }
-        until_databases(stage, "small databases", |d| d.size < QUOTA / 2).await;
-        doctor(stage, "Ok").await;
-        let defragmented = stage.calls_of("EtcdDefragment");
-        let leader = stage.cluster().await.status.unwrap().etcd.unwrap().leader;
+        until_databases(env, "small databases", |d| d.size < QUOTA / 2).await;
+        doctor(env, "Ok").await;
+        let defragmented = env.calls_of("EtcdDefragment");
+        let leader = env.cluster().await.status.unwrap().etcd.unwrap().leader;
         assert_eq!(defragmented.len(), 3);
         assert_eq!(Some(&defragmented[2].node), leader.as_ref());
     });

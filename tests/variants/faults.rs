@@ -11,7 +11,7 @@ use ichor_bed::shared::SharedBed;
 use ichor_bed::sim::Role;
 use ichor_bed::wait;
 use ichor_failpoint::Procedure;
-use ichor_test_env::{SOON, Stage, on_stage};
+use ichor_test_env::{SOON, TestEnv, with_env};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
@@ -75,8 +75,8 @@ fn points(role: Role) -> Vec<&'static str> {
     }
 }
 
-async fn until_dead(stage: &Stage, point: &str) {
-    let agents = stage.bed.agents().unwrap();
+async fn until_dead(env: &TestEnv, point: &str) {
+    let agents = env.bed.agents().unwrap();
     wait::until(SOON, &format!("the agent's death at {point}"), || async {
         let all = agents.status().await;
         if all
@@ -93,8 +93,8 @@ async fn until_dead(stage: &Stage, point: &str) {
     .unwrap_or_else(|error| panic!("{error}"));
 }
 
-async fn begin(stage: &Stage, target: &str, crossed: Crossed) {
-    let faults = stage.bed.proxy().faults();
+async fn begin(env: &TestEnv, target: &str, crossed: Crossed) {
+    let faults = env.bed.proxy().faults();
     match crossed {
         Crossed::ApiOutage => faults.outage(Duration::from_secs(4)),
         Crossed::Conflict | Crossed::AppliedThen504 => {
@@ -115,15 +115,15 @@ async fn begin(stage: &Stage, target: &str, crossed: Crossed) {
                 faults.set(fault, matcher, Some(2));
             }
         }
-        Crossed::ApidSilent => stage.machine_of(target).cut(),
+        Crossed::ApidSilent => env.machine_of(target).cut(),
         Crossed::LeaderGone => {
-            let leader = stage.leader().await;
+            let leader = env.leader().await;
             if leader != target {
-                stage.machine_of(&leader).etcd_freeze();
+                env.machine_of(&leader).etcd_freeze();
             }
         }
         Crossed::LockStolen => {
-            let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+            let leases: Api<Lease> = Api::namespaced(env.admin.clone(), NAMESPACE);
             let name = names::lease_name(CLUSTER);
             if leases.get_opt(&name).await.unwrap().is_some() {
                 let stolen = json!({"spec": {"holderIdentity": THIEF}});
@@ -133,19 +133,19 @@ async fn begin(stage: &Stage, target: &str, crossed: Crossed) {
                     .unwrap();
             }
         }
-        Crossed::Rebooted => stage.machine_of(target).power_cycle().await,
+        Crossed::Rebooted => env.machine_of(target).power_cycle().await,
     }
 }
 
-async fn end(stage: &Stage, target: &str, crossed: Crossed) {
+async fn end(env: &TestEnv, target: &str, crossed: Crossed) {
     match crossed {
         Crossed::ApidSilent => {
             tokio::time::sleep(Duration::from_secs(3)).await;
-            stage.machine_of(target).heal();
+            env.machine_of(target).heal();
         }
         Crossed::LeaderGone => {
             tokio::time::sleep(Duration::from_secs(3)).await;
-            for node in stage.bed.sim().nodes() {
+            for node in env.bed.sim().nodes() {
                 node.etcd_thaw();
             }
         }
@@ -154,9 +154,9 @@ async fn end(stage: &Stage, target: &str, crossed: Crossed) {
 }
 
 /// Releases the stolen lock, which stays held if the removal no longer needed it.
-async fn thief_lets_go(stage: &Stage) {
-    if stage.lock_holder().await.as_deref() == Some(THIEF) {
-        let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+async fn thief_lets_go(env: &TestEnv) {
+    if env.lock_holder().await.as_deref() == Some(THIEF) {
+        let leases: Api<Lease> = Api::namespaced(env.admin.clone(), NAMESPACE);
         let free = json!({"spec": {"holderIdentity": null}});
         leases
             .patch(
@@ -170,38 +170,38 @@ async fn thief_lets_go(stage: &Stage) {
 }
 
 /// Runs one removal: kills the agent at `point`, injects a fault, resumes and checks the result.
-async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed: Resumed) {
+async fn case(env: &TestEnv, role: Role, point: &str, crossed: Crossed, resumed: Resumed) {
     let what = format!("{point}, {crossed:?}, {resumed:?}");
     println!("-- {role:?}: {what}");
     let target = if role == Role::ControlPlane {
-        stage.join_spare().await;
+        env.join_spare().await;
         // Only the etcd leader forfeits leadership.
         if point == "before-forfeit" {
-            stage.leader().await
+            env.leader().await
         } else {
-            stage.voters[0].clone()
+            env.voters[0].clone()
         }
     } else {
         "worker-2".to_owned()
     };
-    let agents = stage.bed.agents().unwrap();
+    let agents = env.bed.agents().unwrap();
     agents.failpoint(point, None).await.unwrap();
     agents.wait_ready(1, SOON).await.unwrap();
-    stage.delete(&target).await;
-    until_dead(stage, point).await;
-    begin(stage, &target, crossed).await;
+    env.delete(&target).await;
+    until_dead(env, point).await;
+    begin(env, &target, crossed).await;
     match resumed {
         Resumed::BySamePod => agents.start_again(None).await.unwrap(),
         Resumed::ByAnotherPod => agents.start_new_pods(None, SOON).await.unwrap(),
     };
-    end(stage, &target, crossed).await;
+    end(env, &target, crossed).await;
 
-    stage.gone(&target).await;
+    env.gone(&target).await;
     if crossed == Crossed::LockStolen {
-        thief_lets_go(stage).await;
+        thief_lets_go(env).await;
     }
-    stage.until_unlocked().await;
-    let resets: Vec<_> = stage
+    env.until_unlocked().await;
+    let resets: Vec<_> = env
         .calls_of("Reset")
         .into_iter()
         .filter(|c| c.node == target && c.code == "OK")
@@ -223,10 +223,10 @@ async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed:
             "{what}"
         );
     }
-    let removed = stage
+    let removed = env
         .calls_of("EtcdLeaveCluster")
         .into_iter()
-        .chain(stage.calls_of("EtcdRemoveMemberByID"))
+        .chain(env.calls_of("EtcdRemoveMemberByID"))
         .filter(|c| c.code == "OK")
         .count();
     if role == Role::ControlPlane {
@@ -234,14 +234,14 @@ async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed:
             (1..=allowed).contains(&removed),
             "{what}: {removed} member removals succeeded"
         );
-        let voters = stage.etcd_voters().await;
+        let voters = env.etcd_voters().await;
         assert_eq!(voters.len(), 3, "{what}: {voters:?}");
         assert!(!voters.contains(&target), "{what}: {voters:?}");
     } else {
         assert_eq!(removed, 0, "{what}");
     }
     assert_eq!(
-        stage.machine_of(&target).now().stage,
+        env.machine_of(&target).now().stage,
         ichor_talos::Stage::Maintenance,
         "{what}"
     );
@@ -276,12 +276,12 @@ fn removal_resumes_after_a_crash_and_a_fault_at_any_failpoint() {
             Role::ControlPlane
         };
         let fault = possible(FAULTS[index % FAULTS.len()], role, point);
-        on_stage(&BED, async |stage| {
+        with_env(&BED, async |env| {
             let resumed = match index % 3 {
                 0 => Resumed::BySamePod,
                 _ => Resumed::ByAnotherPod,
             };
-            case(stage, role, point, fault, resumed).await;
+            case(env, role, point, fault, resumed).await;
         });
     }
 }
@@ -296,8 +296,8 @@ fn a_crash_after_the_leave_or_the_reset_does_not_repeat_the_call() {
         ),
         (Role::Worker, "reset-after-call", Resumed::BySamePod),
     ] {
-        on_stage(&BED, async |stage| {
-            case(stage, role, point, Crossed::AppliedThen504, resumed).await;
+        with_env(&BED, async |env| {
+            case(env, role, point, Crossed::AppliedThen504, resumed).await;
         });
     }
 }

@@ -15,7 +15,7 @@ use ichor_bed::wait;
 use ichor_machine_config::patch_text::documents;
 use ichor_talos::ApplyMode;
 use ichor_test_env::patches::{patch, patches};
-use ichor_test_env::{Stage, denied, on_stage};
+use ichor_test_env::{TestEnv, denied, with_env};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use rand::prelude::*;
@@ -150,7 +150,7 @@ type Seen = (Vec<TalosMachine>, Vec<TalosConfigPatch>);
 /// The state that all writers share.
 struct Run<'s> {
     seen: watch::Sender<Seen>,
-    stage: &'s Stage,
+    env: &'s TestEnv,
     /// The number of patches per machine.
     each: usize,
     number: AtomicUsize,
@@ -196,7 +196,7 @@ impl Run<'_> {
                 each.map(|(at, change)| self.change(format!("{name}-{at}"), machines, change));
             futures::future::join_all(each).await;
             if is_worker && random.random_ratio(1, 4) {
-                let machine = self.stage.machine_of(&machines[0]);
+                let machine = self.env.machine_of(&machines[0]);
                 let theirs = format!(
                     "---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: theirs-{}\n",
                     random.random::<u32>()
@@ -206,7 +206,7 @@ impl Run<'_> {
         }
         for at in 0..self.each {
             let name = format!("{name}-{at}");
-            let _ = patches(self.stage)
+            let _ = patches(self.env)
                 .delete(&name, &DeleteParams::default())
                 .await;
         }
@@ -248,7 +248,7 @@ impl Run<'_> {
                 "{text}: {reason}: {message}"
             );
             // Other patches that set the same documents are blocked until it is deleted.
-            patches(self.stage)
+            patches(self.env)
                 .delete(&name, &DeleteParams::default())
                 .await
                 .unwrap();
@@ -258,19 +258,14 @@ impl Run<'_> {
                 "{text}: {reason}: {message}"
             );
         } else if reason == "Refused" {
-            let status = patches(self.stage)
-                .get(&name)
-                .await
-                .unwrap()
-                .status
-                .unwrap();
+            let status = patches(self.env).get(&name).await.unwrap().status.unwrap();
             let refused = status
                 .machines
                 .iter()
                 .find(|m| m.reason == "Refused")
                 .unwrap();
             let entries = self
-                .stage
+                .env
                 .machine(&refused.name)
                 .await
                 .status
@@ -288,7 +283,7 @@ impl Run<'_> {
 
     /// Applies the patch, retrying while the webhook is unavailable.
     async fn apply(&self, patch: &TalosConfigPatch) -> kube::Result<TalosConfigPatch> {
-        let api = patches(self.stage);
+        let api = patches(self.env);
         let name = patch.metadata.name.as_deref().unwrap();
         let params = PatchParams::apply("test").force();
         loop {
@@ -329,7 +324,7 @@ impl Run<'_> {
         let ended = seen.wait_for(|seen| end(seen).is_some());
         match tokio::time::timeout(LIMIT, ended).await {
             Ok(seen) => end(&seen.unwrap()).unwrap(),
-            Err(late) => panic!("{name}: {late}\n{}", self.stage.picture().await),
+            Err(late) => panic!("{name}: {late}\n{}", self.env.picture().await),
         }
     }
 }
@@ -338,15 +333,15 @@ impl Run<'_> {
 /// because they block the others.
 fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
     let mut count = 0;
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-        stage.patch_cluster(settle).await;
+        env.patch_cluster(settle).await;
         let workers: Vec<String> = (1..=10).map(|number| format!("worker-{number}")).collect();
-        let all: Vec<&String> = workers.iter().chain(&stage.voters).collect();
+        let all: Vec<&String> = workers.iter().chain(&env.voters).collect();
         // Ignore external changes, including those from an earlier run.
         let config = |name: &&String| {
             // Removing the last item also removes a collection that Talos generated empty.
-            let text = stage
+            let text = env
                 .machine_of(name)
                 .config()
                 .replace("\nconfig: {}", "")
@@ -358,7 +353,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         let before: Vec<_> = all.iter().map(config).collect();
         let run = Run {
             seen: watch::Sender::default(),
-            stage,
+            env,
             each,
             number: AtomicUsize::new(0),
             ran: AtomicUsize::new(0),
@@ -373,7 +368,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
             let all = futures::future::join_all(each);
             tokio::join!(
                 all,
-                run.write("cp", &stage.voters, rounds.div_ceil(10), seed * 100 + 99)
+                run.write("cp", &env.voters, rounds.div_ceil(10), seed * 100 + 99)
             );
             is_over.store(true, Relaxed);
         };
@@ -381,7 +376,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
             let mut random = StdRng::seed_from_u64(seed);
             while !is_over.load(Relaxed) {
                 tokio::time::sleep(Duration::from_secs(random.random_range(20..60))).await;
-                let agents = stage.bed.agents().unwrap();
+                let agents = env.bed.agents().unwrap();
                 agents
                     .start_new_pods(None, ichor_test_env::SOON)
                     .await
@@ -390,23 +385,19 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         };
         let quorum = async {
             while !is_over.load(Relaxed) {
-                let is_away = |name: &&String| {
-                    stage
-                        .machine_of(name)
-                        .active_config()
-                        .contains("203.0.113.")
-                };
-                let away: Vec<&String> = stage.voters.iter().filter(is_away).collect();
+                let is_away =
+                    |name: &&String| env.machine_of(name).active_config().contains("203.0.113.");
+                let away: Vec<&String> = env.voters.iter().filter(is_away).collect();
                 assert!(away.len() < 2, "{away:?} are cut off at the same time");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
         let looks = async {
-            let machines: Api<TalosMachine> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+            let machines: Api<TalosMachine> = Api::namespaced(env.admin.clone(), NAMESPACE);
             let all = ListParams::default();
             while !is_over.load(Relaxed) {
                 let machines = machines.list(&all).await.unwrap().items;
-                let patches = patches(stage).list(&all).await.unwrap().items;
+                let patches = patches(env).list(&all).await.unwrap().items;
                 run.seen.send_replace((machines, patches));
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
@@ -414,7 +405,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         let changes = async {
             run.apply_each_valid("worker-1", &workers[..1], &ON_WORKERS)
                 .await;
-            run.apply_each_valid("cp", &stage.voters, &ON_CONTROL_PLANES)
+            run.apply_each_valid("cp", &env.voters, &ON_CONTROL_PLANES)
                 .await;
             tokio::join!(writers, killer);
         };
@@ -422,7 +413,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
 
         wait::until(LIMIT, "all to be as before", async || {
             for (name, before) in all.iter().zip(&before) {
-                let machine = stage.machine(name).await;
+                let machine = env.machine(name).await;
                 let own = machine.status.unwrap_or_default().configuration;
                 // The agent could not verify the revert in time, and the status reports that.
                 let keeps = |document: &Value| {
@@ -443,10 +434,10 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         })
         .await
         .unwrap();
-        let theirs = |name: &&String| stage.machine_of(name).config().matches("theirs-").count();
+        let theirs = |name: &&String| env.machine_of(name).config().matches("theirs-").count();
         let theirs: usize = all.iter().map(theirs).sum();
-        stage.until_unlocked().await;
-        assert_eq!(stage.etcd_voters().await, stage.voters);
+        env.until_unlocked().await;
+        assert_eq!(env.etcd_voters().await, env.voters);
         let (ran, went_back) = (run.ran.into_inner(), run.went_back.into_inner());
         count = run.number.into_inner();
         println!(

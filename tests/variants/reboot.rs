@@ -2,8 +2,8 @@
 
 use ichor_api::operation::OperationPhase;
 use ichor_bed::shared::SharedBed;
-use ichor_test_env::on_stage;
 use ichor_test_env::reboot::{create, operations, told, until};
+use ichor_test_env::with_env;
 use kube::api::DeleteParams;
 use serde_json::json;
 
@@ -16,40 +16,40 @@ static BED: SharedBed = SharedBed::new(|| {
 
 #[test]
 fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
-    on_stage(&BED, async |stage| {
-        let [first, second, _] = &stage.voters;
-        let node = stage.machine_of(first);
+    with_env(&BED, async |env| {
+        let [first, second, _] = &env.voters;
+        let node = env.machine_of(first);
         // Set this first, because a simulated reboot finishes immediately.
         node.hold_learner(true);
         let target = json!({"reboot": {"target": {"machines": [first, second]}}});
-        let name = create(stage, target).await;
-        let rebooted = async || match told(stage, "Reboot").as_slice() {
+        let name = create(env, target).await;
+        let rebooted = async || match told(env, "Reboot").as_slice() {
             [] => Err("not told".to_owned()),
             _ => Ok(()),
         };
-        stage.wait("the reboot", rebooted).await;
+        env.wait("the reboot", rebooted).await;
         let leave = async || {
             // The reboot can cut off the response to a leave that took effect.
-            let machine = stage.machine(first).await;
+            let machine = env.machine(first).await;
             if machine
                 .condition("Joined")
                 .is_some_and(|c| c.reason == "MemberGone")
             {
                 return Ok(());
             }
-            let left = ichor_test_env::leave_by_hand(stage.bed, first).await;
+            let left = ichor_test_env::leave_by_hand(env.bed, first).await;
             left.map_err(|e| e.to_string())
         };
         // Retry while its Talos API restarts.
-        stage.wait("the machine to leave etcd", leave).await;
+        env.wait("the machine to leave etcd", leave).await;
         node.power_cycle().await;
-        let message = until(stage, &name, OperationPhase::Paused, "promoted").await;
+        let message = until(env, &name, OperationPhase::Paused, "promoted").await;
         let resume = format!("kubectl ichor resume {name}");
         assert!(message.contains(&resume), "{message}");
-        assert_eq!(told(stage, "Reboot"), [first.as_str()], "{message}");
-        stage.until_unlocked().await;
+        assert_eq!(told(env, "Reboot"), [first.as_str()], "{message}");
+        env.until_unlocked().await;
         node.hold_learner(false);
-        let api = operations(stage);
+        let api = operations(env);
         api.delete(&name, &DeleteParams::default()).await.unwrap();
     });
 }

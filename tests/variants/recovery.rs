@@ -11,7 +11,7 @@ use std::time::Duration;
 use ichor_api::ConditionStatus;
 use ichor_bed::bed::{BedOptions, EtcdMode};
 use ichor_bed::shared::SharedBed;
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 use ichor_test_env::recovery::fixture::{destroy, until_service, workstation};
 use ichor_test_env::recovery::{assert_restored, back_up};
 
@@ -26,47 +26,42 @@ fn options() -> BedOptions {
 fn kubernetes_recovers_from_the_last_of_three_control_planes() {
     static BED: SharedBed = SharedBed::own(options);
     BED.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        let (_backups, version) = back_up(stage).await;
+        let env = &TestEnv::unrestored(bed).await;
+        let (_backups, version) = back_up(env).await;
         destroy(bed.sim(), &["cp-1", "cp-3"]).await;
         workstation(bed.sim())
             .await
             .succeeds("--offline cp-1,cp-3 --yes")
             .await;
-        assert_restored(stage, true, &version).await;
-        assert_eq!(
-            stage.changing_calls(),
-            ["Reset of cp-2", "Bootstrap of cp-2"]
-        );
+        assert_restored(env, true, &version).await;
+        assert_eq!(env.changing_calls(), ["Reset of cp-2", "Bootstrap of cp-2"]);
 
         // The rest of the guide: release the hold, and replace a destroyed machine.
         let run = async |command: &str| {
-            let ran = stage.kubectl(&command.split(' ').collect::<Vec<_>>()).await;
+            let ran = env.kubectl(&command.split(' ').collect::<Vec<_>>()).await;
             assert_eq!(ran.code, 0, "{command}: {ran:?}");
         };
-        let worker = stage.machine("worker-1").await;
+        let worker = env.machine("worker-1").await;
         run("ichor remove --cancel worker-1").await;
-        stage.managed_again(&worker).await;
+        env.managed_again(&worker).await;
         run("ichor resume tcl/demo --yes").await;
-        stage
-            .until_cluster("Restored", ConditionStatus::False, "Acknowledged")
+        env.until_cluster("Restored", ConditionStatus::False, "Acknowledged")
             .await;
         run("ichor replace cp-1 --with cp-4 --yes").await;
-        stage.until_voters(&["cp-2", "cp-4"]).await;
+        env.until_voters(&["cp-2", "cp-4"]).await;
 
         // Against the guide, a machine with the old database returns. Its etcd never responds.
-        stage.machine_of("cp-3").power_on().await;
+        env.machine_of("cp-3").power_on().await;
         until_service(bed.sim(), "cp-3", "Running").await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let earlier = stage.calls_of("EtcdMemberList").len();
-        stage
-            .wait("a member list", async || {
-                let later = stage.calls_of("EtcdMemberList").split_off(earlier);
-                let etcd = stage.cluster().await.status.unwrap().etcd.unwrap();
-                (later.len() > 6 && etcd.healthy == 2)
-                    .then_some(())
-                    .ok_or(format!("{etcd:?}"))
-            })
-            .await;
+        let earlier = env.calls_of("EtcdMemberList").len();
+        env.wait("a member list", async || {
+            let later = env.calls_of("EtcdMemberList").split_off(earlier);
+            let etcd = env.cluster().await.status.unwrap().etcd.unwrap();
+            (later.len() > 6 && etcd.healthy == 2)
+                .then_some(())
+                .ok_or(format!("{etcd:?}"))
+        })
+        .await;
     });
 }

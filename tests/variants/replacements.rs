@@ -5,7 +5,7 @@ use ichor_api::ConditionStatus;
 use ichor_api::conditions::HEALTHY;
 use ichor_bed::bed::BedOptions;
 use ichor_bed::shared::SharedBed;
-use ichor_test_env::on_stage;
+use ichor_test_env::with_env;
 
 // Three old control planes and three new ones, including the spare.
 static BED: SharedBed = SharedBed::new(|| BedOptions {
@@ -15,44 +15,43 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 
 #[test]
 fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let new: Vec<&str> = (1..=6)
-            .filter_map(|n| stage.bed.node(&format!("cp-{n}")).ok())
+            .filter_map(|n| env.bed.node(&format!("cp-{n}")).ok())
             .map(|node| node.name.as_str())
-            .filter(|name| !stage.voters.iter().any(|v| v == name))
+            .filter(|name| !env.voters.iter().any(|v| v == name))
             .collect();
         assert_eq!(new.len(), 3, "{new:?}");
         for name in &new {
-            stage.join(name).await;
-            stage.approve(name).await;
+            env.join(name).await;
+            env.approve(name).await;
         }
-        for old in &stage.voters {
-            stage.allow_delete(old).await;
+        for old in &env.voters {
+            env.allow_delete(old).await;
         }
         let deleted =
-            futures::future::join_all(stage.voters.iter().map(|old| stage.try_delete(old))).await;
+            futures::future::join_all(env.voters.iter().map(|old| env.try_delete(old))).await;
         for answer in deleted {
             answer.unwrap();
         }
         // There must never be fewer than three voters or two removals in progress.
-        assert_eq!(stage.etcd_voters().await.len(), 6);
+        assert_eq!(env.etcd_voters().await.len(), 6);
         let list = kube::api::ListParams::default();
-        stage
-            .wait("all three to be gone", async || {
-                let members = stage.bed.etcd_members().await.map_err(|e| e.to_string())?;
-                assert!(members.len() >= 3, "{members:?}");
-                let machines = stage.machines().list(&list).await.unwrap();
-                let going: Vec<_> = machines.iter().filter(|m| m.is_being_deleted()).collect();
-                if going.is_empty() {
-                    Ok(())
-                } else {
-                    Err(format!("{} are left", going.len()))
-                }
-            })
-            .await;
-        stage.until_voters(&new).await;
+        env.wait("all three to be gone", async || {
+            let members = env.bed.etcd_members().await.map_err(|e| e.to_string())?;
+            assert!(members.len() >= 3, "{members:?}");
+            let machines = env.machines().list(&list).await.unwrap();
+            let going: Vec<_> = machines.iter().filter(|m| m.is_being_deleted()).collect();
+            if going.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("{} are left", going.len()))
+            }
+        })
+        .await;
+        env.until_voters(&new).await;
 
-        let calls: Vec<String> = stage
+        let calls: Vec<String> = env
             .changing_calls()
             .into_iter()
             .filter(|call| !call.starts_with("EtcdForfeit"))
@@ -68,22 +67,21 @@ fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
                 ],
                 "{calls:?}"
             );
-            assert!(stage.voters.iter().any(|v| v == name), "{calls:?}");
+            assert!(env.voters.iter().any(|v| v == name), "{calls:?}");
         }
-        stage
-            .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
+        env.until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
             .await;
         // A fourth removal would leave two voters.
-        stage.delete(new[0]).await;
-        let message = stage.stands(new[0], "BelowDeclaredCount").await;
+        env.delete(new[0]).await;
+        let message = env.stands(new[0], "BelowDeclaredCount").await;
         assert!(
             message.contains("spec.controlPlane.count is 3"),
             "{message}"
         );
-        assert_eq!(stage.changing_calls().len(), calls.len() + forfeits(stage));
+        assert_eq!(env.changing_calls().len(), calls.len() + forfeits(env));
     });
 }
 
-fn forfeits(stage: &ichor_test_env::Stage) -> usize {
-    stage.calls_of("EtcdForfeitLeadership").len()
+fn forfeits(env: &ichor_test_env::TestEnv) -> usize {
+    env.calls_of("EtcdForfeitLeadership").len()
 }

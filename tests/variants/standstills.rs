@@ -13,7 +13,7 @@ use ichor_api::conditions::{BlockedReason, ClusterReason, MachineReadyReason, RE
 use ichor_bed::bed::BedOptions;
 use ichor_bed::bed::objects::CLUSTER;
 use ichor_bed::shared::SharedBed;
-use ichor_test_env::{Stage, on_stage, reset_by_hand};
+use ichor_test_env::{TestEnv, reset_by_hand, with_env};
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
@@ -141,16 +141,16 @@ enum Act {
 
 /// A stage, with the reasons that have been reported and resolved on it.
 struct Play<'a> {
-    stage: &'a Stage,
+    env: &'a TestEnv,
     told: RefCell<BTreeSet<Why>>,
     ended: RefCell<BTreeSet<Why>>,
 }
 
 /// Runs a scenario and asserts that it resolved every reason assigned to it.
 fn play(act: Act, test: impl AsyncFnOnce(&Play<'_>)) {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let play = Play {
-            stage,
+            env,
             told: RefCell::default(),
             ended: RefCell::default(),
         };
@@ -178,10 +178,10 @@ impl Play<'_> {
             Why::Cluster(reason) => (reason.as_str(), Some(name)),
         };
         let conditions = if let Some(name) = cluster {
-            let cluster = self.stage.clusters().get_opt(name).await.unwrap();
+            let cluster = self.env.clusters().get_opt(name).await.unwrap();
             cluster.and_then(|c| c.status).map(|s| s.conditions)
         } else {
-            let machine = self.stage.machines().get_opt(name).await.unwrap();
+            let machine = self.env.machines().get_opt(name).await.unwrap();
             machine.and_then(|m| m.status).map(|s| s.conditions)
         };
         let is_removal = matches!(why, Why::Removal(_));
@@ -209,15 +209,12 @@ impl Play<'_> {
             if !self.stands(name, why).await {
                 return Err("it does not stand still for that".to_owned());
             }
-            let said = self.stage.kubectl(&asked).await;
+            let said = self.env.kubectl(&asked).await;
             let mut parts = said.stdout.split("\n\n");
             let own = parts.find(|part| part.starts_with(&headline));
             own.map(str::to_owned).ok_or_else(|| format!("{said:?}"))
         };
-        let said = self
-            .stage
-            .wait(&format!("why to say {headline}"), look)
-            .await;
+        let said = self.env.wait(&format!("why to say {headline}"), look).await;
         println!("{said}\n");
         self.told.borrow_mut().insert(why);
         said
@@ -231,7 +228,7 @@ impl Play<'_> {
             (!stands).then_some(()).ok_or_else(String::new)
         };
         let what = format!("{name} to stand still for {why:?} no more");
-        self.stage.wait(&what, look).await;
+        self.env.wait(&what, look).await;
         self.ended.borrow_mut().insert(why);
     }
 
@@ -258,7 +255,7 @@ impl Play<'_> {
             Some(rest) => format!("{}\n", rest.split(' ').next().unwrap()),
             None => "y\n".to_owned(),
         };
-        let ran = self.stage.types(command, &answers, editor).await;
+        let ran = self.env.types(command, &answers, editor).await;
         assert_eq!(ran.code, 0, "{command}\n{}", ran.stdout);
     }
 
@@ -266,7 +263,7 @@ impl Play<'_> {
     async fn talosctl(&self, words: &str) {
         let words = shlex::split(words).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let mut nodes = self.stage.bed.sim().nodes().iter();
+        let mut nodes = self.env.bed.sim().nodes().iter();
         let node = nodes.find(|node| node.address().to_string() == words[0]);
         let node = node.unwrap();
         match words[1..] {
@@ -280,7 +277,7 @@ impl Play<'_> {
                 "--system-labels-to-wipe",
                 "STATE,EPHEMERAL",
             ] => {
-                reset_by_hand(self.stage.bed, &node.name).await;
+                reset_by_hand(self.env.bed, &node.name).await;
             }
             ["reboot"] | ["service", "kubelet", "restart"] => node.power_cycle().await,
             _ => panic!("talosctl {words:?}"),
@@ -289,15 +286,15 @@ impl Play<'_> {
 
     /// Starts removing a machine whose drain is blocked.
     async fn delete_blocked(&self, name: &str) {
-        self.stage.blocked_pod(name).await;
-        self.stage.delete(name).await;
-        self.stage.stands(name, "DrainFailed").await;
+        self.env.blocked_pod(name).await;
+        self.env.delete(name).await;
+        self.env.stands(name, "DrainFailed").await;
     }
 
     /// Overwrites the machine's recorded identity.
     async fn record(&self, name: &str, identity: Value) {
         let patch = Patch::Merge(json!({"status": {"identity": identity}}));
-        let (machines, params) = (self.stage.machines(), PatchParams::default());
+        let (machines, params) = (self.env.machines(), PatchParams::default());
         machines.patch_status(name, &params, &patch).await.unwrap();
     }
 }

@@ -7,7 +7,7 @@ use ichor_bed::bed::BedOptions;
 use ichor_bed::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_bed::shared::SharedBed;
 use ichor_test_env::rollout::until_complete;
-use ichor_test_env::{SOON, Stage};
+use ichor_test_env::{SOON, TestEnv};
 use kube::api::PostParams;
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
@@ -34,19 +34,19 @@ fn options() -> BedOptions {
     options
 }
 
-fn on_bed(test: impl AsyncFnOnce(&Stage)) {
+fn on_bed(test: impl AsyncFnOnce(&TestEnv)) {
     BED.run(async |bed| {
-        let mut stage = Stage::unrestored(bed).await;
+        let mut env = TestEnv::unrestored(bed).await;
         // One wait can cover the upgrade of every machine.
-        stage.patience = SOON * 3;
-        test(&stage).await;
+        env.patience = SOON * 3;
+        test(&env).await;
     });
 }
 
 /// A patch release of the machine's minor version that no test has used.
-fn new_version(stage: &Stage, machine: &str) -> String {
+fn new_version(env: &TestEnv, machine: &str) -> String {
     static PATCH: AtomicU32 = AtomicU32::new(100);
-    let running = stage.machine_of(machine).system().version;
+    let running = env.machine_of(machine).system().version;
     format!(
         "{}.{}",
         running.rsplit_once('.').unwrap().0,
@@ -55,21 +55,21 @@ fn new_version(stage: &Stage, machine: &str) -> String {
 }
 
 /// Creates an operation, and returns its name.
-async fn create(stage: &Stage, mut spec: Value) -> String {
+async fn create(env: &TestEnv, mut spec: Value) -> String {
     spec["clusterRef"] = json!({"name": CLUSTER});
     let operation =
         serde_json::from_value(json!({"metadata": {"generateName": "test-"}, "spec": spec}))
             .unwrap();
-    let api: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let api: Api<TalosOperation> = Api::namespaced(env.admin.clone(), NAMESPACE);
     api.create(&PostParams::default(), &operation)
         .await
         .unwrap()
         .name_any()
 }
 
-async fn upgrade(stage: &Stage, machines: &[&str], version: &str) -> String {
+async fn upgrade(env: &TestEnv, machines: &[&str], version: &str) -> String {
     create(
-        stage,
+        env,
         json!({"upgrade": {"talos": version, "target": {"machines": machines}}}),
     )
     .await
@@ -77,15 +77,14 @@ async fn upgrade(stage: &Stage, machines: &[&str], version: &str) -> String {
 
 #[test]
 fn an_unchanged_machine_is_not_asked_for_its_image_again() {
-    on_bed(async |stage| {
+    on_bed(async |env| {
         until_complete(
-            stage,
-            &upgrade(stage, &[WORKER], &new_version(stage, WORKER)).await,
+            env,
+            &upgrade(env, &[WORKER], &new_version(env, WORKER)).await,
         )
         .await;
         let reads = |kind: &str| {
-            stage
-                .calls_of("Get")
+            env.calls_of("Get")
                 .iter()
                 .filter(|call| call.node == WORKER && call.request["type"] == kind)
                 .count()
@@ -98,7 +97,7 @@ fn an_unchanged_machine_is_not_asked_for_its_image_again() {
                     .then_some(())
                     .ok_or_else(String::new)
             };
-            stage.wait("three more probes", is_probed).await;
+            env.wait("three more probes", is_probed).await;
             counts.push(reads("SecurityStates.talos.dev"));
         }
         assert_eq!(counts[0], counts[1]);

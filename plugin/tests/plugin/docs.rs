@@ -38,7 +38,7 @@ const NOT_TYPED: [(&str, &str); 9] = [
     ("cosign verify", "requires a published image"),
     (
         "kubectl --context admin -n flux-system",
-        "overriding/flux.rs suspends it",
+        "override_gate/flux.rs suspends it",
     ),
     (
         "kubectl apply -f https://github.com/maesh-dev/ichor/releases/latest/download/monitoring.yaml",

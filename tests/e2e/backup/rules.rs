@@ -8,15 +8,15 @@ use ichor_api::conditions::BACKED_UP;
 use ichor_bed::backups::Backups;
 use ichor_bed::s3::Fault;
 use ichor_test_env::backup::rules::deny;
-use ichor_test_env::{Stage, on_stage};
+use ichor_test_env::{TestEnv, with_env};
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
 use serde_json::json;
 
 use crate::beds;
 
-async fn is_skipped(stage: &Stage, text: &str) -> bool {
-    let events: Api<Event> = Api::all(stage.admin.clone());
+async fn is_skipped(env: &TestEnv, text: &str) -> bool {
+    let events: Api<Event> = Api::all(env.admin.clone());
     let selector = ListParams::default().fields("type=Warning,reason=BackupsSkipped");
     let events = events.list(&selector).await.unwrap();
     let mut notes = events.into_iter().filter_map(|event| event.note);
@@ -25,8 +25,8 @@ async fn is_skipped(stage: &Stage, text: &str) -> bool {
 
 #[test]
 fn neither_a_strict_store_nor_housekeeping_prevents_a_backup() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
-        let backups = Backups::enable(stage.bed).await.unwrap();
+    with_env(&beds::SHARED_ETCD, async |env| {
+        let backups = Backups::enable(env.bed).await.unwrap();
         backups.patch(json!({"keep": 1})).await.unwrap();
         let oldest = backups.take().await.unwrap().key;
         let manifest = format!("{oldest}.json");
@@ -50,8 +50,8 @@ fn neither_a_strict_store_nor_housekeeping_prevents_a_backup() {
             let objects = backups.s3.keys().len();
             match result {
                 Ok(backup) if objects == 2 * count => {
-                    stage.until_cluster(BACKED_UP, True, reason).await;
-                    let cluster = stage.cluster().await;
+                    env.until_cluster(BACKED_UP, True, reason).await;
+                    let cluster = env.cluster().await;
                     let verified = &cluster.backup_status().unwrap().verified;
                     assert_eq!(
                         (&verified[0], verified.len()),
@@ -63,8 +63,8 @@ fn neither_a_strict_store_nor_housekeeping_prevents_a_backup() {
             }
         }
         assert_eq!(failures, [""; 0]);
-        assert!(is_skipped(stage, &manifest).await);
-        assert!(is_skipped(stage, "failed to list the bucket").await);
+        assert!(is_skipped(env, &manifest).await);
+        assert!(is_skipped(env, "failed to list the bucket").await);
         backups.disable().await.unwrap();
     });
 }

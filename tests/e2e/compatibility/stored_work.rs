@@ -2,7 +2,7 @@
 //!
 //! The fixture contains versions and hashes, so the test needs the initial state of its bed.
 
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::stored_work::{WORKERS, crash_at};
 use ichor_test_env::compatibility::{LOCK, create, object};
@@ -15,25 +15,25 @@ use crate::beds;
 #[test]
 fn a_talos_upgrade_of_2a6af6d_finishes() {
     beds::SHARED_ETCD.run_first(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
+        let env = &TestEnv::unrestored(bed).await;
         let spec = json!({"upgrade": {"talos": "v1.14.2", "target": {"machines": WORKERS}}});
         let operation = [object("TalosOperation", "talos", spec)];
-        crash_at(stage, "install-after-call", create(stage, &operation, &[])).await;
+        crash_at(env, "install-after-call", create(env, &operation, &[])).await;
         let objects = [
             ("TalosOperation", "talos"),
             ("TalosMachine", "worker-1"),
             LOCK,
         ];
-        load(stage, "2a6af6d", "talos-upgrade", &objects).await;
+        load(env, "2a6af6d", "talos-upgrade", &objects).await;
 
-        upgrade(stage).await;
-        assert_eq!(until_complete(stage, "talos").await, [""; 0]);
-        assert_eq!(rebooted(stage), WORKERS);
+        upgrade(env).await;
+        assert_eq!(until_complete(env, "talos").await, [""; 0]);
+        assert_eq!(rebooted(env), WORKERS);
         for name in WORKERS {
-            let machine = stage.machine_of(name);
+            let machine = env.machine_of(name);
             assert_eq!(machine.system().version, "v1.14.2");
             assert_eq!(machine.installations().len(), 1);
-            stage.until_cordoned(name, false).await;
+            env.until_cordoned(name, false).await;
         }
     });
 }

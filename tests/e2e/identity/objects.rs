@@ -2,7 +2,7 @@
 
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_test_env::identity::objects::{cluster, worker};
-use ichor_test_env::{Stage, denied, on_stage};
+use ichor_test_env::{TestEnv, denied, with_env};
 use kube::api::{ApiResource, DynamicObject, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Resource};
@@ -12,7 +12,7 @@ use crate::beds;
 
 /// Creates an invalid object without Ichor's types, as any client could, and returns the API
 /// server's error message.
-async fn invalid<K>(stage: &Stage, good: &Value, pointer: &str, value: Value) -> String
+async fn invalid<K>(env: &TestEnv, good: &Value, pointer: &str, value: Value) -> String
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
 {
@@ -20,7 +20,7 @@ where
     let (parent, key) = pointer.rsplit_once('/').unwrap();
     object.pointer_mut(parent).unwrap()[key] = value;
     let resource = ApiResource::erase::<K>(&());
-    let api: Api<DynamicObject> = Api::default_namespaced_with(stage.admin.clone(), &resource);
+    let api: Api<DynamicObject> = Api::default_namespaced_with(env.admin.clone(), &resource);
     let dynamic = serde_json::from_value(object).unwrap();
     match api.create(&PostParams::default(), &dynamic).await {
         Err(kube::Error::Api(status)) if status.code == 422 || status.code == 400 => status.message,
@@ -30,7 +30,7 @@ where
 
 #[test]
 fn api_server_rejects_invalid_machines() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let good = worker("odd", "demo", "127.0.2.1");
         let cases = [
             ("/metadata/name", json!("n".repeat(300)), "metadata.name"),
@@ -54,7 +54,7 @@ fn api_server_rejects_invalid_machines() {
             ),
         ];
         for (pointer, value, named) in cases {
-            let refused = invalid::<TalosMachine>(stage, &good, pointer, value).await;
+            let refused = invalid::<TalosMachine>(env, &good, pointer, value).await;
             assert!(refused.contains(named), "{pointer}: {refused}");
         }
     });
@@ -62,7 +62,7 @@ fn api_server_rejects_invalid_machines() {
 
 #[test]
 fn api_server_rejects_invalid_clusters() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let good = cluster("odd", "none");
         let cases = [
             ("/metadata/name", json!("n".repeat(300)), "metadata.name"),
@@ -125,7 +125,7 @@ fn api_server_rejects_invalid_clusters() {
             ),
         ];
         for (pointer, value, named) in cases {
-            let refused = invalid::<TalosCluster>(stage, &good, pointer, value).await;
+            let refused = invalid::<TalosCluster>(env, &good, pointer, value).await;
             assert!(refused.contains(named), "{pointer}: {refused}");
         }
     });
@@ -133,9 +133,9 @@ fn api_server_rejects_invalid_clusters() {
 
 #[test]
 fn duplicate_address_is_denied() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        let taken = stage.machine_of("worker-1").address().to_string();
-        let refused = denied(stage.try_create(worker("twin", "demo", &taken)).await);
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        let taken = env.machine_of("worker-1").address().to_string();
+        let refused = denied(env.try_create(worker("twin", "demo", &taken)).await);
         assert!(refused.contains("worker-1"), "{refused}");
     });
 }

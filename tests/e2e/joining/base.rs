@@ -3,8 +3,8 @@
 use ichor_bed::bed::objects::{CLUSTER, CONFIGURATIONS};
 use ichor_bed::docs;
 use ichor_talos::ApplyMode;
-use ichor_test_env::on_stage;
 use ichor_test_env::patches::{delete, patches, until, until_unpatched};
+use ichor_test_env::with_env;
 use serde_json::json;
 
 use crate::beds;
@@ -14,15 +14,15 @@ const OWN: &str = "---\napiVersion: v1alpha1\nkind: LinkConfig\nname: eth7\naddr
 
 #[test]
 fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        let (folder, node) = (tempfile::tempdir().unwrap(), stage.machine_of("worker-1"));
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        let (folder, node) = (tempfile::tempdir().unwrap(), env.machine_of("worker-1"));
         let original = node.config();
         let running = format!("{original}{SHARED}{OWN}");
         node.reconfigure(running.clone(), ApplyMode::Now);
         std::fs::write(folder.path().join("worker-1.yaml"), &running).unwrap();
         let run = async |line: &str| {
             let line = format!("cd {} && {line}", folder.path().display());
-            let ran = stage.types(&line, "", "").await;
+            let ran = env.types(&line, "", "").await;
             assert_eq!(ran.code, 0, "{line}: {ran:?}");
         };
         run(&format!("kubectl ichor config import --rendered worker-1.yaml --of {CLUSTER} --base-dir base >patches.yaml")).await;
@@ -30,45 +30,44 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
             run(&command).await;
         }
 
-        let joining = stage.machine_of("worker-2");
+        let joining = env.machine_of("worker-2");
         let earlier = joining.config();
-        stage.delete("worker-2").await;
-        stage.gone("worker-2").await;
-        let mut object = stage.object("worker-2", true);
+        env.delete("worker-2").await;
+        env.gone("worker-2").await;
+        let mut object = env.object("worker-2", true);
         object["spec"]["join"] = json!("Any");
-        stage.create(object).await;
-        stage
-            .until_machine("worker-2", "join", |machine| {
-                let reason = machine.condition("Ready").map(|ready| &ready.reason);
-                let is_healthy = reason.is_some_and(|reason| reason == "Healthy");
-                is_healthy.then_some(()).ok_or(format!("{reason:?}"))
-            })
-            .await;
+        env.create(object).await;
+        env.until_machine("worker-2", "join", |machine| {
+            let reason = machine.condition("Ready").map(|ready| &ready.reason);
+            let is_healthy = reason.is_some_and(|reason| reason == "Healthy");
+            is_healthy.then_some(()).ok_or(format!("{reason:?}"))
+        })
+        .await;
         let joined = joining.config();
         assert!(joined.contains("SysfsConfig") && !joined.contains("198.51.100.1"));
 
         // Emptying an imported patch removes its settings, unlike deleting it.
         let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-        stage.patch_cluster(settle).await;
+        env.patch_cluster(settle).await;
         run("kubectl apply -f patches.yaml").await;
-        until(stage, "worker", "Applied").await;
-        until(stage, "machine-worker-1", "Applied").await;
+        until(env, "worker", "Applied").await;
+        until(env, "machine-worker-1", "Applied").await;
         assert_eq!(node.config(), running);
         for command in docs::section("docs/migrate.md", "Remove imported settings").unwrap() {
             run(&command.replace("NAME", "worker")).await;
         }
         assert!(!node.config().contains("shared") && !joining.config().contains("shared"));
 
-        for patch in patches(stage)
+        for patch in patches(env)
             .list(&kube::api::ListParams::default())
             .await
             .unwrap()
         {
-            delete(stage, &patch.metadata.name.unwrap()).await;
+            delete(env, &patch.metadata.name.unwrap()).await;
         }
-        until_unpatched(stage).await;
+        until_unpatched(env).await;
         let secret = json!({"spec": {"talos": {"configSecretRef": {"name": CONFIGURATIONS}}}});
-        stage.patch_cluster(secret).await;
+        env.patch_cluster(secret).await;
         run("kubectl delete secret talos-base").await;
         node.reconfigure(original, ApplyMode::Now);
         joining.reconfigure(earlier, ApplyMode::Now);

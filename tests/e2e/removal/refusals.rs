@@ -1,7 +1,7 @@
 //! Tests that a refused removal sends nothing and leaves no cordon or lock.
 
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_test_env::{denied, on_stage};
+use ichor_test_env::{denied, with_env};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -11,10 +11,10 @@ use crate::beds;
 
 #[test]
 fn deletion_requires_the_allow_delete_annotation() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
-        let name = stage.voters[0].as_str();
+    with_env(&beds::SEPARATE_ETCD, async |env| {
+        let name = env.voters[0].as_str();
         let editor: Api<TalosMachine> =
-            Api::default_namespaced(stage.bed.client("editor").await.unwrap());
+            Api::default_namespaced(env.bed.client("editor").await.unwrap());
         let refused = denied(editor.delete(name, &DeleteParams::default()).await);
         assert!(
             refused.contains(&format!(
@@ -23,23 +23,23 @@ fn deletion_requires_the_allow_delete_annotation() {
             )),
             "{refused}"
         );
-        assert_eq!(stage.refused_delete(name).await, refused.clone());
-        assert!(!stage.machine(name).await.is_being_deleted());
+        assert_eq!(env.refused_delete(name).await, refused.clone());
+        assert!(!env.machine(name).await.is_being_deleted());
     });
 }
 
 #[test]
 fn single_control_plane_cluster_denies_its_deletion_and_a_second_approval() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let namespace = "single";
-        let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
+        let namespaces: Api<Namespace> = Api::all(env.admin.clone());
         let made = serde_json::from_value(json!({"metadata": {"name": namespace}})).unwrap();
         namespaces
             .create(&PostParams::default(), &made)
             .await
             .unwrap();
-        let clusters: Api<TalosCluster> = Api::namespaced(stage.admin.clone(), namespace);
-        let machines: Api<TalosMachine> = Api::namespaced(stage.admin.clone(), namespace);
+        let clusters: Api<TalosCluster> = Api::namespaced(env.admin.clone(), namespace);
+        let machines: Api<TalosMachine> = Api::namespaced(env.admin.clone(), namespace);
         let cluster = json!({
             "metadata": {"name": "one"},
             "spec": {
@@ -85,16 +85,15 @@ fn single_control_plane_cluster_denies_its_deletion_and_a_second_approval() {
         );
         assert!(refused.contains("first"), "{refused}");
 
-        stage
-            .wait("the first one to be adopted", async || {
-                let first = machines.get("first").await.map_err(|e| e.to_string())?;
-                if first.has_finalizer() {
-                    Ok(())
-                } else {
-                    Err("no finalizer".to_owned())
-                }
-            })
-            .await;
+        env.wait("the first one to be adopted", async || {
+            let first = machines.get("first").await.map_err(|e| e.to_string())?;
+            if first.has_finalizer() {
+                Ok(())
+            } else {
+                Err("no finalizer".to_owned())
+            }
+        })
+        .await;
         let refused = denied(machines.delete("first", &DeleteParams::default()).await);
         assert!(refused.contains("1 now, 0 after"), "{refused}");
 
@@ -109,14 +108,13 @@ fn single_control_plane_cluster_denies_its_deletion_and_a_second_approval() {
             .delete("one", &DeleteParams::default())
             .await
             .unwrap();
-        stage
-            .wait("the cluster to be gone", async || {
-                match clusters.get_opt("one").await {
-                    Ok(None) => Ok(()),
-                    other => Err(format!("{other:?}")),
-                }
-            })
-            .await;
+        env.wait("the cluster to be gone", async || {
+            match clusters.get_opt("one").await {
+                Ok(None) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
         namespaces
             .delete(namespace, &DeleteParams::default())
             .await
@@ -126,21 +124,21 @@ fn single_control_plane_cluster_denies_its_deletion_and_a_second_approval() {
 
 #[test]
 fn reducing_the_count_to_one_and_revoking_approval_are_denied() {
-    on_stage(&beds::SEPARATE_ETCD, async |stage| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let count = Patch::Merge(json!({"spec": {"controlPlane": {"count": 1}}}));
-        let answer = stage
+        let answer = env
             .clusters()
             .patch("demo", &PatchParams::default(), &count)
             .await;
         let refused = answer.expect_err("three to one").to_string();
         assert!(refused.contains("spec.controlPlane.count"), "{refused}");
-        let answer = stage
-            .try_patch(&stage.voters[0], json!({"spec": {"approved": false}}))
+        let answer = env
+            .try_patch(&env.voters[0], json!({"spec": {"approved": false}}))
             .await;
         let refused = answer.expect_err("un-approved").to_string();
         assert!(refused.contains("kubectl ichor remove"), "{refused}");
-        let answer = stage
-            .try_patch(&stage.voters[0], json!({"spec": {"role": "worker"}}))
+        let answer = env
+            .try_patch(&env.voters[0], json!({"spec": {"role": "worker"}}))
             .await;
         assert!(answer.is_err(), "{answer:?}");
     });

@@ -1,7 +1,7 @@
 //! The schema, the admission policy and the webhook for rollouts, with a real API server and RBAC.
 
 use ichor_api::names;
-use ichor_test_env::{Ran, WORK, on_stage};
+use ichor_test_env::{Ran, WORK, with_env};
 use serde_json::{Value, json};
 
 use super::{apply, kubectl, merge, reboot_of_workers, succeeds, try_apply, until};
@@ -22,26 +22,26 @@ fn check(kind: &str, namespace: Option<&str>, expression: &str) -> Value {
 
 #[test]
 fn rollout_settings_are_validated_and_authorized() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
+    with_env(&beds::SHARED_ETCD, async |env| {
         succeeds(
-            stage,
+            env,
             "create clusterrole planner --verb=get,list,patch --resource=talosclusters,pods,nodes",
             &[],
         )
         .await;
         for namespace in ["default", WORK] {
             succeeds(
-                stage,
+                env,
                 "create rolebinding planner --clusterrole=planner --user=planner -n",
                 &[namespace],
             )
             .await;
         }
         let is_bound = async || {
-            let ran = kubectl(stage, "auth can-i list pods --as=planner -n", &[WORK]).await;
+            let ran = kubectl(env, "auth can-i list pods --as=planner -n", &[WORK]).await;
             (ran.code == 0).then_some(()).ok_or(ran.stdout)
         };
-        stage.wait("the binding to take effect", is_bound).await;
+        env.wait("the binding to take effect", is_bound).await;
         let window = |zone| json!({"windows": [{"schedule": "0 2 * * SUN", "duration": "4h", "timeZone": zone}]});
         for (rollout, refusal) in [
             (window("Europe/Berlin"), None),
@@ -69,11 +69,11 @@ fn rollout_settings_are_validated_and_authorized() {
         ] {
             let patch = json!({"spec": {"rollout": rollout}}).to_string();
             let line = "patch tcl demo --as=planner --dry-run=server --type=merge -p";
-            assert_verdict(&kubectl(stage, line, &[&patch]).await, refusal);
+            assert_verdict(&kubectl(env, line, &[&patch]).await, refusal);
         }
         let unknown = json!({"spec": {"rollout": check("Pood", None, "true")}}).to_string();
         let ran = kubectl(
-            stage,
+            env,
             "patch tcl demo --dry-run=server --type=merge -p",
             &[&unknown],
         )
@@ -84,18 +84,18 @@ fn rollout_settings_are_validated_and_authorized() {
 
 #[test]
 fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_override() {
-    on_stage(&beds::SHARED_ETCD, async |stage| {
+    with_env(&beds::SHARED_ETCD, async |env| {
         let mut operation = reboot_of_workers("steered");
         operation["metadata"]["annotations"] = json!({names::AUTOMATIC: ""});
         assert_verdict(
-            &try_apply(stage, operation.clone()).await,
+            &try_apply(env, operation.clone()).await,
             Some("[rule: automatic]"),
         );
 
         // The agent leaves a finished operation alone, so the test can write its status.
         operation["metadata"]["annotations"] = json!({names::SKIP: "worker-1,worker-2"});
-        apply(stage, operation).await;
-        until(stage, "steered", "Complete", "").await;
+        apply(env, operation).await;
+        until(env, "steered", "Complete", "").await;
         let machines = json!([
             {"name": "done", "phase": "Complete", "bootID": "1"},
             {"name": "broken", "phase": "Paused", "bootID": "2"},
@@ -104,7 +104,7 @@ fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_overrid
             {"name": "next", "phase": "Pending"},
         ]);
         merge(
-            stage,
+            env,
             "top/steered --subresource=status",
             json!({"status": {"machines": machines}}),
         )
@@ -124,7 +124,7 @@ fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_overrid
         ] {
             let annotation = format!("{}/{annotation}", names::GROUP);
             let ran = kubectl(
-                stage,
+                env,
                 "annotate top steered --overwrite --context",
                 &[user, &annotation],
             )
@@ -132,19 +132,16 @@ fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_overrid
             assert_verdict(&ran, refusal);
         }
         let recorded = async || {
-            let overrides = stage.cluster().await.status.unwrap().overrides;
+            let overrides = env.cluster().await.status.unwrap().overrides;
             overrides
                 .into_iter()
                 .find(|entry| entry.name == "steered")
                 .ok_or_else(String::new)
         };
         assert_eq!(
-            stage
-                .wait("the override to be recorded", recorded)
-                .await
-                .user,
+            env.wait("the override to be recorded", recorded).await.user,
             "admin"
         );
-        succeeds(stage, "delete top steered", &[]).await;
+        succeeds(env, "delete top steered", &[]).await;
     });
 }

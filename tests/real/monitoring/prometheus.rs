@@ -1,7 +1,7 @@
 //! Runs Prometheus with the shipped rules, scraping the agent every second.
 
 use ichor_bed::net::free_port;
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -17,7 +17,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    pub async fn start(stage: &Stage) -> Self {
+    pub async fn start(env: &TestEnv) -> Self {
         let program = build_script("prometheus", |line| eprintln!("{line}")).await;
         let folder = tempfile::tempdir().unwrap();
         // Lower the alert's threshold from 30 minutes.
@@ -25,7 +25,7 @@ impl Prometheus {
         let sooner = rules.replace("> 1800", "> 20");
         assert_ne!(rules, sooner);
         std::fs::write(folder.path().join("rules.yaml"), sooner).unwrap();
-        let agent = &stage.bed.agents().unwrap().status().await[0];
+        let agent = &env.bed.agents().unwrap().status().await[0];
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": ["rules.yaml"],
@@ -56,13 +56,12 @@ impl Prometheus {
             _folder: folder,
         };
         let up = [("query", "ichor_leader == 1")];
-        stage
-            .wait("Prometheus to reach the agent", async || {
-                let found = prometheus.ask("query", &up).await?;
-                let count = found["result"].as_array().map_or(0, Vec::len);
-                (count == 1).then_some(()).ok_or(found.to_string())
-            })
-            .await;
+        env.wait("Prometheus to reach the agent", async || {
+            let found = prometheus.ask("query", &up).await?;
+            let count = found["result"].as_array().map_or(0, Vec::len);
+            (count == 1).then_some(()).ok_or(found.to_string())
+        })
+        .await;
         prometheus
     }
 
@@ -79,16 +78,15 @@ impl Prometheus {
     }
 
     /// Waits for an alert in `state` and returns it.
-    pub async fn alert(&self, stage: &Stage, state: &str) -> Value {
+    pub async fn alert(&self, env: &TestEnv, state: &str) -> Value {
         let what = format!("an alert to be {state}");
-        stage
-            .wait(&what, async || {
-                let alerts = self.ask("alerts", &[]).await?;
-                let mut all = alerts["alerts"].as_array().unwrap().iter();
-                let found = all.find(|alert| alert["state"] == state);
-                found.cloned().ok_or(alerts.to_string())
-            })
-            .await
+        env.wait(&what, async || {
+            let alerts = self.ask("alerts", &[]).await?;
+            let mut all = alerts["alerts"].as_array().unwrap().iter();
+            let found = all.find(|alert| alert["state"] == state);
+            found.cloned().ok_or(alerts.to_string())
+        })
+        .await
     }
 
     /// The values of the dashboard's variables with "All" selected.

@@ -12,8 +12,8 @@ use kube::api::{DeleteParams, PostParams};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::{Gate, SOON};
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
+use ichor_test_env::talos_api::{Gate, SOON};
 
 #[test]
 fn agent_removes_a_containerized_control_plane_up_to_the_wipe() {
@@ -41,71 +41,63 @@ async fn play() {
         ..BedOptions::default()
     };
     let bed: &'static Bed = Box::leak(Box::new(Bed::start(options).await.unwrap()));
-    let stage = Stage::of_real_nodes(bed).await;
+    let env = TestEnv::of_real_nodes(bed).await;
     let healthy = async || {
-        stage
-            .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
+        env.until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
             .await;
     };
     healthy().await;
-    let plan = async || stage.kubectl(&["ichor", "plan", "remove", "cp-2"]).await;
-    let status = stage.kubectl(&["ichor", "status"]).await;
+    let plan = async || env.kubectl(&["ichor", "plan", "remove", "cp-2"]).await;
+    let status = env.kubectl(&["ichor", "status"]).await;
     assert!(
         status.code == 0 && status.stdout.contains("cp-3"),
         "{status:?}"
     );
 
-    patched(&stage, &real).await;
+    patched(&env, &real).await;
     // Use only routes, because removing a link's configuration would delete the container's link.
     let route = "apiVersion: v1alpha1\nkind: BlackholeRouteConfig\nname: ";
-    tried(&stage, "cp-2", &format!("{route}10.77.0.1/32"), "Refused").await;
-    tried(&stage, "cp-2", &format!("{route}192.0.2.0/24"), "Applied").await;
+    tried(&env, "cp-2", &format!("{route}10.77.0.1/32"), "Refused").await;
+    tried(&env, "cp-2", &format!("{route}192.0.2.0/24"), "Applied").await;
     healthy().await;
 
     real.signal_etcd(3, Signal::STOP).unwrap();
-    stage
-        .until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnhealthy")
+    env.until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnhealthy")
         .await;
     let answer = plan().await;
     assert_ne!(answer.code, 0, "with a frozen member: {answer:?}");
     real.signal_etcd(2, Signal::STOP).unwrap();
-    stage
-        .until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnreachable")
+    env.until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnreachable")
         .await;
     real.signal_etcd(2, Signal::CONT).unwrap();
     real.signal_etcd(3, Signal::CONT).unwrap();
     healthy().await;
     real.etcd_stop(3);
-    stage
-        .until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnhealthy")
+    env.until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnhealthy")
         .await;
     real.etcd_start(3);
     healthy().await;
 
     // The agent joins a fourth node, which reports no hardware UUID.
     real.power_on(4).await.unwrap();
-    stage.declare_real(4, true).await;
+    env.declare_real(4, true).await;
     real.voters(4).await.unwrap();
-    stage
-        .until_condition("cp-4", READY, ConditionStatus::True, "NoHardwareUUID")
+    env.until_condition("cp-4", READY, ConditionStatus::True, "NoHardwareUUID")
         .await;
-    stage.delete("cp-4").await;
-    stage.stands("cp-4", "NoHardwareUUID").await;
-    stage
-        .stays(
-            "a machine without a hardware UUID is sent nothing",
-            async || {
-                let members = real.client(1).unwrap().etcd_members(false).await;
-                let members = members.map_err(|e| e.to_string())?;
-                (members.len() == 4)
-                    .then_some(())
-                    .ok_or_else(|| format!("{members:?}"))
-            },
-        )
-        .await;
-    let ran = stage
-        .kubectl(&["ichor", "remove", "cp-4", "--cancel"])
-        .await;
+    env.delete("cp-4").await;
+    env.stands("cp-4", "NoHardwareUUID").await;
+    env.stays(
+        "a machine without a hardware UUID is sent nothing",
+        async || {
+            let members = real.client(1).unwrap().etcd_members(false).await;
+            let members = members.map_err(|e| e.to_string())?;
+            (members.len() == 4)
+                .then_some(())
+                .ok_or_else(|| format!("{members:?}"))
+        },
+    )
+    .await;
+    let ran = env.kubectl(&["ichor", "remove", "cp-4", "--cancel"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     // The machine does not count as a voter until its object is recreated.
     let voter = |machine: &TalosMachine| {
@@ -113,14 +105,14 @@ async fn play() {
         let back = !machine.is_being_deleted() && joined.status == ConditionStatus::True;
         back.then_some(()).ok_or_else(|| joined.reason.clone())
     };
-    stage.until_machine("cp-4", "be managed again", voter).await;
+    env.until_machine("cp-4", "be managed again", voter).await;
 
-    stage.run(stage.pod("web", "web", "cp-2").await).await;
+    env.run(env.pod("web", "web", "cp-2").await).await;
     // In a container, Talos shows no partitions and refuses a wipe, so the removal stops there.
-    let ran = stage.kubectl(&["ichor", "remove", "cp-2", "--yes"]).await;
+    let ran = env.kubectl(&["ichor", "remove", "cp-2", "--yes"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     real.voters(3).await.unwrap();
-    let message = stage
+    let message = env
         .until_machine("cp-2", "stand still before its reset", |machine| {
             let removal = machine.condition(REMOVAL).ok_or("no condition")?;
             let done = removal.reason == "NoPartitions";
@@ -129,7 +121,7 @@ async fn play() {
         })
         .await;
     println!("cp-2 stands: {message}");
-    assert_eq!(stage.pods().get_opt("web").await.unwrap(), None);
+    assert_eq!(env.pods().get_opt("web").await.unwrap(), None);
     let etcd = real
         .client(2)
         .unwrap()
@@ -142,12 +134,11 @@ async fn play() {
     // A dead machine is removed from etcd before its replacement joins.
     real.power_off(3).await.unwrap();
     real.power_on(5).await.unwrap();
-    stage.declare_real(5, false).await;
-    stage
-        .until_condition("cp-3", READY, ConditionStatus::False, "NodeUnreachable")
+    env.declare_real(5, false).await;
+    env.until_condition("cp-3", READY, ConditionStatus::False, "NodeUnreachable")
         .await;
     let replace = ["ichor", "replace", "cp-3", "--with=cp-5", "--yes"];
-    let ran = stage.kubectl(&replace).await;
+    let ran = env.kubectl(&replace).await;
     println!("{}", ran.stdout);
     assert_eq!(ran.code, 0, "{ran:?}");
     real.voters(3).await.unwrap();
@@ -155,16 +146,16 @@ async fn play() {
 }
 
 /// Checks that a patch reaches the active and persistent configurations and is fully reverted.
-async fn patched(stage: &Stage, real: &RealTalos) {
+async fn patched(env: &TestEnv, real: &RealTalos) {
     let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-    stage.patch_cluster(settle).await;
+    env.patch_cluster(settle).await;
     let text = "machine: {sysctls: {vm.swappiness: \"10\"}, nodeLabels: {rack: a1}}\ncluster: {etcd: {extraArgs: {heartbeat-interval: \"200\"}}, scheduler: {extraArgs: {kube-api-qps: \"77\"}}}";
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": "real"},
         "spec": {"clusterRef": {"name": CLUSTER}, "target": {"role": "controlplane"}, "patch": text},
     });
-    let patches: Api<TalosConfigPatch> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let patches: Api<TalosConfigPatch> = Api::namespaced(env.admin.clone(), NAMESPACE);
     let patch = serde_json::from_value(patch).unwrap();
     patches
         .create(&PostParams::default(), &patch)
@@ -198,7 +189,7 @@ async fn patched(stage: &Stage, real: &RealTalos) {
             }
             Ok(())
         };
-        stage.wait(what, all).await;
+        env.wait(what, all).await;
     };
     until(
         "the patch on three machines",
@@ -213,10 +204,10 @@ async fn patched(stage: &Stage, real: &RealTalos) {
         let conflict = machine.conflict().map(drop);
         conflict.ok_or_else(|| format!("{:?}", machine.condition(CONFIG_APPLIED)))
     };
-    stage.until_machine("cp-2", "be in conflict", theirs).await;
+    env.until_machine("cp-2", "be in conflict", theirs).await;
     assert_eq!(has("swappiness: \"30\"").await, Ok((1, 1)));
     println!("cp-2 is in conflict");
-    let ran = stage.kubectl(&["ichor", "config", "apply", "cp-2"]).await;
+    let ran = env.kubectl(&["ichor", "config", "apply", "cp-2"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     // The immediate external apply also activated the change that was staged on that node.
     until("ours again", [(3, 3), (3, 3), (is_canary, 1), (3, 3)]).await;
@@ -247,8 +238,8 @@ async fn write_by_hand(real: &RealTalos, node: usize, old: &str, new: &str) {
 }
 
 /// Applies a document to a machine, waits for `reason` and then removes the patch.
-pub async fn tried(stage: &Stage, machine: &str, document: &str, reason: &str) {
-    let patches: Api<TalosConfigPatch> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+pub async fn tried(env: &TestEnv, machine: &str, document: &str, reason: &str) {
+    let patches: Api<TalosConfigPatch> = Api::namespaced(env.admin.clone(), NAMESPACE);
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": "network"},
@@ -265,13 +256,13 @@ pub async fn tried(stage: &Stage, machine: &str, document: &str, reason: &str) {
         is_so.then_some(()).ok_or(format!("{status:?}"))
     };
     let what = format!("{document} to be {reason}");
-    stage.wait(&what, reached).await;
+    env.wait(&what, reached).await;
     let deleted = patches.delete("network", &DeleteParams::default()).await;
     deleted.unwrap();
     let forgotten = async || {
-        let mut left = stage.machine(machine).await.status.unwrap().configuration;
+        let mut left = env.machine(machine).await.status.unwrap().configuration;
         left.retain(ConfigurationEntry::is_document);
         left.is_empty().then_some(()).ok_or(format!("{left:?}"))
     };
-    stage.wait("it to be taken back", forgotten).await;
+    env.wait("it to be taken back", forgotten).await;
 }

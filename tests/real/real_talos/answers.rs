@@ -12,7 +12,7 @@ use ichor_talos::{CallError, Partitions, ResetRequest, TalosClient, maintenance}
 use regex::Regex;
 
 use super::sides::Side;
-use crate::support::{Gate, SOON};
+use ichor_test_env::talos_api::{Gate, SOON};
 
 /// Responses, keyed by call.
 type Answers = BTreeMap<&'static str, String>;

@@ -16,7 +16,7 @@ use kube::Api;
 use serde_json::json;
 
 use super::agent::tried;
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 
 /// Every step takes minutes with emulated CPUs.
 const LATE: Duration = Duration::from_mins(20);
@@ -27,15 +27,15 @@ fn real_machine_is_fully_removed_even_if_the_agent_crashes() {
 }
 
 /// Starts one emulated machine and `containers` control planes that the agent already manages.
-async fn beside(containers: usize) -> (Arc<RealTalos>, Stage) {
+async fn beside(containers: usize) -> (Arc<RealTalos>, TestEnv) {
     let real = RealTalos::start(containers).await.unwrap();
     real.power_on_machine(4).await.unwrap();
-    let stage = managing(&real, containers).await;
-    (real, stage)
+    let env = managing(&real, containers).await;
+    (real, env)
 }
 
 /// Starts an agent that manages the first `containers` nodes.
-async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
+async fn managing(real: &Arc<RealTalos>, containers: usize) -> TestEnv {
     let mut declared = Vec::new();
     for node in 1..=containers {
         declared.push(real.info(node, real.with_uuid(node).await.unwrap()));
@@ -50,9 +50,9 @@ async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
         ..BedOptions::default()
     };
     let bed: &'static Bed = Box::leak(Box::new(Bed::start(options).await.unwrap()));
-    let mut stage = Stage::of_real_nodes(bed).await;
-    stage.patience = LATE;
-    stage
+    let mut env = TestEnv::of_real_nodes(bed).await;
+    env.patience = LATE;
+    env
 }
 
 #[test]
@@ -61,19 +61,18 @@ fn real_machine_reverts_a_network_change_that_disconnects_it() {
 }
 
 async fn lose_and_find() {
-    let (_real, stage) = beside(2).await;
-    stage.declare_real(4, true).await;
-    stage
-        .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
+    let (_real, env) = beside(2).await;
+    env.declare_real(4, true).await;
+    env.until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
         .await;
     println!("cp-4 has joined");
     let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-    stage.patch_cluster(settle).await;
+    env.patch_cluster(settle).await;
     let link = "apiVersion: v1alpha1\nkind: LinkConfig\nname: eth0\n";
     let route = "routes: [{destination: 10.77.0.1/32, gateway: 10.77.0.99}]";
-    tried(&stage, "cp-4", &format!("{link}{route}"), "Refused").await;
+    tried(&env, "cp-4", &format!("{link}{route}"), "Refused").await;
     println!("cp-4 went back from a route that cut it off");
-    tried(&stage, "cp-4", &format!("{link}mtu: 1400"), "Applied").await;
+    tried(&env, "cp-4", &format!("{link}mtu: 1400"), "Applied").await;
     println!("cp-4 kept an MTU, and gave it back");
 }
 
@@ -85,10 +84,9 @@ fn a_real_machine_reboots() {
 /// The machine is drained, boots again with the same etcd member, and is uncordoned.
 async fn reboot() {
     // A reboot waits while the number of control planes is even.
-    let (real, stage) = beside(2).await;
-    stage.declare_real(4, true).await;
-    stage
-        .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
+    let (real, env) = beside(2).await;
+    env.declare_real(4, true).await;
+    env.until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
         .await;
     real.voters(3).await.unwrap();
     let boot_id = async || real.client(4).unwrap().boot_id().await.unwrap();
@@ -100,16 +98,14 @@ async fn reboot() {
             .collect::<BTreeSet<_>>()
     };
     let (old_boot_id, old_members) = (boot_id().await, members().await);
-    stage
-        .run(stage.pod("evicted", "evicted", "cp-4").await)
-        .await;
-    let ran = stage.kubectl(&["ichor", "reboot", "cp-4", "-w"]).await;
+    env.run(env.pod("evicted", "evicted", "cp-4").await).await;
+    let ran = env.kubectl(&["ichor", "reboot", "cp-4", "-w"]).await;
     println!("{}", ran.stdout);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_ne!(boot_id().await, old_boot_id);
     assert_eq!(members().await, old_members);
-    assert_eq!(stage.pods().get_opt("evicted").await.unwrap(), None);
-    let node = Api::<Node>::all(stage.admin.clone())
+    assert_eq!(env.pods().get_opt("evicted").await.unwrap(), None);
+    let node = Api::<Node>::all(env.admin.clone())
         .get("cp-4")
         .await
         .unwrap();
@@ -117,28 +113,26 @@ async fn reboot() {
 }
 
 async fn play() {
-    let (real, stage) = beside(3).await;
+    let (real, env) = beside(3).await;
     let begun = Instant::now();
     let say = |what: &str| println!("{:>5} s  {what}", begun.elapsed().as_secs());
     let waits = async || {
-        stage
-            .wait("cp-4 to be in maintenance", async || {
-                let answer = maintenance::probe(&real_talos::address(4)).await;
-                answer.map_err(|e| e.to_string())
-            })
-            .await
-            .hardware_uuid
+        env.wait("cp-4 to be in maintenance", async || {
+            let answer = maintenance::probe(&real_talos::address(4)).await;
+            answer.map_err(|e| e.to_string())
+        })
+        .await
+        .hardware_uuid
     };
     let joins = async || {
-        stage.declare_real(4, true).await;
-        stage
-            .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
+        env.declare_real(4, true).await;
+        env.until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
             .await;
         real.voters(4).await.unwrap();
         say("the agent has let cp-4 in");
     };
     let gone = async || {
-        stage.gone("cp-4").await;
+        env.gone("cp-4").await;
         real.voters(3).await.unwrap();
         say("cp-4 is removed");
     };
@@ -147,25 +141,25 @@ async fn play() {
     assert!(uuid.is_some());
     say("cp-4 is in maintenance");
     joins().await;
-    let node_id = stage.machine("cp-4").await.identity().node_id;
-    let ran = stage.kubectl(&["ichor", "replace", "cp-4", "--yes"]).await;
+    let node_id = env.machine("cp-4").await.identity().node_id;
+    let ran = env.kubectl(&["ichor", "replace", "cp-4", "--yes"]).await;
     println!("{}", ran.stdout);
     assert_eq!(ran.code, 0, "{ran:?}");
     let joined = ran.stdout.contains("cp-4 has joined");
     assert!(joined, "{ran:?}");
-    let identity = stage.machine("cp-4").await.identity();
+    let identity = env.machine("cp-4").await.identity();
     assert_ne!(identity.node_id, node_id);
     assert_eq!(identity.hardware_uuid, uuid);
     real.voters(4).await.unwrap();
     say("one command has wiped cp-4 and let it in again");
 
-    stage.run(stage.pod("web", "web", "cp-4").await).await;
-    stage.stop_at("after-leave-confirmed", "cp-4").await;
-    assert_eq!(stage.pods().get_opt("web").await.unwrap(), None);
+    env.run(env.pod("web", "web", "cp-4").await).await;
+    env.stop_at("after-leave-confirmed", "cp-4").await;
+    assert_eq!(env.pods().get_opt("web").await.unwrap(), None);
     say("the agent died after the leave");
-    let agents = stage.bed.agents().unwrap();
+    let agents = env.bed.agents().unwrap();
     agents.failpoint("reset-after-call", None).await.unwrap();
-    stage.until_stopped("reset-after-call").await;
+    env.until_stopped("reset-after-call").await;
     say("the agent died after the reset");
     agents.start_again(None).await.unwrap();
     gone().await;

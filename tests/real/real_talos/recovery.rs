@@ -8,8 +8,8 @@ use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{CallError, maintenance};
 use serde_json::{Value, json};
 
-use crate::support::{CALL, Gate};
 use ichor_test_env::recovery::workstation::Workstation;
+use ichor_test_env::talos_api::{CALL, Gate};
 
 const LIMIT: Duration = Duration::from_mins(10);
 const KEY: &str = "a2V5";

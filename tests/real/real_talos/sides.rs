@@ -6,7 +6,7 @@ use ichor_bed::real_talos::{self, RealTalos};
 use ichor_talos::TalosClient;
 use rustix::process::Signal;
 
-use crate::support::Sim;
+use ichor_test_env::talos_api::Sim;
 
 /// `cp-1` to `cp-3` are voters, and `cp-4` is in maintenance mode.
 pub enum Side {

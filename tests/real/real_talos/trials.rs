@@ -6,8 +6,8 @@ use ichor_talos::ApplyMode;
 use ichor_yaml_edit::File;
 use serde_json::json;
 
-use crate::support::Gate;
 use ichor_test_env::SOON;
+use ichor_test_env::talos_api::Gate;
 
 const CONTROLLERS: [&str; 2] = [
     "k8s.KubeletSpecController",

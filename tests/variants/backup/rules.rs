@@ -7,15 +7,15 @@ use ichor_bed::backups::Backups;
 use ichor_bed::s3::Fault;
 use ichor_test_env::backup::rules::deny;
 use ichor_test_env::backup::yearly;
-use ichor_test_env::{BED, on_stage};
+use ichor_test_env::{BED, with_env};
 use serde_json::json;
 
 use super::failure;
 
 #[test]
 fn a_refused_backup_names_the_cause() {
-    on_stage(&BED, async |stage| {
-        let backups = Backups::enable(stage.bed).await.unwrap();
+    with_env(&BED, async |env| {
+        let backups = Backups::enable(env.bed).await.unwrap();
         let too_large = Fault::Refuse(Method::PUT, ".age".into(), 413, "");
         let framed = Fault::Damage(|body| body.extend(b"\r\n0\r\n\r\n"));
         for (fault, action, cause) in [
@@ -49,15 +49,14 @@ fn a_refused_backup_names_the_cause() {
 
 #[test]
 fn a_schedule_takes_one_backup_without_permission_to_list() {
-    on_stage(&BED, async |stage| {
-        let backups = Backups::enable(stage.bed).await.unwrap();
+    with_env(&BED, async |env| {
+        let backups = Backups::enable(env.bed).await.unwrap();
         backups.s3.set_fault(Some(deny(Method::GET, "list-type")));
         backups.patch(json!({"keep": 5})).await.unwrap();
-        stage
-            .until_cluster(BACKED_UP, False, "BucketUnavailable")
+        env.until_cluster(BACKED_UP, False, "BucketUnavailable")
             .await;
         backups.patch(json!({"schedule": yearly()})).await.unwrap();
-        stage.until_cluster(BACKED_UP, True, "PruneFailed").await;
+        env.until_cluster(BACKED_UP, True, "PruneFailed").await;
 
         // The status, not the listing, now shows that no backup is due.
         backups
@@ -65,17 +64,11 @@ fn a_schedule_takes_one_backup_without_permission_to_list() {
             .await
             .unwrap();
         let postponed = async || {
-            let due = stage
-                .cluster()
-                .await
-                .backup_status()
-                .unwrap()
-                .due_at
-                .clone();
+            let due = env.cluster().await.backup_status().unwrap().due_at.clone();
             let due = due.unwrap().0.to_string();
             due.starts_with("2069").then_some(()).ok_or(due)
         };
-        stage.wait("the next due time", postponed).await;
+        env.wait("the next due time", postponed).await;
         assert_eq!(backups.s3.keys().len(), 2);
         backups.disable().await.unwrap();
     });

@@ -7,7 +7,7 @@ use ichor_bed::backups::Backups;
 use ichor_bed::s3::BUCKET;
 use ichor_bed::shared::SharedBed;
 use ichor_talos::TalosConfig;
-use ichor_test_env::Stage;
+use ichor_test_env::TestEnv;
 use ichor_test_env::compatibility::fixture::load_file;
 use ichor_test_env::compatibility::stored_files::data;
 use ichor_test_env::recovery::fixture::{lose_all, workstation};
@@ -21,8 +21,8 @@ use crate::compatibility::previous;
 fn a_backup_is_listed_and_restores(release: &str) {
     static BED: SharedBed = SharedBed::own(previous::options);
     BED.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        let (member, data_key) = (stage.machine_of("cp-1"), BASE64_STANDARD.encode("data"));
+        let env = &TestEnv::unrestored(bed).await;
+        let (member, data_key) = (env.machine_of("cp-1"), BASE64_STANDARD.encode("data"));
         let put = json!({"key": data_key, "value": BASE64_STANDARD.encode(data(release))});
         member.etcd_kv("put", put).await.unwrap();
         let backups = Backups::enable(bed).await.unwrap();
@@ -56,7 +56,7 @@ fn a_backup_is_listed_and_restores(release: &str) {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         backups.take().await.unwrap();
         let listed: Value =
-            serde_json::from_str(&kubectl(stage, "ichor backup list -o json").await).unwrap();
+            serde_json::from_str(&kubectl(env, "ichor backup list -o json").await).unwrap();
         let found = listed["backups"]
             .as_array()
             .unwrap()
@@ -92,7 +92,7 @@ fn a_backup_is_listed_and_restores(release: &str) {
                 .await
                 .map_err(|e| e.to_string())
         };
-        let restored = stage.wait("etcd to respond", read).await;
+        let restored = env.wait("etcd to respond", read).await;
         assert_eq!(restored["kvs"][0]["value"], BASE64_STANDARD.encode(release));
     });
 }

@@ -11,7 +11,7 @@ use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::stored_work::{WORKERS, crash_at};
 use ichor_test_env::compatibility::{LOCK, create, object, patch, until_phase};
 use ichor_test_env::rollout::{kubectl, until, until_complete, until_reason};
-use ichor_test_env::{SOON, Stage, patches};
+use ichor_test_env::{SOON, TestEnv, patches};
 use jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
@@ -22,60 +22,59 @@ use crate::compatibility::previous::current;
 const KUBERNETES: &str = "v1.36.4";
 const TALOS_CLUSTER: (&str, &str) = ("TalosCluster", CLUSTER);
 
-fn on_new(bed: &'static SharedBed, test: impl AsyncFnOnce(&Stage)) {
-    bed.run(async |bed| test(&Stage::unrestored(bed).await).await);
+fn on_new(bed: &'static SharedBed, test: impl AsyncFnOnce(&TestEnv)) {
+    bed.run(async |bed| test(&TestEnv::unrestored(bed).await).await);
 }
 
-async fn operations(stage: &Stage) -> Vec<String> {
-    let api: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+async fn operations(env: &TestEnv) -> Vec<String> {
+    let api: Api<TalosOperation> = Api::namespaced(env.admin.clone(), NAMESPACE);
     let all = api.list(&ListParams::default()).await.unwrap();
     all.iter().map(TalosOperation::name_any).collect()
 }
 
 /// Waits for an automatic operation, deletes it, and waits until the cluster has `hold`.
-async fn cancel(stage: &Stage, hold: &str) {
-    let exists = async || operations(stage).await.pop().ok_or_else(String::new);
-    let name = stage.wait("an automatic operation", exists).await;
+async fn cancel(env: &TestEnv, hold: &str) {
+    let exists = async || operations(env).await.pop().ok_or_else(String::new);
+    let name = env.wait("an automatic operation", exists).await;
     let is_reported = |o: &TalosOperation| o.status.iter().any(|s| !s.conditions.is_empty());
-    until(stage, &name, "the agent to report", is_reported).await;
-    kubectl(stage, &format!("delete talosoperation {name}")).await;
+    until(env, &name, "the agent to report", is_reported).await;
+    kubectl(env, &format!("delete talosoperation {name}")).await;
     let is_held = async || {
-        let status = json!(stage.cluster().await.status);
+        let status = json!(env.cluster().await.status);
         status.pointer(hold).map(drop).ok_or(status.to_string())
     };
-    stage.wait(hold, is_held).await;
-    stage.until_unlocked().await;
+    env.wait(hold, is_held).await;
+    env.until_unlocked().await;
 }
 
 /// Starts the current agent, checks that it begins nothing, and ends the hold as `why` advises.
 ///
 /// `code` is the exit code that `why` had for this hold in the release.
-async fn is_held_until_resumed(stage: &Stage, code: i32) {
-    let before = (stage.changing_calls(), operations(stage).await);
-    upgrade(stage).await;
-    stage.observed_after(Timestamp::now()).await;
+async fn is_held_until_resumed(env: &TestEnv, code: i32) {
+    let before = (env.changing_calls(), operations(env).await);
+    upgrade(env).await;
+    env.observed_after(Timestamp::now()).await;
     let is_idle = async || {
-        let now = (stage.changing_calls(), operations(stage).await);
+        let now = (env.changing_calls(), operations(env).await);
         (now == before).then_some(()).ok_or(format!("{now:?}"))
     };
-    stage.stays("the work is held", is_idle).await;
-    let why = stage.kubectl(&["ichor", "why"]).await;
+    env.stays("the work is held", is_idle).await;
+    let why = env.kubectl(&["ichor", "why"]).await;
     assert!(
         why.code == code && why.stdout.contains("kubectl ichor resume tcl/demo"),
         "{why:?}"
     );
-    kubectl(stage, "ichor resume tcl/demo --yes").await;
+    kubectl(env, "ichor resume tcl/demo --yes").await;
 }
 
-async fn request_kubernetes(stage: &Stage) {
+async fn request_kubernetes(env: &TestEnv) {
     let spec = json!({"spec": {"kubernetes": {"version": KUBERNETES}}});
-    stage.patch_cluster(spec).await;
+    env.patch_cluster(spec).await;
 }
 
 /// Waits for the upgrade, and checks that each machine was configured once in each step.
-async fn until_kubernetes_is_upgraded(stage: &Stage) {
-    stage
-        .until_cluster("UpToDate", ConditionStatus::True, "VersionsMatch")
+async fn until_kubernetes_is_upgraded(env: &TestEnv) {
+    env.until_cluster("UpToDate", ConditionStatus::True, "VersionsMatch")
         .await;
     let control_planes = ["cp-1", "cp-2", "cp-3"];
     let steps = [
@@ -89,95 +88,95 @@ async fn until_kubernetes_is_upgraded(stage: &Stage) {
         .iter()
         .map(|name| format!("ApplyConfiguration of {name}"))
         .collect();
-    assert_eq!(stage.changing_calls(), calls);
+    assert_eq!(env.changing_calls(), calls);
 }
 
 #[test]
 fn an_automatic_kubernetes_upgrade_of_2a6af6d_finishes() {
     static BED: SharedBed = SharedBed::own(current);
-    on_new(&BED, async |stage| {
-        crash_at(stage, "kubernetes-after-call", request_kubernetes(stage)).await;
-        let [name] = operations(stage).await.try_into().unwrap();
+    on_new(&BED, async |env| {
+        crash_at(env, "kubernetes-after-call", request_kubernetes(env)).await;
+        let [name] = operations(env).await.try_into().unwrap();
         let objects = [
             TALOS_CLUSTER,
             ("TalosOperation", &name),
             ("TalosMachine", "cp-1"),
             LOCK,
         ];
-        load(stage, "2a6af6d", "kubernetes-upgrade", &objects).await;
+        load(env, "2a6af6d", "kubernetes-upgrade", &objects).await;
 
-        upgrade(stage).await;
-        until_kubernetes_is_upgraded(stage).await;
-        until_phase(stage, &name, OperationPhase::Complete).await;
-        assert_eq!(operations(stage).await, [name]);
+        upgrade(env).await;
+        until_kubernetes_is_upgraded(env).await;
+        until_phase(env, &name, OperationPhase::Complete).await;
+        assert_eq!(operations(env).await, [name]);
     });
 }
 
 #[test]
 fn a_rolling_reboot_of_2a6af6d_finishes() {
     static BED: SharedBed = SharedBed::own(current);
-    on_new(&BED, async |stage| {
+    on_new(&BED, async |env| {
         let spec = json!({"reboot": {"target": {"machines": WORKERS}}});
         let operation = [object("TalosOperation", "rolling", spec)];
-        crash_at(stage, "reboot-after-call", create(stage, &operation, &[])).await;
+        crash_at(env, "reboot-after-call", create(env, &operation, &[])).await;
         let objects = [
             ("TalosOperation", "rolling"),
             ("TalosMachine", "worker-1"),
             LOCK,
         ];
-        load(stage, "2a6af6d", "rollout", &objects).await;
+        load(env, "2a6af6d", "rollout", &objects).await;
 
-        upgrade(stage).await;
-        assert_eq!(until_complete(stage, "rolling").await, [""; 0]);
+        upgrade(env).await;
+        assert_eq!(until_complete(env, "rolling").await, [""; 0]);
         assert_eq!(
-            stage.changing_calls(),
+            env.changing_calls(),
             ["Reboot of worker-1", "Reboot of worker-2"]
         );
-        stage.until_cordoned("worker-1", false).await;
+        env.until_cordoned("worker-1", false).await;
     });
 }
 
 #[test]
 fn an_upgrade_hold_of_2a6af6d_lasts_until_it_is_resumed() {
     static BED: SharedBed = SharedBed::own(current);
-    on_new(&BED, async |stage| {
-        let registry = stage.bed.sim().registry();
+    on_new(&BED, async |env| {
+        let registry = env.bed.sim().registry();
         registry.set_fault(KUBERNETES, Some(ImageFault::Missing));
-        request_kubernetes(stage).await;
-        cancel(stage, "/upgrade/hold").await;
-        load(stage, "2a6af6d", "upgrade-hold", &[TALOS_CLUSTER]).await;
+        request_kubernetes(env).await;
+        cancel(env, "/upgrade/hold").await;
+        load(env, "2a6af6d", "upgrade-hold", &[TALOS_CLUSTER]).await;
         registry.set_fault(KUBERNETES, None);
 
-        is_held_until_resumed(stage, 4).await;
-        until_kubernetes_is_upgraded(stage).await;
+        is_held_until_resumed(env, 4).await;
+        until_kubernetes_is_upgraded(env).await;
     });
 }
 
 #[test]
 fn a_rollout_hold_of_2a6af6d_lasts_until_it_is_resumed() {
     static BED: SharedBed = SharedBed::own(current);
-    on_new(&BED, async |stage| {
-        stage.blocked_pod("cp-1").await;
+    on_new(&BED, async |env| {
+        env.blocked_pod("cp-1").await;
         let automatic =
             json!({"spec": {"configuration": {"reboots": "Automatic", "settle": "1s"}}});
-        stage.patch_cluster(automatic).await;
+        env.patch_cluster(automatic).await;
         let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
-        create(stage, &[patch("etcd", "cp-1", text)], &[]).await;
-        stage.until_cordoned("cp-1", true).await;
-        cancel(stage, "/rolloutHold").await;
-        stage.until_cordoned("cp-1", false).await;
+        create(env, &[patch("etcd", "cp-1", text)], &[]).await;
+        env.until_cordoned("cp-1", true).await;
+        cancel(env, "/rolloutHold").await;
+        env.until_cordoned("cp-1", false).await;
         let objects = [
             TALOS_CLUSTER,
             ("TalosConfigPatch", "etcd"),
             ("TalosMachine", "cp-1"),
         ];
-        load(stage, "2a6af6d", "rollout-hold", &objects).await;
-        stage.free("cp-1").await;
+        load(env, "2a6af6d", "rollout-hold", &objects).await;
+        env.free("cp-1").await;
 
-        is_held_until_resumed(stage, 0).await;
-        patches::until(stage, "etcd", "Applied").await;
+        is_held_until_resumed(env, 0).await;
+        patches::until(env, "etcd", "Applied").await;
         assert_eq!(
-            stage.changing_calls(),
+            env.changing_calls(),
             ["ApplyConfiguration of cp-1", "Reboot of cp-1"]
         );
     });
@@ -186,34 +185,33 @@ fn a_rollout_hold_of_2a6af6d_lasts_until_it_is_resumed() {
 #[test]
 fn a_restore_hold_of_2a6af6d_lasts_until_it_is_resumed() {
     static BED: SharedBed = SharedBed::own(current);
-    on_new(&BED, async |stage| {
+    on_new(&BED, async |env| {
         let spec = json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reboot"}});
         let operation = [object("TalosOperation", "held", spec)];
-        stage.observed_after(Timestamp::now()).await;
-        crash_at(stage, "reboot-after-cordon", create(stage, &operation, &[])).await;
-        for name in &stage.voters {
-            stage.machine_of(name).power_cycle().await;
+        env.observed_after(Timestamp::now()).await;
+        crash_at(env, "reboot-after-cordon", create(env, &operation, &[])).await;
+        for name in &env.voters {
+            env.machine_of(name).power_cycle().await;
         }
-        stage.bed.sim().until_settled(SOON).await.unwrap();
-        upgrade(stage).await;
-        stage
-            .until_cluster(
-                "Restored",
-                ConditionStatus::True,
-                "AllControlPlanesRebooted",
-            )
-            .await;
-        until_reason(stage, "held", "Restored").await;
+        env.bed.sim().until_settled(SOON).await.unwrap();
+        upgrade(env).await;
+        env.until_cluster(
+            "Restored",
+            ConditionStatus::True,
+            "AllControlPlanesRebooted",
+        )
+        .await;
+        until_reason(env, "held", "Restored").await;
         load(
-            stage,
+            env,
             "2a6af6d",
             "restore-hold",
             &[TALOS_CLUSTER, ("TalosOperation", "held")],
         )
         .await;
 
-        is_held_until_resumed(stage, 4).await;
-        until_complete(stage, "held").await;
-        assert_eq!(stage.changing_calls(), ["Reboot of worker-1"]);
+        is_held_until_resumed(env, 4).await;
+        until_complete(env, "held").await;
+        assert_eq!(env.changing_calls(), ["Reboot of worker-1"]);
     });
 }

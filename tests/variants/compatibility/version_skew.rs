@@ -8,7 +8,7 @@ use ichor_bed::shared::SharedBed;
 use ichor_test_env::compatibility::previous::{RELEASE, directory};
 use ichor_test_env::compatibility::{create, object};
 use ichor_test_env::rollout::rebooted;
-use ichor_test_env::{Ran, SOON, Stage, patches};
+use ichor_test_env::{Ran, SOON, TestEnv, patches};
 use serde_json::{Value, json};
 
 use crate::compatibility::previous;
@@ -37,17 +37,17 @@ async fn plugins() -> [PathBuf; 2] {
     [directory().join("kubectl-ichor"), current.await.unwrap()]
 }
 
-async fn run(stage: &Stage, plugin: &Path, line: &str, code: i32) -> String {
+async fn run(env: &TestEnv, plugin: &Path, line: &str, code: i32) -> String {
     let mut command = tokio::process::Command::new(plugin);
     command
         .args(line.split(' '))
-        .env("ICHOR_FACTORY", stage.bed.factory_url())
-        .env("KUBECONFIG", stage.bed.kubeconfig());
+        .env("ICHOR_FACTORY", env.bed.factory_url())
+        .env("KUBECONFIG", env.bed.kubeconfig());
     command
         .stdin(std::process::Stdio::null())
         .kill_on_drop(true);
     let Ok(output) = tokio::time::timeout(SOON * 3, command.output()).await else {
-        panic!("{line} did not finish\n{}", stage.picture().await);
+        panic!("{line} did not finish\n{}", env.picture().await);
     };
     let output = output.unwrap();
     let ran = Ran {
@@ -60,15 +60,15 @@ async fn run(stage: &Stage, plugin: &Path, line: &str, code: i32) -> String {
 }
 
 /// Changes the cluster with `plugin`. A command that reports success must have had its whole effect.
-async fn exercise(stage: &Stage, plugin: &Path) {
-    let succeeds = async |line: &str| run(stage, plugin, line, 0).await;
-    let backups = Backups::enable(stage.bed).await.unwrap();
+async fn exercise(env: &TestEnv, plugin: &Path) {
+    let succeeds = async |line: &str| run(env, plugin, line, 0).await;
+    let backups = Backups::enable(env.bed).await.unwrap();
     succeeds("backup create -w").await;
     assert_eq!(backups.s3.keys().len(), 2);
 
     for (verb, paused) in [("pause", true), ("resume", false)] {
         succeeds(&format!("{verb} tcl/demo")).await;
-        assert_eq!(stage.cluster().await.rollout().paused, paused);
+        assert_eq!(env.cluster().await.rollout().paused, paused);
     }
 
     // One patch extends a list, and the other is staged on a canary first.
@@ -87,49 +87,48 @@ async fn exercise(stage: &Stage, plugin: &Path) {
             json!({"target": {"role": role}, "patch": text}),
         )
     });
-    create(stage, &all, &[]).await;
-    patches::until(stage, "names", "Applied").await;
-    patches::until(stage, "etcd", "RebootPending").await;
-    for name in &stage.voters {
+    create(env, &all, &[]).await;
+    patches::until(env, "names", "Applied").await;
+    patches::until(env, "etcd", "RebootPending").await;
+    for name in &env.voters {
         let waits = |machine: &ichor_api::TalosMachine| {
             machine
                 .waits_for_boot()
                 .then_some(())
                 .ok_or_else(String::new)
         };
-        stage.until_machine(name, "wait for a boot", waits).await;
+        env.until_machine(name, "wait for a boot", waits).await;
     }
-    run(stage, plugin, "config diff", 4).await;
+    run(env, plugin, "config diff", 4).await;
     succeeds("reboot --pending -w").await;
-    assert_eq!(rebooted(stage), stage.voters);
-    for name in &stage.voters {
+    assert_eq!(rebooted(env), env.voters);
+    for name in &env.voters {
         assert!(
-            stage
-                .machine_of(name)
+            env.machine_of(name)
                 .active_config()
                 .contains("snapshot-count")
         );
     }
-    patches::until(stage, "etcd", "Applied").await;
+    patches::until(env, "etcd", "Applied").await;
 
     succeeds("upgrade --kubernetes v1.36.4 -w").await;
     for name in ["cp-3", "worker-2"] {
-        assert!(stage.machine_of(name).config().contains("kubelet:v1.36.4"));
+        assert!(env.machine_of(name).config().contains("kubelet:v1.36.4"));
     }
     succeeds("reboot worker-1 -w").await;
-    assert_eq!(rebooted(stage)[3..], ["worker-1"]);
-    succeeds(&format!("replace cp-3 --with {} --yes", stage.spare)).await;
-    stage.until_voters(&["cp-1", "cp-2", &stage.spare]).await;
-    stage.until_unlocked().await;
-    patches::until(stage, "etcd", "Applied").await;
-    stage.observed_after(jiff::Timestamp::now()).await;
+    assert_eq!(rebooted(env)[3..], ["worker-1"]);
+    succeeds(&format!("replace cp-3 --with {} --yes", env.spare)).await;
+    env.until_voters(&["cp-1", "cp-2", &env.spare]).await;
+    env.until_unlocked().await;
+    patches::until(env, "etcd", "Applied").await;
+    env.observed_after(jiff::Timestamp::now()).await;
 
     let [old, new] = plugins().await;
     for (line, code) in REPORTS {
         let line = format!("{line} -o json");
         let mut documents = Vec::new();
         for plugin in [&old, &new] {
-            documents.push(serde_json::from_str(&run(stage, plugin, &line, code).await).unwrap());
+            documents.push(serde_json::from_str(&run(env, plugin, &line, code).await).unwrap());
         }
         assert_eq!(lost(&documents[0], &documents[1], ""), [""; 0], "{line}");
     }
@@ -168,9 +167,9 @@ fn lost(old: &Value, new: &Value, path: &str) -> Vec<String> {
 fn the_previous_plugin_works_with_the_current_agent() {
     static BED: SharedBed = SharedBed::own(previous::current);
     BED.run(async |bed| {
-        let ([old, _], stage) = (plugins().await, &Stage::unrestored(bed).await);
-        exercise(stage, &old).await;
-        let version = stage.cluster().await.status.unwrap().agent_version;
+        let ([old, _], env) = (plugins().await, &TestEnv::unrestored(bed).await);
+        exercise(env, &old).await;
+        let version = env.cluster().await.status.unwrap().agent_version;
         assert_eq!(
             version.as_deref(),
             Some(concat!("v", env!("CARGO_PKG_VERSION")))
@@ -183,8 +182,8 @@ fn the_previous_plugin_works_with_the_current_agent() {
 fn the_current_plugin_works_with_the_previous_agent() {
     static BED: SharedBed = SharedBed::own(previous::installed);
     BED.run(async |bed| {
-        let ([_, new], stage) = (plugins().await, &Stage::unrestored(bed).await);
-        exercise(stage, &new).await;
+        let ([_, new], env) = (plugins().await, &TestEnv::unrestored(bed).await);
+        exercise(env, &new).await;
     });
     println!("proof: the current plugin works with the agent of {RELEASE}");
 }

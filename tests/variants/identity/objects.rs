@@ -4,35 +4,34 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::READY;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_test_env::identity::objects::{cluster, worker};
-use ichor_test_env::{BED, denied, on_stage};
+use ichor_test_env::{BED, denied, with_env};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 #[test]
 fn removal_without_a_cluster_is_blocked_until_canceled() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         // Both names have the maximum length.
         let (name, cluster) = ("m".repeat(253), "c".repeat(253));
-        stage.create(worker(&name, &cluster, "127.0.2.1")).await;
-        let message = stage
+        env.create(worker(&name, &cluster, "127.0.2.1")).await;
+        let message = env
             .until_condition(&name, READY, ConditionStatus::False, "ClusterMissing")
             .await;
         assert!(message.contains(&cluster), "{message}");
-        stage.delete(&name).await;
-        let message = stage.stands(&name, "ClusterMissing").await;
+        env.delete(&name).await;
+        let message = env.stands(&name, "ClusterMissing").await;
         assert!(message.contains("--cancel"), "{message}");
-        stage
-            .annotate(&name, names::CANCEL_REMOVAL, Some("true"))
+        env.annotate(&name, names::CANCEL_REMOVAL, Some("true"))
             .await;
-        stage.gone(&name).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
+        env.gone(&name).await;
+        assert_eq!(env.changing_calls(), [""; 0]);
     });
 }
 
 #[test]
 fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let (name, of) = ("m".repeat(253), "c".repeat(253));
         let secret = "s".repeat(253);
         let drain = json!({
@@ -50,7 +49,7 @@ fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
         largest["spec"]["deletionPolicy"] = json!("Reset");
         largest["spec"]["drain"] = drain.clone();
         let largest: TalosCluster = serde_json::from_value(largest).unwrap();
-        let clusters = stage.clusters();
+        let clusters = env.clusters();
         clusters
             .create(&PostParams::default(), &largest)
             .await
@@ -58,60 +57,57 @@ fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
         let mut machine = worker(&name, &of, &"a".repeat(260));
         machine["spec"]["nodeName"] = json!("n".repeat(253));
         machine["spec"]["drain"] = drain;
-        stage.create(machine).await;
+        env.create(machine).await;
 
-        let message = stage
+        let message = env
             .until_condition(&name, READY, ConditionStatus::False, "CredentialsInvalid")
             .await;
         assert!(message.contains(&secret), "{message}");
         // The machine was never reached, so there is nothing to clean up.
-        stage.delete(&name).await;
-        stage.gone(&name).await;
-        stage
-            .wait("the cluster to be guarded", async || {
-                let found = clusters.get(&of).await.unwrap().metadata.finalizers;
-                found.map(drop).ok_or_else(|| "no finalizer".to_owned())
-            })
-            .await;
+        env.delete(&name).await;
+        env.gone(&name).await;
+        env.wait("the cluster to be guarded", async || {
+            let found = clusters.get(&of).await.unwrap().metadata.finalizers;
+            found.map(drop).ok_or_else(|| "no finalizer".to_owned())
+        })
+        .await;
         clusters
             .delete(&of, &DeleteParams::default())
             .await
             .unwrap();
         // The reset requires the missing kubeconfig, so deletion is blocked until the policy
         // changes.
-        stage
-            .wait("the cluster to say why it stays", async || {
-                let status = clusters.get(&of).await.unwrap().status.unwrap_or_default();
-                match find_condition(&status.conditions, READY) {
-                    Some(c) if c.reason == "CredentialsInvalid" && c.message.contains(&secret) => {
-                        Ok(())
-                    }
-                    other => Err(format!("{other:?}")),
+        env.wait("the cluster to say why it stays", async || {
+            let status = clusters.get(&of).await.unwrap().status.unwrap_or_default();
+            match find_condition(&status.conditions, READY) {
+                Some(c) if c.reason == "CredentialsInvalid" && c.message.contains(&secret) => {
+                    Ok(())
                 }
-            })
-            .await;
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
         let orphan = Patch::Merge(json!({"spec": {"deletionPolicy": "Orphan"}}));
         clusters
             .patch(&of, &PatchParams::default(), &orphan)
             .await
             .unwrap();
-        stage
-            .wait("the cluster to be gone", async || {
-                match clusters.get_opt(&of).await.unwrap() {
-                    None => Ok(()),
-                    Some(cluster) => Err(format!("{:?}", cluster.status)),
-                }
-            })
-            .await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
+        env.wait("the cluster to be gone", async || {
+            match clusters.get_opt(&of).await.unwrap() {
+                None => Ok(()),
+                Some(cluster) => Err(format!("{:?}", cluster.status)),
+            }
+        })
+        .await;
+        assert_eq!(env.changing_calls(), [""; 0]);
     });
 }
 
 #[test]
 fn forged_status_skips_no_removal_step() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let editor: Api<TalosMachine> =
-            Api::default_namespaced(stage.bed.client("editor").await.unwrap());
+            Api::default_namespaced(env.bed.client("editor").await.unwrap());
         let wild = Patch::Merge(json!({"status": {
             "removal": {"step": "Dance", "steps": [
                 {"name": "Dance", "startedAt": "2001-01-01T00:00:00Z", "finishedAt": "2001-01-01T00:00:00Z"},
@@ -124,17 +120,16 @@ fn forged_status_skips_no_removal_step() {
         }}));
         let params = PatchParams::default();
         denied(editor.patch_status("worker-1", &params, &wild).await);
-        stage
-            .machines()
+        env.machines()
             .patch_status("worker-1", &params, &wild)
             .await
             .unwrap();
-        stage.delete("worker-1").await;
-        stage.gone("worker-1").await;
+        env.delete("worker-1").await;
+        env.gone("worker-1").await;
         // No step was skipped.
-        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
+        assert_eq!(env.changing_calls(), ["Reset of worker-1"]);
         assert_eq!(
-            stage.machine_of("worker-1").now().stage,
+            env.machine_of("worker-1").now().stage,
             ichor_talos::Stage::Maintenance
         );
     });

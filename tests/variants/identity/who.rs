@@ -3,22 +3,22 @@
 use ichor_api::conditions::READY;
 use ichor_api::{ConditionStatus, names};
 use ichor_bed::bed::AGENT_NODE;
-use ichor_test_env::{BED, denied, on_stage};
+use ichor_test_env::{BED, denied, with_env};
 use serde_json::json;
 
 #[test]
 fn wrong_node_name_is_detected() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let to = |node: Option<&str>| json!({"spec": {"nodeName": node}});
-        let refused = denied(stage.try_patch("worker-1", to(Some("worker-2"))).await);
+        let refused = denied(env.try_patch("worker-1", to(Some("worker-2"))).await);
         assert!(
             refused.contains("spec.nodeName") && refused.contains("TalosMachine worker-2"),
             "{refused}"
         );
 
         // No TalosMachine claims this Node, so only the Talos API reveals the mismatch.
-        stage.patch("worker-1", to(Some(AGENT_NODE))).await;
-        let message = stage
+        env.patch("worker-1", to(Some(AGENT_NODE))).await;
+        let message = env
             .until_condition(
                 "worker-1",
                 READY,
@@ -30,20 +30,19 @@ fn wrong_node_name_is_detected() {
             message.contains("spec.nodeName") && message.contains("worker-1"),
             "{message}"
         );
-        stage.delete("worker-1").await;
-        let message = stage.stands("worker-1", "NodeUnknown").await;
+        env.delete("worker-1").await;
+        let message = env.stands("worker-1", "NodeUnknown").await;
         assert!(
             message.contains("spec.nodeName") && message.contains("--cancel"),
             "{message}"
         );
-        stage.until_cordoned(AGENT_NODE, false).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
+        env.until_cordoned(AGENT_NODE, false).await;
+        assert_eq!(env.changing_calls(), [""; 0]);
 
-        let before = stage.machine("worker-1").await;
-        stage
-            .annotate("worker-1", names::CANCEL_REMOVAL, Some("true"))
+        let before = env.machine("worker-1").await;
+        env.annotate("worker-1", names::CANCEL_REMOVAL, Some("true"))
             .await;
-        stage.created_again(&before).await;
-        assert!(stage.nodes().get_opt(AGENT_NODE).await.unwrap().is_some());
+        env.created_again(&before).await;
+        assert!(env.nodes().get_opt(AGENT_NODE).await.unwrap().is_some());
     });
 }

@@ -10,14 +10,14 @@ use serde_json::json;
 
 #[test]
 fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_deleted() {
-    on_old_version(&super::BED, async |stage| {
+    on_old_version(&super::BED, async |env| {
         for name in MACHINES {
-            edit(stage.machine_of(name), OLD, "v1.34.3");
+            edit(env.machine_of(name), OLD, "v1.34.3");
         }
         let apply = async |object: serde_json::Value| {
-            let path = stage.bed.state().join("object.json");
+            let path = env.bed.state().join("object.json");
             std::fs::write(&path, object.to_string()).unwrap();
-            system(stage, &format!("apply -f {}", path.display())).await;
+            system(env, &format!("apply -f {}", path.display())).await;
         };
         // A CRD stands in for the alpha API, which the bed no longer has.
         let crd = "storageversionmigrations.storagemigration.k8s.io";
@@ -35,20 +35,18 @@ fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_de
         let migrations =
             "/apis/storagemigration.k8s.io/v1alpha1/namespaces/default/storageversionmigrations";
         let migration = json!({"apiVersion": "storagemigration.k8s.io/v1alpha1", "kind": "StorageVersionMigration", "metadata": {"name": "old"}});
-        stage
-            .wait("the StorageVersionMigration", async || {
-                let request = http::Request::post(migrations)
-                    .header("content-type", "application/json")
-                    .body(migration.to_string().into_bytes());
-                stage
-                    .admin
-                    .request_text(request.unwrap())
-                    .await
-                    .map_err(|e| e.to_string())
-            })
-            .await;
+        env.wait("the StorageVersionMigration", async || {
+            let request = http::Request::post(migrations)
+                .header("content-type", "application/json")
+                .body(migration.to_string().into_bytes());
+            env.admin
+                .request_text(request.unwrap())
+                .await
+                .map_err(|e| e.to_string())
+        })
+        .await;
         system(
-            stage,
+            env,
             "delete ds/kube-proxy deploy/coredns --ignore-not-found",
         )
         .await;
@@ -58,10 +56,10 @@ fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_de
             "data": {"kube-system_kube-proxy_apps_DaemonSet": ""},
         }))
         .await;
-        kubectl(stage, "cordon worker-1 worker-2").await;
+        kubectl(env, "cordon worker-1 worker-2").await;
 
-        request(stage, "objects", "v1.35.0").await;
-        let blocked = until_reason(stage, "objects", "RemovedFeatureInUse").await;
+        request(env, "objects", "v1.35.0").await;
+        let blocked = until_reason(env, "objects", "RemovedFeatureInUse").await;
         assert!(
             blocked
                 .status
@@ -69,19 +67,19 @@ fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_de
                 .message
                 .contains("storageversionmigrations")
         );
-        assert!(configured(stage).is_empty());
-        kubectl(stage, &format!("delete --raw {migrations}/old")).await;
+        assert!(configured(env).is_empty());
+        kubectl(env, &format!("delete --raw {migrations}/old")).await;
 
-        until(stage, "objects", "the manifests", |o| {
+        until(env, "objects", "the manifests", |o| {
             o.kubernetes_step() == KubernetesStep::Manifests
         })
         .await;
-        let paused = until_reason(stage, "objects", "ManifestFailed").await;
+        let paused = until_reason(env, "objects", "ManifestFailed").await;
         assert_eq!(paused.phase(), OperationPhase::Paused);
-        kubectl(stage, "uncordon worker-1 worker-2").await;
-        kubectl(stage, "ichor resume objects").await;
-        until_complete(stage, "objects").await;
-        let ended = until(stage, "objects", "the report", |_| true).await;
+        kubectl(env, "uncordon worker-1 worker-2").await;
+        kubectl(env, "ichor resume objects").await;
+        until_complete(env, "objects").await;
+        let ended = until(env, "objects", "the report", |_| true).await;
         let report = ended
             .status
             .unwrap()
@@ -89,6 +87,6 @@ fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_de
             .unwrap()
             .unapplied_manifests;
         assert_eq!(report[0].reason, UnappliedReason::Deleted, "{report:?}");
-        assert_eq!(system(stage, "get ds -o name").await, "");
+        assert_eq!(system(env, "get ds -o name").await, "");
     });
 }

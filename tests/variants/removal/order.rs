@@ -2,7 +2,7 @@
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::names;
-use ichor_test_env::{BED, on_stage};
+use ichor_test_env::{BED, with_env};
 use k8s_openapi::api::events::v1::Event;
 use kube::Api;
 use kube::api::ListParams;
@@ -10,14 +10,14 @@ use serde_json::json;
 
 #[test]
 fn leader_forfeits_leadership_before_leaving() {
-    on_stage(&BED, async |stage| {
-        stage.join_spare().await;
-        let leader = stage.leader().await;
-        stage.delete(&leader).await;
-        stage.gone(&leader).await;
+    with_env(&BED, async |env| {
+        env.join_spare().await;
+        let leader = env.leader().await;
+        env.delete(&leader).await;
+        env.gone(&leader).await;
         let of = |method: &str| format!("{method} of {leader}");
         assert_eq!(
-            stage.changing_calls(),
+            env.changing_calls(),
             [
                 of("EtcdForfeitLeadership"),
                 of("EtcdLeaveCluster"),
@@ -29,17 +29,16 @@ fn leader_forfeits_leadership_before_leaving() {
 
 #[test]
 fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         // A second finalizer keeps the object readable after the removal.
         let target = "worker-1";
-        stage
-            .patch(
-                target,
-                json!({"metadata": {"finalizers": [names::MACHINE_FINALIZER, "example.org/reader"]}}),
-            )
-            .await;
-        stage.delete(target).await;
-        let machine = stage
+        env.patch(
+            target,
+            json!({"metadata": {"finalizers": [names::MACHINE_FINALIZER, "example.org/reader"]}}),
+        )
+        .await;
+        env.delete(target).await;
+        let machine = env
             .until_machine(target, "lose our finalizer", |machine| {
                 if machine.has_finalizer() {
                     Err("it has it".to_owned())
@@ -66,33 +65,30 @@ fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
         assert_eq!(removal.requested_by.as_deref(), Some("admin"));
 
         // The cluster status and the Events outlive the object.
-        let cluster = stage.cluster().await.status.unwrap();
+        let cluster = env.cluster().await.status.unwrap();
         let ended = cluster.removals.last().unwrap();
         assert_eq!(ended.machine, target);
         assert_eq!(ended.outcome, RemovalOutcome::Wiped);
         assert_eq!(ended.requested_by, removal.requested_by);
-        let events: Api<Event> = Api::all(stage.admin.clone());
-        stage
-            .wait("the Events of the removal", async || {
-                let all = events.list(&ListParams::default()).await.unwrap();
-                let of_removal =
-                    |e: &&Event| e.metadata.name.iter().any(|n| n.ends_with(&ended.uid));
-                let reasons = all
-                    .iter()
-                    .filter(of_removal)
-                    .filter_map(|e| e.reason.as_deref());
-                let mut reasons: Vec<&str> = reasons.collect();
-                reasons.sort_unstable();
-                if reasons == ["RemovalFinished", "RemovalStarted", "Wiped"] {
-                    Ok(())
-                } else {
-                    Err(format!("{reasons:?}"))
-                }
-            })
+        let events: Api<Event> = Api::all(env.admin.clone());
+        env.wait("the Events of the removal", async || {
+            let all = events.list(&ListParams::default()).await.unwrap();
+            let of_removal = |e: &&Event| e.metadata.name.iter().any(|n| n.ends_with(&ended.uid));
+            let reasons = all
+                .iter()
+                .filter(of_removal)
+                .filter_map(|e| e.reason.as_deref());
+            let mut reasons: Vec<&str> = reasons.collect();
+            reasons.sort_unstable();
+            if reasons == ["RemovalFinished", "RemovalStarted", "Wiped"] {
+                Ok(())
+            } else {
+                Err(format!("{reasons:?}"))
+            }
+        })
+        .await;
+        env.patch(target, json!({"metadata": {"finalizers": null}}))
             .await;
-        stage
-            .patch(target, json!({"metadata": {"finalizers": null}}))
-            .await;
-        stage.gone(target).await;
+        env.gone(target).await;
     });
 }

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use ichor_api::names;
-use ichor_test_env::{SOON, on_stage};
+use ichor_test_env::{SOON, with_env};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -11,31 +11,30 @@ use super::BED;
 
 #[test]
 fn removal_cannot_be_canceled_after_the_etcd_leave() {
-    on_stage(&BED, async |stage| {
-        stage.join_spare().await;
-        let name = stage.voters[0].as_str();
-        stage.stop_at("after-leave-confirmed", name).await;
-        let refused = stage.kubectl(&["ichor", "remove", name, "--cancel"]).await;
+    with_env(&BED, async |env| {
+        env.join_spare().await;
+        let name = env.voters[0].as_str();
+        env.stop_at("after-leave-confirmed", name).await;
+        let refused = env.kubectl(&["ichor", "remove", name, "--cancel"]).await;
         assert_eq!(refused.code, 3, "{refused:?}");
         // Admission allows the annotation, but the agent ignores it. The webhook is down with the
         // agent, so write the annotation after the restart.
-        let agents = stage.bed.agents().unwrap();
-        stage.machine_of(name).lock_next_reset();
+        let agents = env.bed.agents().unwrap();
+        env.machine_of(name).lock_next_reset();
         agents.start_again(None).await.unwrap();
         let cancel = json!({"metadata": {"annotations": {names::CANCEL_REMOVAL: "true", names::ALLOW_DELETE: null}}});
-        stage
-            .wait("the annotation to be written", async || {
-                match stage.try_patch(name, cancel.clone()).await {
-                    Ok(_) => Ok(()),
-                    Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-                    Err(error) => Err(error.to_string()),
-                }
-            })
-            .await;
-        stage.gone(name).await;
-        assert_eq!(stage.calls_of("EtcdLeaveCluster").len(), 1);
+        env.wait("the annotation to be written", async || {
+            match env.try_patch(name, cancel.clone()).await {
+                Ok(_) => Ok(()),
+                Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+                Err(error) => Err(error.to_string()),
+            }
+        })
+        .await;
+        env.gone(name).await;
+        assert_eq!(env.calls_of("EtcdLeaveCluster").len(), 1);
         assert_eq!(
-            stage.machine_of(name).now().stage,
+            env.machine_of(name).now().stage,
             ichor_talos::Stage::Maintenance
         );
     });
@@ -43,9 +42,9 @@ fn removal_cannot_be_canceled_after_the_etcd_leave() {
 
 #[test]
 fn ctrl_c_at_the_second_prompt_keeps_the_second_machine() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let line = "kubectl ichor remove worker-1 worker-2 -w";
-        let mut terminal = tokio::process::Command::from(stage.terminal(line));
+        let mut terminal = tokio::process::Command::from(env.terminal(line));
         terminal.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut terminal = terminal.kill_on_drop(true).spawn().unwrap();
         let mut keys = terminal.stdin.take().unwrap();
@@ -59,6 +58,6 @@ fn ctrl_c_at_the_second_prompt_keeps_the_second_machine() {
         keys.write_all(b"\x03").await.unwrap();
         let ended = tokio::time::timeout(SOON, terminal.wait()).await;
         assert_eq!(ended.unwrap().unwrap().code(), Some(130));
-        assert!(!stage.machine("worker-2").await.is_being_deleted());
+        assert!(!env.machine("worker-2").await.is_being_deleted());
     });
 }

@@ -14,11 +14,11 @@ use super::{Act, Why, command, play};
 #[test]
 fn why_resolves_control_plane_and_etcd_blocks() {
     play(Act::Etcd, async |play| {
-        let (stage, spare) = (play.stage, play.stage.spare.as_str());
-        let [going, sick, other] = stage.voters.each_ref().map(String::as_str);
+        let (env, spare) = (play.env, play.env.spare.as_str());
+        let [going, sick, other] = env.voters.each_ref().map(String::as_str);
         play.delete_blocked("worker-1").await;
-        stage.blocked_pod(going).await;
-        stage.delete(going).await;
+        env.blocked_pod(going).await;
+        env.delete(going).await;
 
         // The removal needs a fourth control plane, and the spare is available.
         let count = Why::Removal(Removal::BelowDeclaredCount);
@@ -26,16 +26,16 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         let pending = Why::Machine(Machine::NotApproved);
         assert_eq!(command(&said), command(&play.told(spare, pending).await));
         let approved = json!({"spec": {"approved": true}});
-        stage.patch(spare, approved).await;
+        env.patch(spare, approved).await;
         play.ended(spare, pending).await;
         let learner = Why::Removal(Removal::LearnerPresent);
         let yielded = Why::Removal(Removal::Yielded);
-        stage.machine_of(spare).hold_learner(true);
+        env.machine_of(spare).hold_learner(true);
         tokio::join!(play.fix(spare, Why::Machine(Machine::Maintenance)), async {
             // A joining control plane takes priority over the worker's blocked drain.
             play.told("worker-1", yielded).await;
             play.told(going, learner).await;
-            stage.machine_of(spare).hold_learner(false);
+            env.machine_of(spare).hold_learner(false);
         });
         play.ended(going, count).await;
         play.ended(going, learner).await;
@@ -43,11 +43,10 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         play.ended("worker-1", yielded).await;
         let transition = Why::Removal(Removal::ClusterTransitioning);
         play.told("worker-1", transition).await;
-        stage.stands(going, "DrainFailed").await;
+        env.stands(going, "DrainFailed").await;
 
-        let id = stage.machine(sick).await.identity().etcd_member_id;
-        stage
-            .annotate(other, names::ETCD_MEMBER_ID, id.as_deref())
+        let id = env.machine(sick).await.identity().etcd_member_id;
+        env.annotate(other, names::ETCD_MEMBER_ID, id.as_deref())
             .await;
         let unknown = Why::Cluster(Cluster::UnknownMember);
         play.told(CLUSTER, unknown).await;
@@ -55,17 +54,17 @@ fn why_resolves_control_plane_and_etcd_blocks() {
             .await;
         play.ended(CLUSTER, unknown).await;
 
-        let mut members = stage.bed.etcd_members().await.unwrap();
+        let mut members = env.bed.etcd_members().await.unwrap();
         members.retain(|member| member.name != other);
         let unreachable = [
             (going, Why::Removal(Removal::EtcdUnreachable)),
             (CLUSTER, Why::Cluster(Cluster::EtcdUnreachable)),
         ];
-        stage.machine_of(sick).lie_member_list(Some(members));
+        env.machine_of(sick).lie_member_list(Some(members));
         for (name, why) in unreachable {
             play.told(name, why).await;
         }
-        stage.machine_of(sick).lie_member_list(None);
+        env.machine_of(sick).lie_member_list(None);
         for (name, why) in unreachable {
             play.ended(name, why).await;
         }
@@ -75,25 +74,23 @@ fn why_resolves_control_plane_and_etcd_blocks() {
             (CLUSTER, Why::Cluster(Cluster::QuorumLost)),
         ];
         for name in [sick, other] {
-            stage.machine_of(name).etcd_stop();
+            env.machine_of(name).etcd_stop();
         }
         for (name, why) in lost {
             let said = play.told(name, why).await;
             assert!(said.contains("snapshot"), "{said}");
         }
-        stage.machine_of(other).etcd_start();
+        env.machine_of(other).etcd_start();
         for (name, why) in lost {
             play.ended(name, why).await;
         }
 
         // The unhealthy machine is removed first, and its rejected calls are retried.
-        let survivors = [going, other, spare].map(|name| stage.machine_of(name));
+        let survivors = [going, other, spare].map(|name| env.machine_of(name));
         for node in survivors {
             node.fault("EtcdRemoveMemberByID", Fault::UnhealthyCluster);
         }
-        stage
-            .machine_of(sick)
-            .fault("Reset", Fault::UnhealthyCluster);
+        env.machine_of(sick).fault("Reset", Fault::UnhealthyCluster);
         let unhealthy = Why::Cluster(Cluster::EtcdUnhealthy);
         play.told(CLUSTER, unhealthy).await;
         let waits = Why::Removal(Removal::EtcdUnhealthy);
@@ -114,7 +111,7 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         // The command waits until the machine is gone.
         tokio::join!(play.run(&remove, "false"), refusals);
         play.ended(going, waits).await;
-        stage.gone(sick).await;
+        env.gone(sick).await;
         play.ended(CLUSTER, unhealthy).await;
         play.ended("worker-1", transition).await;
     });
@@ -123,29 +120,28 @@ fn why_resolves_control_plane_and_etcd_blocks() {
 #[test]
 fn why_resolves_members_removed_from_etcd_manually() {
     play(Act::Shrunk, async |play| {
-        let stage = play.stage;
-        let [going, one, two] = stage.voters.each_ref().map(String::as_str);
-        stage.unmanage(&stage.spare).await;
-        stage.delete(going).await;
+        let env = play.env;
+        let [going, one, two] = env.voters.each_ref().map(String::as_str);
+        env.unmanage(&env.spare).await;
+        env.delete(going).await;
         for name in [one, two] {
             // Retry, because the leave fails during an etcd election.
             let leave = async || {
-                let left = leave_by_hand(stage.bed, name).await;
+                let left = leave_by_hand(env.bed, name).await;
                 left.map_err(|refused| refused.to_string())
             };
-            stage.wait("etcd to let it go", leave).await;
+            env.wait("etcd to let it go", leave).await;
             let status = ConditionStatus::False;
-            stage
-                .until_condition(name, JOINED, status, "MemberGone")
+            env.until_condition(name, JOINED, status, "MemberGone")
                 .await;
         }
         let leads = async || {
-            let cluster = stage.clusters().get(CLUSTER).await.unwrap();
+            let cluster = env.clusters().get(CLUSTER).await.unwrap();
             let etcd = cluster.status.and_then(|status| status.etcd);
             let leader = etcd.and_then(|etcd| etcd.leader);
             leader.map(drop).ok_or_else(String::new)
         };
-        stage.wait("the agent to see a leader", leads).await;
+        env.wait("the agent to see a leader", leads).await;
         // Each machine reboots and rejoins.
         let out = Why::Machine(Machine::EtcdUnhealthy);
         play.told(one, out).await;
@@ -156,18 +152,18 @@ fn why_resolves_members_removed_from_etcd_manually() {
         play.fix(going, few).await;
 
         // A fourth control plane that has no TalosMachine yet.
-        let node = stage.machine_of(going);
+        let node = env.machine_of(going);
         node.fault("Reset", Fault::UnhealthyCluster);
-        stage.join(&stage.spare).await;
+        env.join(&env.spare).await;
         // `init` creates TalosMachines only for existing Nodes.
-        let kubelets = stage.bed.kubelets();
-        let registered = kubelets.wait_ready(&stage.spare, "True", stage.patience);
+        let kubelets = env.bed.kubelets();
+        let registered = kubelets.wait_ready(&env.spare, "True", env.patience);
         registered.await.unwrap();
 
         // The machine reboots between its leave and its reset, and etcd does not start yet.
         let rejoining = Why::Removal(Removal::Rejoining);
         let reboots = async {
-            stage.stands(going, "ResetFailed").await;
+            env.stands(going, "ResetFailed").await;
             node.etcd_stop();
             node.power_cycle().await;
             play.told(going, rejoining).await;
@@ -177,6 +173,6 @@ fn why_resolves_members_removed_from_etcd_manually() {
         assert_eq!(declared, "kubectl ichor init --apply");
         node.etcd_start();
         play.ended(going, rejoining).await;
-        stage.gone(going).await;
+        env.gone(going).await;
     });
 }

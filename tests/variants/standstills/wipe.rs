@@ -7,7 +7,7 @@ use ichor_api::conditions::{
 };
 use ichor_bed::proxy::faults::{Fault, Matcher};
 use ichor_bed::sim::AfterWipe;
-use ichor_test_env::{Stage, WORK};
+use ichor_test_env::{TestEnv, WORK};
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -18,14 +18,13 @@ use super::{Act, Why, command, play};
 #[test]
 fn why_resolves_worker_wipe_blocks() {
     play(Act::Wipe, async |play| {
-        let stage = play.stage;
+        let env = play.env;
 
         // A powered-off machine is released without a wipe and later reappears.
-        let dead = stage.machine_of("worker-4");
+        let dead = env.machine_of("worker-4");
         dead.vanish().await.unwrap();
         let down = ichor_api::ConditionStatus::False;
-        stage
-            .until_condition("worker-4", "NodeReady", down, "KubeletNotReady")
+        env.until_condition("worker-4", "NodeReady", down, "KubeletNotReady")
             .await;
         let silent = Why::Machine(Machine::NodeUnreachable);
         let remove = command(&play.told("worker-4", silent).await);
@@ -38,9 +37,9 @@ fn why_resolves_worker_wipe_blocks() {
         play.fix("worker-4", again).await;
 
         // A machine is unreachable, then loses its disk.
-        let broken = stage.machine_of("worker-3");
+        let broken = env.machine_of("worker-3");
         broken.slow(Duration::from_mins(5));
-        stage.delete("worker-3").await;
+        env.delete("worker-3").await;
         let silent = Why::Removal(Removal::NodeUnreachable);
         play.told("worker-3", silent).await;
         broken.disk_gone();
@@ -51,20 +50,20 @@ fn why_resolves_worker_wipe_blocks() {
         broken.power_off().await;
         play.run(&consent, "false").await;
         play.ended("worker-3", empty).await;
-        stage.gone("worker-3").await;
+        env.gone("worker-3").await;
 
         // The wipe also erases this machine's static address.
         let (old, new) = (
-            stage.machine_of("worker-2").address(),
-            stage.bed.sim().spare_address(),
+            env.machine_of("worker-2").address(),
+            env.bed.sim().spare_address(),
         );
         let moves = AfterWipe::At(new);
-        stage.machine_of("worker-2").set_after_wipe(moves);
+        env.machine_of("worker-2").set_after_wipe(moves);
         play.delete_blocked("worker-2").await;
         let lists = Matcher::parse(r"GET /talosmachines(\?|$)").unwrap();
-        let faults = stage.bed.proxy().faults();
+        let faults = env.bed.proxy().faults();
         faults.set(Fault::Delay(Duration::from_secs(6)), lists, None);
-        stage.free("worker-2").await;
+        env.free("worker-2").await;
         let slow = Why::Removal(Removal::ReadsTooSlow);
         play.told("worker-2", slow).await;
         faults.clear();
@@ -76,23 +75,23 @@ fn why_resolves_worker_wipe_blocks() {
         // The last worker, which its platform reconfigures after the wipe. Under `auto`, the
         // deletion itself would waive the last-worker rule.
         let schedulable = json!({"spec": {"schedulable": "true"}});
-        stage.patch_cluster(schedulable).await;
-        web(stage).await;
-        stage.delete("worker-1").await;
+        env.patch_cluster(schedulable).await;
+        web(env).await;
+        env.delete("worker-1").await;
         let budget = Why::Removal(Removal::DrainFailed);
         play.told("worker-1", budget).await;
         let schedulable = json!({"spec": {"schedulable": "false"}});
-        stage.patch_cluster(schedulable).await;
+        env.patch_cluster(schedulable).await;
         play.fix("worker-1", Why::Removal(Removal::LastWorker))
             .await;
-        let reset = async || match stage.calls_of("Reset").last() {
+        let reset = async || match env.calls_of("Reset").last() {
             Some(call) if call.node == "worker-1" => Ok(()),
             other => Err(format!("{other:?}")),
         };
         // If this were set before the reset, the agent would detect it and power the machine off.
         let configured = async {
-            stage.wait("its reset", reset).await;
-            stage.machine_of("worker-1").set_platform_config(true);
+            env.wait("its reset", reset).await;
+            env.machine_of("worker-1").set_platform_config(true);
         };
         let (scaled, ()) = tokio::join!(play.fix("worker-1", budget), configured);
         assert_eq!(
@@ -100,18 +99,18 @@ fn why_resolves_worker_wipe_blocks() {
             format!("kubectl scale deployment/web --replicas=3 -n {WORK}")
         );
         play.fix("worker-1", Why::Removal(Removal::Rejoined)).await;
-        let deployments: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
+        let deployments: Api<Deployment> = Api::namespaced(env.admin.clone(), WORK);
         let params = DeleteParams::foreground();
         deployments.delete("web", &params).await.unwrap();
     });
 }
 
 /// Runs two pods, one on worker-1, with a PodDisruptionBudget that allows no eviction.
-async fn web(stage: &Stage) {
-    for node in ["worker-1", &stage.voters[0]] {
+async fn web(env: &TestEnv) {
+    for node in ["worker-1", &env.voters[0]] {
         let labelled = Patch::Merge(json!({"metadata": {"labels": {"group": "why"}}}));
         let params = PatchParams::default();
-        stage.nodes().patch(node, &params, &labelled).await.unwrap();
+        env.nodes().patch(node, &params, &labelled).await.unwrap();
     }
     let deployment = json!({
         "metadata": {"name": "web"},
@@ -130,15 +129,15 @@ async fn web(stage: &Stage) {
         },
     });
     let deployment = serde_json::from_value(deployment).unwrap();
-    let deployments: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
+    let deployments: Api<Deployment> = Api::namespaced(env.admin.clone(), WORK);
     let params = PostParams::default();
     deployments.create(&params, &deployment).await.unwrap();
     let on_worker = async || {
-        let pods = stage.pods().list(&ListParams::default()).await.unwrap();
+        let pods = env.pods().list(&ListParams::default()).await.unwrap();
         let mut nodes = pods.into_iter().filter_map(|pod| pod.spec?.node_name);
         let there = nodes.any(|node| node == "worker-1");
         there.then_some(()).ok_or_else(String::new)
     };
-    stage.wait("a pod on worker-1", on_worker).await;
-    stage.budget("web", "web", 2).await;
+    env.wait("a pod on worker-1", on_worker).await;
+    env.budget("web", "web", 2).await;
 }

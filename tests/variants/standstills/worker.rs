@@ -7,7 +7,7 @@ use ichor_api::{TalosMachine, names};
 use ichor_bed::bed::AGENT_NODE;
 use ichor_bed::bed::objects::CLUSTER;
 use ichor_bed::wait::until;
-use ichor_test_env::{SOON, Stage, WORK};
+use ichor_test_env::{SOON, TestEnv, WORK};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::Api;
@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use super::{Act, Play, Why, command, play};
 
 /// Makes a write that admission would deny, by temporarily deleting the webhook.
-async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
-    let webhooks: Api<ValidatingWebhookConfiguration> = Api::all(stage.admin.clone());
+async fn unguarded(env: &TestEnv, write: impl AsyncFn() -> kube::Result<()>) {
+    let webhooks: Api<ValidatingWebhookConfiguration> = Api::all(env.admin.clone());
     let mut webhook = webhooks.get("ichor").await.unwrap();
     webhooks
         .delete("ichor", &DeleteParams::default())
@@ -36,10 +36,10 @@ async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
 fn why_resolves_problems_with_a_worker_object() {
     play(Act::Worker, async |play| {
         // Create this first, so that it is older than the objects that cancellations recreate.
-        let mut ghost = play.stage.object("worker-4", true);
+        let mut ghost = play.env.object("worker-4", true);
         ghost["metadata"]["name"] = json!("ghost");
         ghost["spec"]["clusterRef"]["name"] = json!("elsewhere");
-        play.stage.create(ghost).await;
+        play.env.create(ghost).await;
         objects(play).await;
         removal(play).await;
         credentials(play).await;
@@ -49,53 +49,50 @@ fn why_resolves_problems_with_a_worker_object() {
 
 /// Machines that are not being removed.
 async fn objects(play: &Play<'_>) {
-    let stage = play.stage;
+    let env = play.env;
     let one = "worker-3";
-    stage.machine_of(one).tell_hardware_uuid(None);
+    env.machine_of(one).tell_hardware_uuid(None);
     play.record(one, json!({"hardwareUUID": null})).await;
     play.fix(one, Why::Machine(Machine::NoHardwareUUID)).await;
     play.record(one, json!({"clusterUID": "another"})).await;
     play.fix(one, Why::Machine(Machine::ClusterReplaced)).await;
-    let nodes: Api<Node> = stage.nodes();
+    let nodes: Api<Node> = env.nodes();
     nodes.delete(one, &DeleteParams::default()).await.unwrap();
     play.fix(one, Why::Machine(Machine::NodeNotReady)).await;
 
-    let mut twin = stage.object(one, true);
+    let mut twin = env.object(one, true);
     twin["metadata"]["name"] = json!("twin");
-    unguarded(stage, async || {
-        stage.try_create(twin.clone()).await.map(drop)
-    })
-    .await;
-    let address = stage.machine_of(one).address();
+    unguarded(env, async || env.try_create(twin.clone()).await.map(drop)).await;
+    let address = env.machine_of(one).address();
     let editor = format!("sed -i s/{address}/127.0.2.9/");
     let why = Why::Machine(Machine::DuplicateAddress);
     play.edit("twin", why, &editor).await;
 
     // A wrong role, detected both before and after the machine is adopted.
-    let identity = stage.machine("worker-4").await.identity();
-    stage.unmanage("worker-4").await;
-    let mut object = stage.object("worker-4", true);
+    let identity = env.machine("worker-4").await.identity();
+    env.unmanage("worker-4").await;
+    let mut object = env.object("worker-4", true);
     object["spec"]["role"] = json!("controlplane");
-    stage.create(object.clone()).await;
+    env.create(object.clone()).await;
     let why = Why::Machine(Machine::RoleMismatch);
     play.fix("worker-4", why).await;
-    stage.create(object).await;
+    env.create(object).await;
     play.told("worker-4", why).await;
     play.record("worker-4", serde_json::to_value(identity).unwrap())
         .await;
-    stage.delete("worker-4").await;
+    env.delete("worker-4").await;
     let why = Why::Removal(Removal::RoleMismatch);
     play.fix("worker-4", why).await;
 }
 
 /// One removal, with a blocked drain to keep it from finishing.
 async fn removal(play: &Play<'_>) {
-    let (stage, name) = (play.stage, "worker-1");
+    let (env, name) = (play.env, "worker-1");
     let node_name = json!({"spec": {"nodeName": AGENT_NODE}});
-    stage.patch(name, node_name).await;
+    env.patch(name, node_name).await;
     let mismatch = Why::Machine(Machine::IdentityMismatch);
     play.told(name, mismatch).await;
-    stage.delete(name).await;
+    env.delete(name).await;
     play.fix(name, Why::Removal(Removal::NodeUnknown)).await;
     play.edit(name, mismatch, "sed -i /nodeName:/d").await;
 
@@ -106,44 +103,44 @@ async fn removal(play: &Play<'_>) {
         Some(id) if id != "another" => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    stage.until_machine(name, "be looked at again", seen).await;
-    stage.delete(name).await;
-    stage.stands(name, "DrainFailed").await;
+    env.until_machine(name, "be looked at again", seen).await;
+    env.delete(name).await;
+    env.stands(name, "DrainFailed").await;
 
-    stage.annotate(name, names::ALLOW_DELETE, None).await;
+    env.annotate(name, names::ALLOW_DELETE, None).await;
     play.fix(name, Why::Removal(Removal::Held)).await;
     play.record(name, json!({"clusterUID": "another"})).await;
     let why = Why::Removal(Removal::ClusterReplaced);
     play.fix(name, why).await;
-    stage.machine_of(name).tell_hardware_uuid(None);
+    env.machine_of(name).tell_hardware_uuid(None);
     play.record(name, json!({"hardwareUUID": null})).await;
     play.fix(name, Why::Removal(Removal::NoHardwareUUID)).await;
 
     let (old, new) = (
-        stage.machine_of(name).address(),
-        stage.bed.sim().spare_address(),
+        env.machine_of(name).address(),
+        env.bed.sim().spare_address(),
     );
-    stage.machine_of(name).change_address(new).await.unwrap();
-    let other = stage.machine_of("worker-3");
+    env.machine_of(name).change_address(new).await.unwrap();
+    let other = env.machine_of("worker-3");
     other.change_address(old).await.unwrap();
     let editor = format!("sed -i s/{old}/{new}/");
     let why = Why::Removal(Removal::IdentityMismatch);
     play.edit(name, why, &editor).await;
 
-    local_volume(stage, name).await;
+    local_volume(env, name).await;
     let why = Why::Removal(Removal::LocalData);
     let remove = command(&play.told(name, why).await);
     let answers = format!("lose it\n{name}\n");
-    let ran = stage.types(&remove, &answers, "false").await;
+    let ran = env.types(&remove, &answers, "false").await;
     assert_eq!(ran.code, 0, "{ran:?}");
     play.ended(name, why).await;
-    stage.stands(name, "DrainFailed").await;
+    env.stands(name, "DrainFailed").await;
 }
 
 /// A claim bound to a volume that only this Node can access.
-async fn local_volume(stage: &Stage, node: &str) {
-    let volumes: Api<PersistentVolume> = Api::all(stage.admin.clone());
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(stage.admin.clone(), WORK);
+async fn local_volume(env: &TestEnv, node: &str) {
+    let volumes: Api<PersistentVolume> = Api::all(env.admin.clone());
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(env.admin.clone(), WORK);
     let volume = json!({
         "metadata": {"name": "only-copy"},
         "spec": {
@@ -173,9 +170,9 @@ async fn local_volume(stage: &Stage, node: &str) {
 
 /// With the Secret missing, `why` suggests `doctor`, which prints the commands that fix it.
 async fn credentials(play: &Play<'_>) {
-    let stage = play.stage;
+    let env = play.env;
     let secret = json!({"spec": {"talos": {"credentialsSecretRef": {"name": "renewed"}}}});
-    stage.patch_cluster(secret).await;
+    env.patch_cluster(secret).await;
     let all = [
         (CLUSTER, Why::Cluster(Cluster::CredentialsInvalid)),
         ("worker-2", Why::Machine(Machine::CredentialsInvalid)),
@@ -185,7 +182,7 @@ async fn credentials(play: &Play<'_>) {
         let said = play.told(name, why).await;
         assert_eq!(command(&said), "kubectl ichor doctor");
     }
-    let said = stage.kubectl(&["ichor", "doctor"]).await.stdout;
+    let said = env.kubectl(&["ichor", "doctor"]).await.stdout;
     assert!(said.contains("ok       resources and roles"), "{said}");
     let commands = said.lines().map(str::trim);
     let mut commands = commands.skip_while(|line| !line.contains(" config new "));
@@ -195,11 +192,11 @@ async fn credentials(play: &Play<'_>) {
         "{said}"
     );
     let folder = tempfile::tempdir().unwrap();
-    let talosconfig = stage.bed.sim().talosconfig().unwrap();
+    let talosconfig = env.bed.sim().talosconfig().unwrap();
     std::fs::write(folder.path().join("ichor.talosconfig"), talosconfig).unwrap();
     let rest: Vec<&str> = commands.take(3).collect();
     let line = format!("cd {} && {}", folder.path().display(), rest.join("\n"));
-    let ran = stage.types(&line, "", "false").await;
+    let ran = env.types(&line, "", "false").await;
     assert_eq!(ran.code, 0, "{line}\n{ran:?}");
     for (name, why) in all {
         play.ended(name, why).await;
@@ -208,23 +205,23 @@ async fn credentials(play: &Play<'_>) {
 
 /// Two objects for one machine, and one without a cluster.
 async fn owners(play: &Play<'_>) {
-    let (stage, name) = (play.stage, "worker-1");
-    stage.delete("worker-2").await;
+    let (env, name) = (play.env, "worker-1");
+    env.delete("worker-2").await;
     let waits = Why::Removal(Removal::ClusterLockHeld);
     play.told("worker-2", waits).await;
 
-    let identity: Value = json!({"nodeID": stage.machine(name).await.identity().node_id});
+    let identity: Value = json!({"nodeID": env.machine(name).await.identity().node_id});
     play.record("ghost", identity).await;
     let why = Why::Removal(Removal::DuplicateMachine);
     play.fix(name, why).await;
-    stage.create(stage.object(name, true)).await;
+    env.create(env.object(name, true)).await;
     let why = Why::Machine(Machine::DuplicateMachine);
     play.fix(name, why).await;
     play.ended("worker-2", waits).await;
 
     play.told("ghost", Why::Machine(Machine::ClusterMissing))
         .await;
-    stage.delete("ghost").await;
+    env.delete("ghost").await;
     play.fix("ghost", Why::Removal(Removal::ClusterMissing))
         .await;
     play.ended("ghost", Why::Machine(Machine::ClusterMissing))

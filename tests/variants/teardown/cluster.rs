@@ -5,38 +5,35 @@ use ichor_api::conditions::READY;
 use ichor_api::{ConditionStatus, names};
 use ichor_bed::controlplane::users::Context;
 use ichor_bed::secrets::MARK;
-use ichor_test_env::{BED, Stage, on_stage};
+use ichor_test_env::{BED, TestEnv, with_env};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 /// Sets allow-delete and deletes the cluster.
-async fn delete_cluster(stage: &Stage) {
-    stage
-        .patch_cluster(json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}}))
+async fn delete_cluster(env: &TestEnv) {
+    env.patch_cluster(json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}}))
         .await;
-    stage
-        .clusters()
+    env.clusters()
         .delete("demo", &DeleteParams::default())
         .await
         .unwrap();
 }
 
 /// Waits until the cluster and every machine of it are gone.
-async fn all_gone(stage: &Stage) {
-    stage
-        .wait("the cluster and its machines to be gone", async || {
-            let cluster = stage.clusters().get_opt("demo").await.unwrap();
-            let machines = stage.machines().list(&ListParams::default()).await.unwrap();
-            let left: Vec<_> = machines.iter().map(|m| m.metadata.name.clone()).collect();
-            if cluster.is_none() && left.is_empty() {
-                Ok(())
-            } else {
-                Err(format!("{:?}, {left:?}", cluster.map(|c| c.status)))
-            }
-        })
-        .await;
+async fn all_gone(env: &TestEnv) {
+    env.wait("the cluster and its machines to be gone", async || {
+        let cluster = env.clusters().get_opt("demo").await.unwrap();
+        let machines = env.machines().list(&ListParams::default()).await.unwrap();
+        let left: Vec<_> = machines.iter().map(|m| m.metadata.name.clone()).collect();
+        if cluster.is_none() && left.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{:?}, {left:?}", cluster.map(|c| c.status)))
+        }
+    })
+    .await;
 }
 
 async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
@@ -47,15 +44,15 @@ async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
 
 #[test]
 fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         // The Reset policy is rejected without a kubeconfig Secret.
         let reset = kube::api::Patch::Merge(json!({"spec": {"deletionPolicy": "Reset"}}));
         let params = kube::api::PatchParams::default();
-        let answer = stage.clusters().patch("demo", &params, &reset).await;
+        let answer = env.clusters().patch("demo", &params, &reset).await;
         let refused = answer.expect_err("no kubeconfig").to_string();
         assert!(refused.contains("credentialsSecretRef"), "{refused}");
 
-        let secrets: Api<Secret> = Api::default_namespaced(stage.admin.clone());
+        let secrets: Api<Secret> = Api::default_namespaced(env.admin.clone());
         let secret = json!({"metadata": {
             "name": "own-cluster", "labels": {names::CREDENTIALS: "kubernetes"},
         }});
@@ -66,19 +63,18 @@ fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
             )
             .await
             .unwrap();
-        stage
-            .patch_cluster(json!({"spec": {
-                "deletionPolicy": "Reset",
-                "kubernetes": {"credentialsSecretRef": {"name": "own-cluster"}},
-            }}))
-            .await;
-        delete_cluster(stage).await;
+        env.patch_cluster(json!({"spec": {
+            "deletionPolicy": "Reset",
+            "kubernetes": {"credentialsSecretRef": {"name": "own-cluster"}},
+        }}))
+        .await;
+        delete_cluster(env).await;
         // The Secret must not make the agent run a program, send a file or quote its contents.
-        let plane = stage.bed.control_plane();
+        let plane = env.bed.control_plane();
         let good = plane
             .kubeconfig(&[Context::new(MARK, "admin", plane.url())])
             .unwrap();
-        let ran = stage.bed.state().join("ran");
+        let ran = env.bed.state().join("ran");
         let exec = format!(
             "exec: {{apiVersion: client.authentication.k8s.io/v1, command: touch, args: [{}]}}",
             ran.display()
@@ -92,43 +88,40 @@ fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
             ("kubeconfig", with(file), "`tokenFile`"),
         ] {
             put(&secrets, key, &text).await;
-            stage
-                .wait(cause, async || {
-                    let status = stage.cluster().await.status.unwrap_or_default();
-                    match find_condition(&status.conditions, READY) {
-                        Some(ready) if ready.message.contains(cause) => Ok(()),
-                        other => Err(format!("{other:?}")),
-                    }
-                })
-                .await;
-        }
-        assert!(!ran.exists());
-        put(&secrets, "kubeconfig", &good).await;
-        let message = stage
-            .until_cluster(READY, ConditionStatus::False, "OwnCluster")
-            .await;
-        assert!(message.contains("Orphan"), "{message}");
-        stage
-            .stays("nothing is reset", async || {
-                let machines = stage.machines().list(&ListParams::default()).await.unwrap();
-                if machines
-                    .iter()
-                    .any(ichor_api::TalosMachine::is_being_deleted)
-                {
-                    return Err("a machine is being deleted".to_owned());
-                }
-                match stage.changing_calls().as_slice() {
-                    [] => Ok(()),
-                    calls => Err(format!("{calls:?}")),
+            env.wait(cause, async || {
+                let status = env.cluster().await.status.unwrap_or_default();
+                match find_condition(&status.conditions, READY) {
+                    Some(ready) if ready.message.contains(cause) => Ok(()),
+                    other => Err(format!("{other:?}")),
                 }
             })
             .await;
-        // Apply the fix that the message suggests.
-        stage
-            .patch_cluster(json!({"spec": {"deletionPolicy": "Orphan"}}))
+        }
+        assert!(!ran.exists());
+        put(&secrets, "kubeconfig", &good).await;
+        let message = env
+            .until_cluster(READY, ConditionStatus::False, "OwnCluster")
             .await;
-        all_gone(stage).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
+        assert!(message.contains("Orphan"), "{message}");
+        env.stays("nothing is reset", async || {
+            let machines = env.machines().list(&ListParams::default()).await.unwrap();
+            if machines
+                .iter()
+                .any(ichor_api::TalosMachine::is_being_deleted)
+            {
+                return Err("a machine is being deleted".to_owned());
+            }
+            match env.changing_calls().as_slice() {
+                [] => Ok(()),
+                calls => Err(format!("{calls:?}")),
+            }
+        })
+        .await;
+        // Apply the fix that the message suggests.
+        env.patch_cluster(json!({"spec": {"deletionPolicy": "Orphan"}}))
+            .await;
+        all_gone(env).await;
+        assert_eq!(env.changing_calls(), [""; 0]);
         secrets
             .delete("own-cluster", &DeleteParams::default())
             .await

@@ -1,7 +1,7 @@
 //! Tests that delete a cluster's namespace.
 
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_test_env::{BED, Stage, denied, on_stage};
+use ichor_test_env::{BED, TestEnv, denied, with_env};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::events::v1::Event;
 use kube::Api;
@@ -9,8 +9,8 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 /// Creates a namespace with a cluster of three machines that the agent never reached.
-async fn doomed(stage: &Stage, name: &str, guarded: bool) {
-    let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
+async fn doomed(env: &TestEnv, name: &str, guarded: bool) {
+    let namespaces: Api<Namespace> = Api::all(env.admin.clone());
     let labels = if guarded {
         json!({names::GUARD_LABEL: "true"})
     } else {
@@ -22,8 +22,8 @@ async fn doomed(stage: &Stage, name: &str, guarded: bool) {
         .create(&post, &serde_json::from_value(namespace).unwrap())
         .await
         .unwrap();
-    let clusters: Api<TalosCluster> = Api::namespaced(stage.admin.clone(), name);
-    let machines: Api<TalosMachine> = Api::namespaced(stage.admin.clone(), name);
+    let clusters: Api<TalosCluster> = Api::namespaced(env.admin.clone(), name);
+    let machines: Api<TalosMachine> = Api::namespaced(env.admin.clone(), name);
     let cluster = json!({
         "metadata": {"name": "doomed"},
         "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "none"}}},
@@ -47,44 +47,42 @@ async fn doomed(stage: &Stage, name: &str, guarded: bool) {
             .await
             .unwrap();
     }
-    stage
-        .wait("all to have their finalizers", async || {
-            let list = machines.list(&ListParams::default()).await.unwrap();
-            let cluster = clusters.get("doomed").await.unwrap();
-            if cluster.has_finalizer() && list.iter().all(TalosMachine::has_finalizer) {
-                Ok(())
-            } else {
-                Err("not yet".to_owned())
-            }
-        })
-        .await;
+    env.wait("all to have their finalizers", async || {
+        let list = machines.list(&ListParams::default()).await.unwrap();
+        let cluster = clusters.get("doomed").await.unwrap();
+        if cluster.has_finalizer() && list.iter().all(TalosMachine::has_finalizer) {
+            Ok(())
+        } else {
+            Err("not yet".to_owned())
+        }
+    })
+    .await;
 }
 
-async fn gone(stage: &Stage, name: &str) {
-    let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
-    stage
-        .wait(
-            &format!("namespace {name} to be gone"),
-            async || match namespaces.get_opt(name).await.unwrap() {
-                None => Ok(()),
-                Some(namespace) => Err(format!("{:?}", namespace.status)),
-            },
-        )
-        .await;
+async fn gone(env: &TestEnv, name: &str) {
+    let namespaces: Api<Namespace> = Api::all(env.admin.clone());
+    env.wait(
+        &format!("namespace {name} to be gone"),
+        async || match namespaces.get_opt(name).await.unwrap() {
+            None => Ok(()),
+            Some(namespace) => Err(format!("{:?}", namespace.status)),
+        },
+    )
+    .await;
 }
 
 #[test]
 fn terminating_namespace_releases_all_machines() {
-    on_stage(&BED, async |stage| {
-        doomed(stage, "doomed", false).await;
-        let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
+    with_env(&BED, async |env| {
+        doomed(env, "doomed", false).await;
+        let namespaces: Api<Namespace> = Api::all(env.admin.clone());
         namespaces
             .delete("doomed", &DeleteParams::default())
             .await
             .unwrap();
-        gone(stage, "doomed").await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        let events: Api<Event> = Api::default_namespaced(stage.admin.clone());
+        gone(env, "doomed").await;
+        assert_eq!(env.changing_calls(), [""; 0]);
+        let events: Api<Event> = Api::default_namespaced(env.admin.clone());
         let told: Vec<Event> = events
             .list(&ListParams::default())
             .await
@@ -103,9 +101,9 @@ fn terminating_namespace_releases_all_machines() {
 
 #[test]
 fn guarded_namespace_is_deleted_only_after_removing_the_label() {
-    on_stage(&BED, async |stage| {
-        doomed(stage, "guarded", true).await;
-        let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
+    with_env(&BED, async |env| {
+        doomed(env, "guarded", true).await;
+        let namespaces: Api<Namespace> = Api::all(env.admin.clone());
         let delete = DeleteParams::default();
         let refused = denied(namespaces.delete("guarded", &delete).await);
         assert!(refused.contains('3'), "{refused}");
@@ -115,6 +113,6 @@ fn guarded_namespace_is_deleted_only_after_removing_the_label() {
             .await
             .unwrap();
         namespaces.delete("guarded", &delete).await.unwrap();
-        gone(stage, "guarded").await;
+        gone(env, "guarded").await;
     });
 }

@@ -4,7 +4,7 @@
 mod inputs;
 
 use ichor_rules::drain::LabelQuery;
-use ichor_test_env::{BED, WORK, on_stage};
+use ichor_test_env::{BED, WORK, with_env};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams};
 use serde_json::json;
@@ -22,7 +22,7 @@ fn differs_by_design(selector: &str) -> bool {
 
 #[test]
 fn mutated_selectors_select_the_same_objects_as_in_kubernetes() {
-    on_stage(&BED, async |stage| {
+    with_env(&BED, async |env| {
         let objects: Vec<_> = inputs::label_sets()
             .iter()
             .enumerate()
@@ -31,8 +31,8 @@ fn mutated_selectors_select_the_same_objects_as_in_kubernetes() {
                 "metadata": {"namespace": WORK, "name": format!("set-{index}"), "labels": labels}})
             })
             .collect();
-        with_objects(stage, "create", &objects).await;
-        let api: Api<ConfigMap> = Api::namespaced(stage.admin.clone(), WORK);
+        with_objects(env, "create", &objects).await;
+        let api: Api<ConfigMap> = Api::namespaced(env.admin.clone(), WORK);
         let all = api.list(&ListParams::default()).await.unwrap();
         let mut different = Vec::new();
         for selector in inputs::selectors(5000).filter(|s| !differs_by_design(s)) {
@@ -51,6 +51,6 @@ fn mutated_selectors_select_the_same_objects_as_in_kubernetes() {
             }
         }
         assert_eq!(different, [""; 0]);
-        with_objects(stage, "delete", &objects).await;
+        with_objects(env, "delete", &objects).await;
     });
 }

@@ -10,7 +10,7 @@ use ichor_bed::bed::{Bed, BedOptions, EtcdMode};
 use ichor_bed::gitops::{BRANCH, Manager};
 use ichor_bed::shared::SharedBed;
 use ichor_bed::writes::Writes;
-use ichor_test_env::{History, SOON, Stage, WORK, patches};
+use ichor_test_env::{History, SOON, TestEnv, WORK, patches};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ListParams, PostParams};
@@ -60,43 +60,38 @@ fn one_commit_upgrades_eight_machines_without_a_failed_write() {
 }
 
 async fn upgrade(bed: &'static Bed, control_planes: usize) {
-    let mut stage = Stage::unrestored(bed).await;
-    stage.patience = SOON * 5;
+    let mut env = TestEnv::unrestored(bed).await;
+    env.patience = SOON * 5;
     let _backups = Backups::enable(bed).await.unwrap();
-    let pods = deploy(&stage).await;
-    stage
-        .wait("the machines to report what they run", async || {
-            let ran = stage
-                .kubectl(&["ichor", "plan", "upgrade", "--talos=v1.14.1", "-o=json"])
-                .await;
-            let plan: serde_json::Value =
-                serde_json::from_str(&ran.stdout).map_err(|_| ran.stderr)?;
-            (plan["blockers"] == json!([]))
-                .then_some(())
-                .ok_or(ran.stdout)
-        })
-        .await;
-    assert_eq!(created(&stage), [""; 0]);
+    let pods = deploy(&env).await;
+    env.wait("the machines to report what they run", async || {
+        let ran = env
+            .kubectl(&["ichor", "plan", "upgrade", "--talos=v1.14.1", "-o=json"])
+            .await;
+        let plan: serde_json::Value = serde_json::from_str(&ran.stdout).map_err(|_| ran.stderr)?;
+        (plan["blockers"] == json!([]))
+            .then_some(())
+            .ok_or(ran.stdout)
+    })
+    .await;
+    assert_eq!(created(&env), [""; 0]);
 
-    commit(&stage, control_planes == 1).await;
-    kubectl(&stage, 0, "ichor upgrade -w").await;
+    commit(&env, control_planes == 1).await;
+    kubectl(&env, 0, "ichor upgrade -w").await;
     for name in ["sysctl", "etcd"] {
-        patches::until(&stage, name, "Applied").await;
+        patches::until(&env, name, "Applied").await;
     }
-    until(&stage, "VersionsMatch").await;
-    kubectl(&stage, 0, "ichor history").await;
-    let columns = kubectl(&stage, 0, "get tcl").await;
+    until(&env, "VersionsMatch").await;
+    kubectl(&env, 0, "ichor history").await;
+    let columns = kubectl(&env, 0, "get tcl").await;
     assert!(columns.contains("v1.14.1") && columns.contains("v1.37.0"));
 
-    let machines = stage.machines().list(&ListParams::default()).await.unwrap();
+    let machines = env.machines().list(&ListParams::default()).await.unwrap();
     for machine in machines.iter().filter(|m| m.spec.approved) {
         let name = machine.name_any();
-        let node = stage.machine_of(&name);
+        let node = env.machine_of(&name);
         assert_eq!(
-            (
-                node.system().version.as_str(),
-                installations(&stage, [&name])
-            ),
+            (node.system().version.as_str(), installations(&env, [&name])),
             ("v1.14.1", [1]),
             "{name}"
         );
@@ -112,9 +107,9 @@ async fn upgrade(bed: &'static Bed, control_planes: usize) {
             "vm.dirty_ratio"
         };
         assert!(node.active_config().contains(setting), "{name}");
-        stage.until_cordoned(&name, false).await;
+        env.until_cordoned(&name, false).await;
     }
-    let mut order = created(&stage);
+    let mut order = created(&env);
     order.dedup();
     assert_eq!(
         order,
@@ -126,12 +121,12 @@ async fn upgrade(bed: &'static Bed, control_planes: usize) {
             "configuration"
         ]
     );
-    assert_backups_came_first(&stage, control_planes);
+    assert_backups_came_first(&env, control_planes);
     assert_eq!(fewest_ready(&pods), REPLICAS - 1);
 }
 
-async fn commit(stage: &Stage, allow_downtime: bool) {
-    let mut spec = json!(stage.cluster().await.spec);
+async fn commit(env: &TestEnv, allow_downtime: bool) {
+    let mut spec = json!(env.cluster().await.spec);
     spec["talos"]["version"] = json!("v1.14.1");
     spec["kubernetes"]["version"] = json!("v1.37.0");
     spec["workers"] = json!({"maxUnavailable": 2});
@@ -154,35 +149,29 @@ async fn commit(stage: &Stage, allow_downtime: bool) {
         document["metadata"]["namespace"] = json!(NAMESPACE);
         document.to_string()
     });
-    let (git, text) = (stage.bed.gitops().unwrap(), documents.join("\n---\n"));
+    let (git, text) = (env.bed.gitops().unwrap(), documents.join("\n---\n"));
     git.host()
         .repository(|r| r.write(BRANCH, "clusters/demo/cluster.yaml", Some(text.as_bytes())));
     git.sync().await.unwrap();
 }
 
 /// Runs a Deployment whose PodDisruptionBudget allows one eviction at a time.
-async fn deploy(stage: &Stage) -> History<Pod> {
+async fn deploy(env: &TestEnv) -> History<Pod> {
     let deployment = json!({"metadata": {"name": "shop"}, "spec": {
         "replicas": REPLICAS, "selector": {"matchLabels": {"app": "shop"}},
         "template": {"metadata": {"labels": {"app": "shop"}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [{"name": "shop", "image": "shop"}]}},
     }});
-    let api: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
+    let api: Api<Deployment> = Api::namespaced(env.admin.clone(), WORK);
     api.create(
         &PostParams::default(),
         &serde_json::from_value(deployment).unwrap(),
     )
     .await
     .unwrap();
-    kubectl(
-        stage,
-        0,
-        &format!("rollout status deployment/shop -n {WORK}"),
-    )
-    .await;
-    stage
-        .budget("shop", "shop", i32::try_from(REPLICAS - 1).unwrap())
+    kubectl(env, 0, &format!("rollout status deployment/shop -n {WORK}")).await;
+    env.budget("shop", "shop", i32::try_from(REPLICAS - 1).unwrap())
         .await;
-    History::record(stage.pods()).await
+    History::record(env.pods()).await
 }
 
 /// The lowest number of pods that had become Ready and were not yet evicted. A pod that only loses
@@ -205,9 +194,9 @@ fn fewest_ready(pods: &History<Pod>) -> usize {
 }
 
 /// Replays the operations in the order in which etcd stored their changes.
-fn assert_backups_came_first(stage: &Stage, control_planes: usize) {
+fn assert_backups_came_first(env: &TestEnv, control_planes: usize) {
     let mut verified = BTreeSet::new();
-    for operation in stage.history.operations.versions() {
+    for operation in env.history.operations.versions() {
         let Some(status) = &operation.status else {
             continue;
         };

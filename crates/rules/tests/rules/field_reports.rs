@@ -87,6 +87,7 @@ fn tests_in(text: &str, found: &mut BTreeSet<String>) {
     for line in text.lines().map(str::trim_start) {
         if line.starts_with("#[test]")
             || line.starts_with("#[tokio::test")
+            || line.starts_with("test_both_managers!")
             || line.starts_with("#[rstest")
         {
             under_attribute = true;

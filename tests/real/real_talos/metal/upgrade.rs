@@ -14,8 +14,8 @@ use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use super::{LATE, managing};
-use crate::support::Gate;
-use ichor_test_env::{SOON, Stage};
+use ichor_test_env::talos_api::Gate;
+use ichor_test_env::{SOON, TestEnv};
 
 #[test]
 fn the_real_installer_upgrades_and_rolls_back_a_machine() {
@@ -31,10 +31,9 @@ async fn upgrade() {
     for tag in ["v1.14.1", "v1.14.2", "fake"] {
         real.push_installer(&repository, tag).await.unwrap();
     }
-    let stage = managing(&real, 2).await;
-    stage.declare_real(4, true).await;
-    stage
-        .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
+    let env = managing(&real, 2).await;
+    env.declare_real(4, true).await;
+    env.until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
         .await;
     real.voters(3).await.unwrap();
     let image = connect(&real).booted_image().await.unwrap();
@@ -42,23 +41,23 @@ async fn upgrade() {
     assert_eq!(image.factory.as_deref(), Some("factory.test"));
     say("cp-4 has booted v1.14.1 from its disk and joined");
 
-    Box::pin(check_detached_installer(&real, &stage, &repository)).await;
+    Box::pin(check_detached_installer(&real, &env, &repository)).await;
     say("an installer outlives its connection, excludes a second one, and logs its exit code");
 
     let target = json!({"machines": ["cp-4"]});
-    let member = stage.machine("cp-4").await.identity().etcd_member_id;
-    let agents = stage.bed.agents().unwrap();
+    let member = env.machine("cp-4").await.identity().etcd_member_id;
+    let agents = env.bed.agents().unwrap();
     agents.failpoint("install-after-call", None).await.unwrap();
     agents.wait_ready(1, LATE).await.unwrap();
     create(
-        &stage,
+        &env,
         "upgrade",
         json!({"upgrade": {"talos": "v1.14.2", "target": target}}),
     )
     .await;
-    stage.until_stopped("install-after-call").await;
+    env.until_stopped("install-after-call").await;
     let talos = connect(&real);
-    let record = stage.machine("cp-4").await.installation().cloned().unwrap();
+    let record = env.machine("cp-4").await.installation().cloned().unwrap();
     assert_eq!(
         talos
             .installer_log()
@@ -73,9 +72,9 @@ async fn upgrade() {
     assert_eq!(talos.version().await.unwrap().tag, "v1.14.1");
     say("the real installer has run, and the agent died before recording that");
     agents.start_again(None).await.unwrap();
-    until_complete(&stage, "upgrade").await;
+    until_complete(&env, "upgrade").await;
     assert_eq!(connect(&real).version().await.unwrap().tag, "v1.14.2");
-    let machine = stage.machine("cp-4").await;
+    let machine = env.machine("cp-4").await;
     assert_eq!(
         machine.installation().unwrap().log_cursor,
         record.log_cursor,
@@ -85,18 +84,15 @@ async fn upgrade() {
     assert!(connect(&real).booted_image().await.unwrap().uki);
     say("cp-4 has booted v1.14.2");
 
-    create(&stage, "rollback", json!({"rollback": {"target": target}})).await;
-    until_complete(&stage, "rollback").await;
+    create(&env, "rollback", json!({"rollback": {"target": target}})).await;
+    until_complete(&env, "rollback").await;
     assert_eq!(connect(&real).version().await.unwrap().tag, "v1.14.1");
-    assert_eq!(
-        stage.machine("cp-4").await.identity().etcd_member_id,
-        member
-    );
+    assert_eq!(env.machine("cp-4").await.identity().etcd_member_id, member);
     say("cp-4 has rolled back to v1.14.1");
 }
 
 /// Checks the behavior on which the recovery from a lost response depends.
-async fn check_detached_installer(real: &RealTalos, stage: &Stage, repository: &str) {
+async fn check_detached_installer(real: &RealTalos, env: &TestEnv, repository: &str) {
     let talos = connect(real);
     let missing = talos
         .pull_image(&format!("{repository}:v1.14.99"), Namespace::System, LATE)
@@ -126,7 +122,7 @@ async fn check_detached_installer(real: &RealTalos, stage: &Stage, repository: &
                 .then_some(())
                 .ok_or(format!("{found:?}"))
         };
-        stage.wait("the installer's process", check).await;
+        env.wait("the installer's process", check).await;
     };
     {
         let (mut gate, connection) = (Gate::open().await, connect(real));
@@ -168,26 +164,26 @@ fn connect(real: &RealTalos) -> TalosClient {
     TalosClient::connect_with(&config, &real_talos::address(4), options).unwrap()
 }
 
-async fn create(stage: &Stage, name: &str, mut spec: Value) {
+async fn create(env: &TestEnv, name: &str, mut spec: Value) {
     spec["clusterRef"] = json!({"name": CLUSTER});
     let operation =
         serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap();
-    let api: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let api: Api<TalosOperation> = Api::namespaced(env.admin.clone(), NAMESPACE);
     api.create(&PostParams::default(), &operation)
         .await
         .unwrap();
 }
 
-async fn until_complete(stage: &Stage, name: &str) {
+async fn until_complete(env: &TestEnv, name: &str) {
     let has_stopped = |o: &TalosOperation| {
         (o.phase().is_over() || o.phase() == OperationPhase::Paused)
             .then(|| o.clone())
             .ok_or(format!("{:?}", o.status))
     };
-    let ended = stage
+    let ended = env
         .history
         .operations
-        .until(stage, name, "its end", has_stopped)
+        .until(env, name, "its end", has_stopped)
         .await;
     assert_eq!(
         ended.phase(),

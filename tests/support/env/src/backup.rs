@@ -5,7 +5,7 @@ pub mod store;
 
 use serde_json::Value;
 
-use crate::Stage;
+use crate::TestEnv;
 
 /// Due once when it is set, and not again during a test.
 pub fn yearly() -> String {
@@ -13,9 +13,9 @@ pub fn yearly() -> String {
     past.strftime("0 0 1 %-m *").to_string()
 }
 
-pub async fn plugin(stage: &Stage, words: &str, code: i32) -> Value {
+pub async fn plugin(env: &TestEnv, words: &str, code: i32) -> Value {
     let line = format!("ichor {words} -o json");
-    let ran = stage.kubectl(&line.split(' ').collect::<Vec<_>>()).await;
+    let ran = env.kubectl(&line.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(ran.code, code, "{}{}", ran.stdout, ran.stderr);
     serde_json::from_str(&ran.stdout).unwrap()
 }

@@ -14,17 +14,17 @@ use ichor_bed::bed::objects::{CLUSTER, NAMESPACE};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{Ran, Stage};
+use crate::{Ran, TestEnv};
 
 pub const LOCK: (&str, &str) = ("Lease", "ichor-demo");
 
-pub async fn kubectl(stage: &Stage, args: &[&str]) -> Ran {
-    let ran = stage.kubectl(args).await;
+pub async fn kubectl(env: &TestEnv, args: &[&str]) -> Ran {
+    let ran = env.kubectl(args).await;
     assert_eq!(ran.code, 0, "{args:?}: {ran:?}");
     ran
 }
 
-pub async fn create(stage: &Stage, objects: &[Value], flags: &[&str]) {
+pub async fn create(env: &TestEnv, objects: &[Value], flags: &[&str]) {
     let file = tempfile::NamedTempFile::new().unwrap();
     let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
     fs::write(&file, list.to_string()).unwrap();
@@ -36,7 +36,7 @@ pub async fn create(stage: &Stage, objects: &[Value], flags: &[&str]) {
         "-f",
         file.path().to_str().unwrap(),
     ];
-    kubectl(stage, &[&args, flags].concat()).await;
+    kubectl(env, &[&args, flags].concat()).await;
 }
 
 pub fn object(kind: &str, name: &str, mut spec: Value) -> Value {
@@ -52,28 +52,26 @@ pub fn patch(name: &str, machine: &str, text: &str) -> Value {
     )
 }
 
-pub async fn until_phase(stage: &Stage, name: &str, phase: OperationPhase) {
+pub async fn until_phase(env: &TestEnv, name: &str, phase: OperationPhase) {
     let reached = |o: &TalosOperation| {
         (o.phase() == phase)
             .then_some(())
             .ok_or(format!("{:?}", o.status))
     };
-    stage
-        .history
+    env.history
         .operations
-        .until(stage, name, phase.as_str(), reached)
+        .until(env, name, phase.as_str(), reached)
         .await;
 }
 
 /// Waits for the new agent to reconcile the machine: neither release wrote `NodeReady`.
-pub async fn until_reconciled(stage: &Stage, name: &str) {
-    stage
-        .until_condition(name, NODE_READY, ConditionStatus::True, "KubeletReady")
+pub async fn until_reconciled(env: &TestEnv, name: &str) {
+    env.until_condition(name, NODE_READY, ConditionStatus::True, "KubeletReady")
         .await;
-    stage.observed_after(Timestamp::now()).await;
+    env.observed_after(Timestamp::now()).await;
 }
 
-pub async fn until_unpatched(stage: &Stage, name: &str) {
+pub async fn until_unpatched(env: &TestEnv, name: &str) {
     let reverted = |m: &TalosMachine| {
         let entries = &m.status.as_ref().unwrap().configuration;
         entries
@@ -81,7 +79,6 @@ pub async fn until_unpatched(stage: &Stage, name: &str) {
             .then_some(())
             .ok_or(format!("{entries:?}"))
     };
-    stage
-        .until_machine(name, "have no patched entry", reverted)
+    env.until_machine(name, "have no patched entry", reverted)
         .await;
 }

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{SOON, Stage};
+use super::{SOON, TestEnv};
 
 /// The history of each kind since the test started.
 pub struct Histories {
@@ -71,29 +71,28 @@ impl<K: Resource + Clone + Debug + DeserializeOwned + Send + 'static> History<K>
     /// Waits until `check` accepts the current version of `name` or any later one.
     pub async fn until<T>(
         &self,
-        stage: &Stage,
+        env: &TestEnv,
         name: &str,
         what: &str,
         check: impl Fn(&K) -> Result<T, String>,
     ) -> T {
         let named = ListParams::default().fields(&format!("metadata.name={name}"));
         let list = async || self.api.list(&named).await.map_err(|e| e.to_string());
-        let now = stage.wait(what, list).await;
+        let now = env.wait(what, list).await;
         let after = revision(now.metadata.resource_version);
         let find = async || self.find(name, now.items.first(), after, &check);
-        stage.wait(what, find).await
+        env.wait(what, find).await
     }
 
     /// Waits until `check` accepts any version that `name` has had since the test started.
     pub async fn ever<T>(
         &self,
-        stage: &Stage,
+        env: &TestEnv,
         name: &str,
         what: &str,
         check: impl Fn(&K) -> Result<T, String>,
     ) -> T {
-        stage
-            .wait(what, async || self.find(name, None, 0, &check))
+        env.wait(what, async || self.find(name, None, 0, &check))
             .await
     }
 

@@ -19,9 +19,9 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
-use super::{SOON, control_planes, hands, pods, voters_of};
+use super::{SOON, commands, control_planes, pods, voters_of};
 
-/// Restores the stage and returns the names of the three voters and the spare.
+/// Restores the environment and returns the names of the three voters and the spare.
 pub(super) async fn restore(bed: &'static Bed, client: &Client) -> ([String; 3], String) {
     calm(bed).await;
     webhook_back(client).await;
@@ -214,7 +214,7 @@ async fn hardware(bed: &'static Bed) {
                     if let Some(stale) = members.iter().find(|m| m.name == node.name)
                         && let Some(via) = all.iter().find(|n| n.now().stage == At::Running)
                     {
-                        let removed = hands::remove_member(bed, &via.name, &stale.id).await;
+                        let removed = commands::remove_member(bed, &via.name, &stale.id).await;
                         return Err(format!("removed the member of {}: {removed:?}", node.name));
                     }
                     continue;
@@ -223,7 +223,7 @@ async fn hardware(bed: &'static Bed) {
                     .iter()
                     .any(|m| m.name == node.name || m.client_urls.contains(&node.client_url()));
                 if !listed && by_hand.borrow_mut().insert(node.name.clone()) {
-                    hands::reset(bed, &node.name).await;
+                    commands::reset(bed, &node.name).await;
                     return Err(format!("{} is reset by hand", node.name));
                 }
             }
@@ -246,8 +246,10 @@ async fn hardware(bed: &'static Bed) {
                         .map(|m| m.name.clone())
                         .max()
                         .unwrap_or_default();
-                    hands::leave(bed, &last).await.map_err(|e| e.to_string())?;
-                    hands::reset(bed, &last).await;
+                    commands::leave(bed, &last)
+                        .await
+                        .map_err(|e| e.to_string())?;
+                    commands::reset(bed, &last).await;
                     return Err(format!("{last} is taken out by hand"));
                 }
             }

@@ -9,23 +9,22 @@ use kube::Api;
 use kube::api::PostParams;
 use serde_json::json;
 
-use crate::Stage;
+use crate::TestEnv;
 use crate::rollout::kubectl;
 
 pub const OLD: &str = "v1.36.3";
 pub const MACHINES: [&str; 5] = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"];
 
-pub fn on_old_version(shared: &'static SharedBed, test: impl AsyncFnOnce(&Stage)) {
+pub fn on_old_version(shared: &'static SharedBed, test: impl AsyncFnOnce(&TestEnv)) {
     shared.run(async |bed| {
-        let stage = Stage::unrestored(bed).await;
-        stage
-            .patch_cluster(json!({"spec": {"upgrades": {"backup": "Skip"}}}))
+        let env = TestEnv::unrestored(bed).await;
+        env.patch_cluster(json!({"spec": {"upgrades": {"backup": "Skip"}}}))
             .await;
         for name in MACHINES {
-            let node = stage.machine_of(name);
+            let node = env.machine_of(name);
             node.reconfigure(configuration(node.role), ApplyMode::Now);
         }
-        test(&stage).await;
+        test(&env).await;
     });
 }
 
@@ -34,24 +33,23 @@ pub fn edit(node: &std::sync::Arc<Node>, from: &str, to: &str) {
     node.reconfigure(node.config().replace(from, to), ApplyMode::Now);
 }
 
-pub async fn request(stage: &Stage, name: &str, version: &str) {
+pub async fn request(env: &TestEnv, name: &str, version: &str) {
     let spec = json!({"clusterRef": {"name": CLUSTER}, "upgrade": {"kubernetes": version}});
     let operation = TalosOperation::new(name, serde_json::from_value(spec).unwrap());
-    let api = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let api = Api::namespaced(env.admin.clone(), NAMESPACE);
     api.create(&PostParams::default(), &operation)
         .await
         .unwrap();
 }
 
 /// The receiver of each configuration, in order.
-pub fn configured(stage: &Stage) -> Vec<String> {
-    stage
-        .calls_of("ApplyConfiguration")
+pub fn configured(env: &TestEnv) -> Vec<String> {
+    env.calls_of("ApplyConfiguration")
         .into_iter()
         .map(|call| call.node)
         .collect()
 }
 
-pub async fn system(stage: &Stage, line: &str) -> String {
-    kubectl(stage, &format!("-n kube-system {line}")).await
+pub async fn system(env: &TestEnv, line: &str) -> String {
+    kubectl(env, &format!("-n kube-system {line}")).await
 }

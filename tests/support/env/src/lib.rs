@@ -1,4 +1,4 @@
-//! The fixture of the end-to-end tests, called a stage: a test cluster in a known state.
+//! [`TestEnv`], the environment of tests that use a real API server: a bed in a known state.
 //!
 //! Tests that share a bed run in sequence. Each starts with three approved, voting control planes,
 //! a spare in maintenance mode with an unapproved TalosMachine, approved workers, no cordoned Nodes
@@ -12,8 +12,8 @@
 pub mod backup;
 pub mod bed_playground;
 pub mod boot_time;
+mod commands;
 pub mod compatibility;
-mod hands;
 mod history;
 pub mod identity;
 mod initial_state;
@@ -21,13 +21,16 @@ pub mod joining;
 pub mod kubernetes_upgrade;
 pub mod manual;
 mod objects;
+pub mod overrides;
 pub mod patches;
 mod pods;
+pub mod real_gitops;
 pub mod reboot;
 mod reconciles;
 pub mod recovery;
 pub mod restore;
 pub mod rollout;
+pub mod talos_api;
 mod waits;
 
 use std::path::Path;
@@ -44,7 +47,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use serde_json::json;
 
-pub use hands::{Ran, leave as leave_by_hand, path, reset as reset_by_hand, talosctl};
+pub use commands::{Ran, leave as leave_by_hand, path, reset as reset_by_hand, talosctl};
 pub use history::{Histories, History};
 pub use objects::denied;
 pub use pods::WORK;
@@ -90,17 +93,17 @@ pub fn options() -> BedOptions {
 /// The bed for all tests that need no special options.
 pub static BED: SharedBed = SharedBed::slow(options);
 
-/// Runs a test on the stage.
-pub fn on_stage(shared: &'static SharedBed, test: impl AsyncFnOnce(&Stage)) {
+/// Runs a test on the environment.
+pub fn with_env(shared: &'static SharedBed, test: impl AsyncFnOnce(&TestEnv)) {
     shared.run(async |bed| {
-        let stage = Stage::set(bed).await;
-        test(&stage).await;
-        stage.tells_no_secret().await;
+        let env = TestEnv::set(bed).await;
+        test(&env).await;
+        env.tells_no_secret().await;
     });
 }
 
 /// The test bed and the role of each machine at the start of the test.
-pub struct Stage {
+pub struct TestEnv {
     pub bed: &'static Bed,
     /// An administrator, who has the `override` permission.
     pub admin: Client,
@@ -115,7 +118,7 @@ pub struct Stage {
     requests_before: usize,
 }
 
-impl Stage {
+impl TestEnv {
     async fn set(bed: &'static Bed) -> Self {
         let admin = bed.client("admin").await.unwrap();
         let (voters, spare) = initial_state::restore(bed, &admin).await;
@@ -131,10 +134,15 @@ impl Stage {
         }
     }
 
-    /// Creates a stage on a bed of real nodes, without restoring their state.
+    /// Uses a bed of real nodes, from which only the pods of earlier tests are removed.
     pub async fn of_real_nodes(bed: &'static Bed) -> Self {
+        pods::clear(bed, &bed.client("admin").await.unwrap()).await;
+        Self::attach(bed).await
+    }
+
+    /// Uses a bed without changing anything in it.
+    pub async fn attach(bed: &'static Bed) -> Self {
         let admin = bed.client("admin").await.unwrap();
-        pods::clear(bed, &admin).await;
         Self {
             bed,
             history: Histories::record(&admin).await,

@@ -8,7 +8,7 @@ use ichor_bed::wait;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
-use super::{SOON, Stage};
+use super::{SOON, TestEnv};
 
 /// Retries a write while the webhook is unavailable, as it can be just after the agent starts.
 async fn served<T>(write: impl AsyncFn() -> kube::Result<T>) -> T {
@@ -25,7 +25,7 @@ async fn served<T>(write: impl AsyncFn() -> kube::Result<T>) -> T {
     .unwrap()
 }
 
-impl Stage {
+impl TestEnv {
     /// Merges `patch` into a TalosMachine.
     pub async fn patch(&self, name: &str, patch: Value) -> TalosMachine {
         served(async || self.try_patch(name, patch.clone()).await).await

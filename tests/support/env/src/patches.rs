@@ -8,10 +8,10 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 
-use super::Stage;
+use super::TestEnv;
 
-pub fn patches(stage: &Stage) -> Api<TalosConfigPatch> {
-    Api::namespaced(stage.admin.clone(), NAMESPACE)
+pub fn patches(env: &TestEnv) -> Api<TalosConfigPatch> {
+    Api::namespaced(env.admin.clone(), NAMESPACE)
 }
 
 pub fn patch(name: &str, role: &str, text: &str) -> TalosConfigPatch {
@@ -31,7 +31,7 @@ pub fn patch_for(name: &str, machine: &str, text: &str) -> TalosConfigPatch {
 }
 
 /// Waits until the patch's `Ready` condition has `reason`, and returns its message.
-pub async fn until(stage: &Stage, name: &str, reason: &str) -> String {
+pub async fn until(env: &TestEnv, name: &str, reason: &str) -> String {
     let check = |patch: &TalosConfigPatch| {
         let mut conditions = patch.status.iter().flat_map(|status| &status.conditions);
         match conditions.find(|c| c.type_ == "Ready") {
@@ -45,26 +45,26 @@ pub async fn until(stage: &Stage, name: &str, reason: &str) -> String {
         }
     };
     let what = format!("{name} to be {reason}");
-    stage.history.patches.until(stage, name, &what, check).await
+    env.history.patches.until(env, name, &what, check).await
 }
 
 /// Creates or updates a patch.
-pub async fn apply(stage: &Stage, patch: &TalosConfigPatch) {
+pub async fn apply(env: &TestEnv, patch: &TalosConfigPatch) {
     let (name, params) = (patch.name_any(), PatchParams::apply("test").force());
-    let applied = patches(stage)
+    let applied = patches(env)
         .patch(&name, &params, &Patch::Apply(patch))
         .await;
     applied.unwrap();
 }
 
-pub async fn delete(stage: &Stage, name: &str) {
-    let deleted = patches(stage).delete(name, &DeleteParams::default()).await;
+pub async fn delete(env: &TestEnv, name: &str) {
+    let deleted = patches(env).delete(name, &DeleteParams::default()).await;
     deleted.unwrap();
 }
 
 /// Stores `text` in the Secret `name`, and returns a patch for workers that refers to it.
-pub async fn from_secret(stage: &Stage, name: &str, text: &str) -> TalosConfigPatch {
-    let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+pub async fn from_secret(env: &TestEnv, name: &str, text: &str) -> TalosConfigPatch {
+    let secrets: Api<Secret> = Api::namespaced(env.admin.clone(), NAMESPACE);
     let secret = Patch::Apply(json!({
         "apiVersion": "v1", "kind": "Secret",
         "metadata": {"name": name, "labels": {names::CREDENTIALS: "configuration"}},
@@ -81,16 +81,15 @@ pub async fn from_secret(stage: &Stage, name: &str, text: &str) -> TalosConfigPa
 }
 
 /// Waits until no machine has a recorded or pending change.
-pub async fn until_unpatched(stage: &Stage) {
-    stage
-        .wait("all records to be empty", async || {
-            for machine in stage.machines().list(&ListParams::default()).await.unwrap() {
-                if machine.waits_for_boot() || !on_record(&machine).is_empty() {
-                    return Err(format!("{}: {:?}", machine.name_any(), machine.status));
-                }
+pub async fn until_unpatched(env: &TestEnv) {
+    env.wait("all records to be empty", async || {
+        for machine in env.machines().list(&ListParams::default()).await.unwrap() {
+            if machine.waits_for_boot() || !on_record(&machine).is_empty() {
+                return Err(format!("{}: {:?}", machine.name_any(), machine.status));
             }
-            Ok(())
-        })
-        .await;
-    stage.until_unlocked().await;
+        }
+        Ok(())
+    })
+    .await;
+    env.until_unlocked().await;
 }

@@ -11,12 +11,12 @@ use kube::{Api, Client, Resource as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{SOON, Stage};
+use super::{SOON, TestEnv};
 
 /// The namespace of the pods.
 pub const WORK: &str = "work";
 
-impl Stage {
+impl TestEnv {
     pub fn pods(&self) -> Api<Pod> {
         Api::namespaced(self.admin.clone(), WORK)
     }

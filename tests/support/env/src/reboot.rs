@@ -7,27 +7,27 @@ use kube::Api;
 use kube::api::PostParams;
 use serde_json::{Value, json};
 
-use crate::Stage;
+use crate::TestEnv;
 
-pub fn operations(stage: &Stage) -> Api<TalosOperation> {
-    Api::namespaced(stage.admin.clone(), NAMESPACE)
+pub fn operations(env: &TestEnv) -> Api<TalosOperation> {
+    Api::namespaced(env.admin.clone(), NAMESPACE)
 }
 
 /// Creates an operation on the cluster with this `spec` and returns its name.
-pub async fn create(stage: &Stage, mut spec: Value) -> String {
+pub async fn create(env: &TestEnv, mut spec: Value) -> String {
     spec["clusterRef"] = json!({"name": CLUSTER});
     let operation = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation",
         "metadata": {"generateName": "op-"}, "spec": spec,
     });
     let operation: TalosOperation = serde_json::from_value(operation).unwrap();
-    let (api, params) = (operations(stage), PostParams::default());
+    let (api, params) = (operations(env), PostParams::default());
     let created = api.create(&params, &operation).await.unwrap();
     created.metadata.name.unwrap()
 }
 
 /// Waits until the operation is at `phase` with the reason `part`, or names `part`. Returns its message.
-pub async fn until(stage: &Stage, name: &str, phase: OperationPhase, part: &str) -> String {
+pub async fn until(env: &TestEnv, name: &str, phase: OperationPhase, part: &str) -> String {
     let check = |operation: &TalosOperation| {
         let status = operation.status.clone().unwrap_or_default();
         let (has_reason, message) = (
@@ -41,15 +41,11 @@ pub async fn until(stage: &Stage, name: &str, phase: OperationPhase, part: &str)
         }
     };
     let what = format!("{name} to be {phase:?}: {part}");
-    stage
-        .history
-        .operations
-        .until(stage, name, &what, check)
-        .await
+    env.history.operations.until(env, name, &what, check).await
 }
 
 /// The machine of each successful call of `method`.
-pub fn told(stage: &Stage, method: &str) -> Vec<String> {
-    let calls = stage.calls_of(method).into_iter();
+pub fn told(env: &TestEnv, method: &str) -> Vec<String> {
+    let calls = env.calls_of(method).into_iter();
     calls.filter(|c| c.code == "OK").map(|c| c.node).collect()
 }

@@ -7,7 +7,7 @@ use ichor_bed::bed::objects::CLUSTER;
 use kube::ResourceExt;
 use kube::api::ListParams;
 
-use super::Stage;
+use super::TestEnv;
 
 /// Identifies the debug message that the agent logs after each successful reconcile.
 const RECONCILED: &str = r#""message":"reconciled""#;
@@ -15,7 +15,7 @@ const RECONCILED: &str = r#""message":"reconciled""#;
 /// Reconciles can follow each other immediately; this also covers the agent's retry timers.
 const AT_LEAST: Duration = Duration::from_secs(2);
 
-impl Stage {
+impl TestEnv {
     /// Asserts `holds` until the agent has run a complete reconcile of the cluster and of every
     /// machine that is being removed. Fails if the agent does not reconcile them.
     pub async fn stays(&self, what: &str, holds: impl AsyncFn() -> Result<(), String>) {

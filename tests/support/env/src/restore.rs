@@ -2,16 +2,14 @@
 
 use ichor_api::ConditionStatus;
 
-use crate::Stage;
+use crate::TestEnv;
 
-pub async fn until_restored(stage: &Stage, status: ConditionStatus, reason: &str) {
-    stage.until_cluster("Restored", status, reason).await;
+pub async fn until_restored(env: &TestEnv, status: ConditionStatus, reason: &str) {
+    env.until_cluster("Restored", status, reason).await;
 }
 
-pub async fn resume(stage: &Stage) {
-    let ran = stage
-        .kubectl(&["ichor", "resume", "tcl/demo", "--yes"])
-        .await;
+pub async fn resume(env: &TestEnv) {
+    let ran = env.kubectl(&["ichor", "resume", "tcl/demo", "--yes"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
-    until_restored(stage, ConditionStatus::False, "Acknowledged").await;
+    until_restored(env, ConditionStatus::False, "Acknowledged").await;
 }

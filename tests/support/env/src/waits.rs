@@ -11,17 +11,17 @@ use ichor_bed::wait::until;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
-use super::Stage;
+use super::TestEnv;
 
 /// The maximum duration of a cluster probe, in whole seconds like API server timestamps.
 const LOOK: SignedDuration = SignedDuration::from_secs(2);
 
-impl Stage {
+impl TestEnv {
     /// Calls `look` until it returns a value.
     ///
     /// # Panics
     ///
-    /// Panics with a summary of the cluster state if the stage's timeout expires.
+    /// Panics with a summary of the cluster state if the environment's timeout expires.
     pub async fn wait<T, F>(&self, what: &str, look: impl FnMut() -> F) -> T
     where
         F: Future<Output = Result<T, String>>,

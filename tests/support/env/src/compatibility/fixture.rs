@@ -14,7 +14,7 @@ use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::compatibility::previous::RELEASE;
-use crate::{SOON, Stage};
+use crate::{SOON, TestEnv};
 
 pub fn releases() -> PathBuf {
     ichor_bed::assets::workspace_root().join("tests/releases")
@@ -72,27 +72,27 @@ pub fn read(path: &Path, values: &[(String, String)]) -> Vec<Value> {
         .clone()
 }
 
-pub fn api(stage: &Stage, kind: &str) -> Api<DynamicObject> {
+pub fn api(env: &TestEnv, kind: &str) -> Api<DynamicObject> {
     let (group, version, namespace) = match kind {
         "Lease" => ("coordination.k8s.io", "v1", NAMESPACE),
         "Secret" => ("", "v1", names::AGENT_NAMESPACE),
         _ => (names::GROUP, names::VERSION, NAMESPACE),
     };
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
-    Api::namespaced_with(stage.admin.clone(), namespace, &resource)
+    Api::namespaced_with(env.admin.clone(), namespace, &resource)
 }
 
 /// The value of each placeholder on this bed.
-pub async fn values(stage: &Stage) -> Vec<(String, String)> {
-    let lease = api(stage, "Lease")
+pub async fn values(env: &TestEnv) -> Vec<(String, String)> {
+    let lease = api(env, "Lease")
         .get_opt(&names::lease_name(CLUSTER))
         .await
         .unwrap();
     let mut all = vec![
-        ("cluster.uid".to_owned(), stage.cluster().await.uid()),
+        ("cluster.uid".to_owned(), env.cluster().await.uid()),
         ("lease.uid".to_owned(), lease.and_then(|lease| lease.uid())),
     ];
-    let operations: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    let operations: Api<TalosOperation> = Api::namespaced(env.admin.clone(), NAMESPACE);
     if let [only] = &operations.list(&ListParams::default()).await.unwrap().items[..] {
         let generated = only
             .metadata
@@ -104,23 +104,23 @@ pub async fn values(stage: &Stage) -> Vec<(String, String)> {
             ("operation.name".to_owned(), generated),
         ]);
     }
-    let [a, b, c] = stage.voters.each_ref().map(String::as_str);
+    let [a, b, c] = env.voters.each_ref().map(String::as_str);
     let machines = [
         ("cpA", a),
         ("cpB", b),
         ("cpC", c),
-        ("spare", stage.spare.as_str()),
+        ("spare", env.spare.as_str()),
         ("worker", "worker-1"),
     ];
     for (slot, name) in machines {
-        let machine = stage.machine(name).await;
+        let machine = env.machine(name).await;
         let identity = machine.identity();
         let intent = machine
             .status
             .as_ref()
             .and_then(|status| status.intent.clone());
         let boot = intent.and_then(|intent| intent.boot_id);
-        let boot = boot.unwrap_or_else(|| stage.machine_of(name).now().boot_id);
+        let boot = boot.unwrap_or_else(|| env.machine_of(name).now().boot_id);
         let cursor = machine
             .installation()
             .map(|record| record.log_cursor.clone());
@@ -144,9 +144,9 @@ pub async fn values(stage: &Stage) -> Vec<(String, String)> {
 }
 
 /// Stops the agent and replaces `objects`, given by kind and name, with those of the fixture.
-pub async fn load(stage: &Stage, release: &str, scenario: &str, objects: &[(&str, &str)]) {
-    stage.bed.agents().unwrap().kill(None).await.unwrap();
-    let values = values(stage).await;
+pub async fn load(env: &TestEnv, release: &str, scenario: &str, objects: &[(&str, &str)]) {
+    env.bed.agents().unwrap().kill(None).await.unwrap();
+    let values = values(env).await;
     let path = releases().join(release).join(format!("{scenario}.json"));
     let fixture = read(&path, &values);
     assert_eq!(fixture.len(), objects.len());
@@ -160,12 +160,8 @@ pub async fn load(stage: &Stage, release: &str, scenario: &str, objects: &[(&str
             (&json!(kind), &json!(name))
         );
         // The API server takes a moment to use a CRD that the test has changed.
-        let store = async || {
-            store(&api(stage, kind), old)
-                .await
-                .map_err(|e| e.to_string())
-        };
-        let stored = stage.wait("the fixture to be stored", store).await;
+        let store = async || store(&api(env, kind), old).await.map_err(|e| e.to_string());
+        let stored = env.wait("the fixture to be stored", store).await;
         assert_eq!(stored.data["status"], old["status"]);
     }
 }
@@ -187,11 +183,11 @@ pub async fn store(api: &Api<DynamicObject>, old: &Value) -> kube::Result<Dynami
 }
 
 /// Starts the current agent in a new pod, as an upgrade does.
-pub async fn upgrade(stage: &Stage) {
-    let agents = stage.bed.agents().unwrap();
+pub async fn upgrade(env: &TestEnv) {
+    let agents = env.bed.agents().unwrap();
     agents.kill(None).await.unwrap();
     // The new agent need not wait for the election Lease to expire. The cluster lock stays held.
-    let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE);
+    let leases: Api<Lease> = Api::namespaced(env.admin.clone(), names::AGENT_NAMESPACE);
     let released = Patch::Merge(json!({"spec": {"holderIdentity": null}}));
     leases
         .patch("ichor-agent", &PatchParams::default(), &released)

@@ -7,30 +7,32 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
 
-use super::hands::json_of;
-use super::stage::{Stage, on_stage};
+use super::reset::with_reset;
+use crate::beds::ARGO_CD;
+use ichor_test_env::TestEnv;
+use ichor_test_env::overrides::json_of;
 
 /// Asserts that while `argocd-cm` is unreadable for `cause`, only users with `override` and exempt
 /// accounts can write.
-async fn cannot_tell(stage: &Stage, cause: &str) {
-    let editor = stage.bed.client("editor").await.unwrap();
-    let refused = stage.until_answered(&editor, 503).await;
+async fn cannot_tell(env: &TestEnv, cause: &str) {
+    let editor = env.bed.client("editor").await.unwrap();
+    let refused = env.until_answered(&editor, 503).await;
     for part in ["TalosMachine m1", "ConfigMap argocd/argocd-cm", cause] {
         assert!(refused.contains(part), "{part}: {refused}");
     }
-    let ran = stage
-        .kubectl("editor", &["label", "tm", "m1", "--overwrite", "x=y"])
+    let ran = env
+        .kubectl_as("editor", &["label", "tm", "m1", "--overwrite", "x=y"])
         .await;
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.stderr.contains("(ServiceUnavailable)"), "{ran:?}");
 
-    let controller = stage.git().controller().await.unwrap();
+    let controller = env.git().controller().await.unwrap();
     label(&controller, "exempt").await.unwrap();
-    stage.grant().await;
-    let before = stage.overrides().await.len();
+    env.grant().await;
+    let before = env.overrides().await.len();
     label(&editor, "holder").await.unwrap();
-    assert_eq!(stage.new_overrides(before, 1).await.len(), 1);
-    let told = stage.events("m1").await;
+    assert_eq!(env.new_overrides(before, 1).await.len(), 1);
+    let told = env.events("m1").await;
     assert!(
         told.iter()
             .any(|note| note.contains("ConfigMap argocd/argocd-cm") && note.contains(cause)),
@@ -46,8 +48,8 @@ async fn label(client: &Client, value: &str) -> kube::Result<TalosMachine> {
 
 #[test]
 fn forbidden_argocd_cm_returns_503_except_to_override_holders_and_exempt_accounts() {
-    on_stage(async |stage| {
-        let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
+    with_reset(&ARGO_CD, async |env| {
+        let roles: Api<ClusterRole> = Api::all(env.admin.clone());
         let mut role = roles.get("ichor-agent").await.unwrap();
         let rules = role.rules.as_mut().unwrap();
         rules.retain(|rule| rule.resources != Some(vec!["configmaps".to_owned()]));
@@ -55,27 +57,27 @@ fn forbidden_argocd_cm_returns_503_except_to_override_holders_and_exempt_account
             .replace("ichor-agent", &PostParams::default(), &role)
             .await
             .unwrap();
-        cannot_tell(stage, "is forbidden").await;
+        cannot_tell(env, "is forbidden").await;
     });
 }
 
 #[test]
 fn argocd_cm_error_returns_503_except_to_override_holders_and_exempt_accounts() {
-    on_stage(async |stage| {
+    with_reset(&ARGO_CD, async |env| {
         let matcher = Matcher::parse("GET /configmaps/argocd-cm").unwrap();
         let fault = Fault::Status {
             code: 500,
             after: false,
         };
-        stage.bed.proxy().faults().set(fault, matcher, None);
-        cannot_tell(stage, "500").await;
+        env.bed.proxy().faults().set(fault, matcher, None);
+        cannot_tell(env, "500").await;
     });
 }
 
 #[test]
 fn override_works_without_a_forecast_if_the_application_is_unreadable() {
-    on_stage(async |stage| {
-        let bindings: Api<RoleBinding> = Api::namespaced(stage.admin.clone(), "argocd");
+    with_reset(&ARGO_CD, async |env| {
+        let bindings: Api<RoleBinding> = Api::namespaced(env.admin.clone(), "argocd");
         let shipped = bindings.get("ichor-gitops-reader").await.unwrap();
         bindings
             .delete("ichor-gitops-reader", &DeleteParams::default())
@@ -91,7 +93,7 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
             "--verb=get",
             "--resource=configmaps",
         ];
-        let ran = stage.kubectl("admin", &make).await;
+        let ran = env.kubectl_as("admin", &make).await;
         assert_eq!(ran.code, 0, "{ran:?}");
         let bind = [
             "-n",
@@ -102,10 +104,10 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
             "--role=cm",
             "--user=editor",
         ];
-        let ran = stage.kubectl("admin", &bind).await;
+        let ran = env.kubectl_as("admin", &bind).await;
         assert_eq!(ran.code, 0, "{ran:?}");
-        stage.grant().await;
-        let before = stage.overrides().await.len();
+        env.grant().await;
+        let before = env.overrides().await.len();
         let can = [
             "-n",
             "argocd",
@@ -118,7 +120,7 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
             ichor_test_env::SOON,
             "the Application to be unreadable",
             async || {
-                let ran = stage.kubectl("editor", &can).await;
+                let ran = env.kubectl_as("editor", &can).await;
                 if ran.stdout.trim() == "no" {
                     Ok(())
                 } else {
@@ -129,7 +131,7 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
         .await
         .unwrap();
 
-        let ran = stage
+        let ran = env
             .ichor("editor", &["approve", "m2", "--override", "-o", "json"])
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -137,18 +139,18 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
         assert_eq!(record["action"], "approve-override");
         assert_eq!(record["revert"]["when"], "cannotTell");
         let notice = record["notice"].as_str().unwrap();
-        assert!(notice.contains(super::MANAGER), "{notice}");
-        assert_eq!(stage.written("m2").await["spec"]["approved"], true);
-        stage.new_overrides(before, 1).await;
+        assert!(notice.contains(env.manager_name()), "{notice}");
+        assert_eq!(env.written("m2").await["spec"]["approved"], true);
+        env.new_overrides(before, 1).await;
         // `spec.gitops` supplies the repository instead of the Application.
         assert_eq!(
             record["pullRequest"]["url"],
-            json!(stage.git().pulls()[0].url)
+            json!(env.git().pulls()[0].url)
         );
 
         for kind in ["rolebinding", "role"] {
-            let ran = stage
-                .kubectl("admin", &["-n", "argocd", "delete", kind, "cm"])
+            let ran = env
+                .kubectl_as("admin", &["-n", "argocd", "delete", kind, "cm"])
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
         }
@@ -164,8 +166,8 @@ fn override_works_without_a_forecast_if_the_application_is_unreadable() {
 
 #[test]
 fn notice_reflects_the_application_sync_policy() {
-    on_stage(async |stage| {
-        stage.grant().await;
+    with_reset(&ARGO_CD, async |env| {
+        env.grant().await;
         let cases = [
             (json!({"selfHeal": true}), "revertedNow"),
             (json!({"selfHeal": false}), "atNextCommit"),
@@ -183,8 +185,8 @@ fn notice_reflects_the_application_sync_policy() {
                 "-p",
                 &patch,
             ];
-            assert_eq!(stage.kubectl("admin", &args).await.code, 0);
-            let ran = stage
+            assert_eq!(env.kubectl_as("admin", &args).await.code, 0);
+            let ran = env
                 .ichor("editor", &["override", "check", "tm/m2", "-o", "json"])
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
@@ -199,7 +201,7 @@ fn notice_reflects_the_application_sync_policy() {
             // A plain kubectl write gets the same notice.
             let label = format!("x=told-{n}");
             let write = ["label", "tm", "m2", "--overwrite", &label];
-            let ran = stage.kubectl("editor", &write).await;
+            let ran = env.kubectl_as("editor", &write).await;
             assert!(ran.stderr.contains(told), "{told}: {ran:?}");
         }
         let before = json!({"spec": {"syncPolicy": {"automated": {"prune": true, "enabled": null, "selfHeal": null}}}}).to_string();
@@ -212,13 +214,13 @@ fn notice_reflects_the_application_sync_policy() {
             "-p",
             &before,
         ];
-        assert_eq!(stage.kubectl("admin", &args).await.code, 0);
+        assert_eq!(env.kubectl_as("admin", &args).await.code, 0);
     });
 }
 
 #[test]
 fn copied_tracking_id_does_not_imply_ownership() {
-    on_stage(async |stage| {
+    with_reset(&ARGO_CD, async |env| {
         let id = "argocd.argoproj.io/tracking-id=infra:ichor.maesh.dev/TalosMachine:default/m1";
         for copied in [true, false] {
             let mark = if copied {
@@ -226,8 +228,8 @@ fn copied_tracking_id_does_not_imply_ownership() {
             } else {
                 "argocd.argoproj.io/tracking-id-"
             };
-            let ran = stage
-                .kubectl("editor", &["annotate", "tm", "worker-1", mark])
+            let ran = env
+                .kubectl_as("editor", &["annotate", "tm", "worker-1", mark])
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
         }

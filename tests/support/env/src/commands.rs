@@ -12,7 +12,7 @@ use ichor_talos::{Partitions, ResetRequest, TalosConfig};
 use jiff::Timestamp;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use super::{SOON, Stage};
+use super::{SOON, TestEnv};
 
 /// The exit code and output of a command.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub fn path(bed: &Bed) -> std::ffi::OsString {
     std::env::join_paths(programs.chain(std::env::split_paths(&path))).unwrap()
 }
 
-impl Stage {
+impl TestEnv {
     /// Runs `kubectl` as the administrator, unless `--context` selects another user.
     pub async fn kubectl(&self, args: &[&str]) -> Ran {
         let mut command = self.bed.kubectl();

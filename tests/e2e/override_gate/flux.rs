@@ -4,40 +4,41 @@ use ichor_bed::proxy::faults::{Fault, Matcher};
 use ichor_bed::wait::until;
 use serde_json::json;
 
-use super::hands::json_of;
-use super::stage::on_stage;
+use super::reset::with_reset;
+use crate::beds::FLUX;
 use ichor_test_env::SOON;
+use ichor_test_env::overrides::json_of;
 
 #[test]
 fn kustomization_error_returns_503_except_to_override_holders_and_exempt_accounts() {
-    on_stage(async |stage| {
+    with_reset(&FLUX, async |env| {
         let matcher = Matcher::parse("GET /kustomizations/infra").unwrap();
         let fault = Fault::Status {
             code: 500,
             after: false,
         };
-        stage.bed.proxy().faults().set(fault, matcher, None);
-        let editor = stage.bed.client("editor").await.unwrap();
-        let refused = stage.until_answered(&editor, 503).await;
+        env.bed.proxy().faults().set(fault, matcher, None);
+        let editor = env.bed.client("editor").await.unwrap();
+        let refused = env.until_answered(&editor, 503).await;
         for part in ["TalosMachine m1", "Kustomization flux-system/infra", "500"] {
             assert!(refused.contains(part), "{part}: {refused}");
         }
         // The controller is admitted without any read.
-        stage.git().sync().await.unwrap();
-        stage.grant().await;
-        let before = stage.overrides().await.len();
-        let ran = stage
-            .kubectl("editor", &["label", "tm", "m1", "--overwrite", "x=y"])
+        env.git().sync().await.unwrap();
+        env.grant().await;
+        let before = env.overrides().await.len();
+        let ran = env
+            .kubectl_as("editor", &["label", "tm", "m1", "--overwrite", "x=y"])
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
-        stage.new_overrides(before, 1).await;
+        env.new_overrides(before, 1).await;
     });
 }
 
 #[test]
 fn notice_reflects_the_kustomization_spec() {
-    on_stage(async |stage| {
-        stage.grant().await;
+    with_reset(&FLUX, async |env| {
+        env.grant().await;
         for (suspend, field, expected) in [
             (true, "/revert/hold/cause", "suspended"),
             (false, "/revert/within", "10m"),
@@ -52,8 +53,8 @@ fn notice_reflects_the_kustomization_spec() {
                 "-p",
                 &patch,
             ];
-            assert_eq!(stage.kubectl("admin", &args).await.code, 0);
-            let ran = stage
+            assert_eq!(env.kubectl_as("admin", &args).await.code, 0);
+            let ran = env
                 .ichor("editor", &["override", "check", "tm/m2", "-o", "json"])
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
@@ -68,7 +69,7 @@ fn notice_reflects_the_kustomization_spec() {
 
 #[test]
 fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
-    on_stage(async |stage| {
+    with_reset(&FLUX, async |env| {
         let labels = [
             "kustomize.toolkit.fluxcd.io/name=infra",
             "kustomize.toolkit.fluxcd.io/namespace=flux-system",
@@ -83,8 +84,8 @@ fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
             ("editor", ["x=y", "y=z"], 0),
             ("editor", off, 0),
         ] {
-            let ran = stage
-                .kubectl(user, &["label", "tm", "worker-1", pair[0], pair[1]])
+            let ran = env
+                .kubectl_as(user, &["label", "tm", "worker-1", pair[0], pair[1]])
                 .await;
             assert_eq!(ran.code, code, "{user}: {ran:?}");
         }
@@ -93,7 +94,7 @@ fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
 
 #[test]
 fn a_resource_set_owns_its_objects_and_the_suggested_command_pauses_it() {
-    on_stage(async |stage| {
+    with_reset(&FLUX, async |env| {
         let crd = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
             "metadata": {"name": "resourcesets.fluxcd.controlplane.io"},
             "spec": {"group": "fluxcd.controlplane.io", "scope": "Namespaced",
@@ -105,7 +106,7 @@ fn a_resource_set_owns_its_objects_and_the_suggested_command_pauses_it() {
             "status": {"inventory": {"entries": [{"id": "default_worker-1_ichor.maesh.dev_TalosMachine", "v": "v1alpha1"}]}}});
         for object in [crd, set] {
             until(SOON, "the kind to be served", async || {
-                let ran = stage
+                let ran = env
                     .kubectl_with("admin", &["create", "-f", "-"], &object.to_string())
                     .await;
                 if ran.code == 0 {
@@ -119,18 +120,17 @@ fn a_resource_set_owns_its_objects_and_the_suggested_command_pauses_it() {
         }
         let admin = async |command: &str| {
             let args: Vec<_> = command.split_whitespace().collect();
-            stage.kubectl("admin", &args).await
+            env.kubectl_as("admin", &args).await
         };
 
         // The operator's account lacks the verb `override`, so only its exemption admits it.
         let operator = "system:serviceaccount:flux-system:flux-operator";
-        stage
-            .bind(
-                "ichor-editor",
-                &format!("--user={operator}"),
-                Some("default"),
-            )
-            .await;
+        env.bind(
+            "ichor-editor",
+            &format!("--user={operator}"),
+            Some("default"),
+        )
+        .await;
         until(SOON, "the binding to take effect", async || {
             let ran = admin(&format!("auth can-i patch tm --as={operator}")).await;
             if ran.code == 0 {
@@ -149,16 +149,15 @@ fn a_resource_set_owns_its_objects_and_the_suggested_command_pauses_it() {
         .await;
         assert_eq!(ran.code, 0, "{ran:?}");
 
-        let ran = stage
-            .kubectl("editor", &["label", "tm", "worker-1", "rack=7"])
+        let ran = env
+            .kubectl_as("editor", &["label", "tm", "worker-1", "rack=7"])
             .await;
         for part in ["[rule: tracked]", "Flux (ResourceSet flux-system/fleet)"] {
             assert!(ran.stderr.contains(part), "{part}: {ran:?}");
         }
         let check = async |user| {
             json_of(
-                &stage
-                    .ichor(user, &["override", "check", "worker-1", "-o", "json"])
+                &env.ichor(user, &["override", "check", "worker-1", "-o", "json"])
                     .await,
             )
         };

@@ -1,51 +1,21 @@
-//! Resets the cluster before each scenario: Git is restored and synced, syncing is not paused, and
-//! only the administrator has the verb `override`.
+//! Helpers for overrides against real Gitea, Argo CD and Flux.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_bed::bed::objects::NAMESPACE;
-use ichor_bed::bed::{Bed, BedOptions};
+use ichor_bed::gitops::PENDING;
 use ichor_bed::gitops::real::{ROLE, RealGitOps, gitea::PullRequest};
-use ichor_bed::gitops::{Manager, PENDING, Parts};
 use ichor_bed::wait::until;
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::RoleBinding;
+use kube::Api;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::GroupVersionKind;
-use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use super::hands::{MADE_HERE, json_of};
-use super::{BED, manager};
-use ichor_test_env::SOON;
-
-/// Options for one control plane and the machines in Git.
-pub fn options(gitops: Manager) -> BedOptions {
-    BedOptions {
-        control_planes: 1,
-        workers: 0,
-        gitops,
-        gitops_parts: Parts::Real,
-        // Show the progress of the long build and any missing prerequisites.
-        progress: Arc::new(|line| eprintln!("{line}")),
-        ..ichor_test_env::options()
-    }
-}
-
-pub struct Stage {
-    pub bed: &'static Bed,
-    pub admin: Client,
-}
-
-/// Runs a test on the stage.
-pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
-    BED.run(async |bed| {
-        let admin = bed.client("admin").await.unwrap();
-        test(&Stage { bed, admin }).await;
-    });
-}
+use crate::overrides::{MADE_HERE, json_of};
+use crate::{SOON, TestEnv};
 
 /// The result of `approve --override`.
 pub struct Approved {
@@ -77,18 +47,14 @@ impl Approved {
     }
 }
 
-impl Stage {
-    pub fn git(&self) -> &'static RealGitOps {
+impl TestEnv {
+    pub fn real_git(&self) -> &'static RealGitOps {
         self.bed.real_gitops().unwrap()
     }
 
-    /// The Git token, which no command may print.
-    pub fn git_token(&self) -> &str {
-        self.git().gitea().token()
-    }
-
-    pub async fn set(&self) {
-        self.git().check().unwrap();
+    /// Restores Git, and takes the verb `override` from everybody but the administrator.
+    pub async fn reset_real_git(&self) {
+        self.real_git().check().unwrap();
         let all: Api<RoleBinding> = Api::namespaced(self.admin.clone(), NAMESPACE);
         all.delete_collection(
             &DeleteParams::default(),
@@ -97,37 +63,35 @@ impl Stage {
         .await
         .unwrap();
         self.until_holds("editor", &[], NAMESPACE, false).await;
-        self.git().reset().await.unwrap();
-        manager::set(self).await;
-        assert!(!self.machine().await.spec.approved);
+        self.real_git().reset().await.unwrap();
     }
 
     /// The machine that is pending approval.
-    pub async fn machine(&self) -> TalosMachine {
+    pub async fn pending_machine(&self) -> TalosMachine {
         self.machines().get(PENDING).await.unwrap()
     }
 
     /// The generation of the approved machine. An unchanged generation shows that the approval was
     /// never reverted in between.
     pub async fn approved_as_of(&self) -> i64 {
-        let machine = self.machine().await;
+        let machine = self.pending_machine().await;
         assert!(machine.spec.approved, "it was taken back");
         machine.metadata.generation.unwrap()
     }
 
     /// An API for one of the GitOps controller's kinds, in its namespace.
     pub fn api(&self, group: &str, version: &str, kind: &str) -> Api<DynamicObject> {
-        let namespace = self.git().manager().namespace();
+        let namespace = self.real_git().manager().namespace();
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         Api::namespaced_with(self.admin.clone(), namespace, &resource)
     }
 
     /// Approves the machine with an override.
-    pub async fn approve(&self) -> Approved {
+    pub async fn approve_pending(&self) -> Approved {
         self.approve_with_exit_code(0).await
     }
 
-    /// As [`Self::approve`]. The exit code is 1 if the source does not build.
+    /// As [`Self::approve_pending`]. The exit code is 1 if the source does not build.
     pub async fn approve_with_exit_code(&self, code: i32) -> Approved {
         // Retry on a conflict with a write by the agent or the GitOps controller.
         let ran = until(SOON, "the machine to be left alone", async || {
@@ -147,7 +111,7 @@ impl Stage {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let notice = text(&record["notice"]);
         println!("      forecast: {notice}");
-        assert!(notice.contains(super::MANAGER), "{notice}");
+        assert!(notice.contains(self.manager_name()), "{notice}");
         Approved {
             at: text(&record["time"]).parse().unwrap(),
             notice,
@@ -156,9 +120,9 @@ impl Stage {
         }
     }
 
-    /// As [`Self::approve`], asserting one field of the forecast.
+    /// As [`Self::approve_pending`], asserting one field of the forecast.
     pub async fn approve_expecting(&self, pointer: &str, value: &str) -> Approved {
-        let approved = self.approve().await;
+        let approved = self.approve_pending().await;
         assert_eq!(
             approved.revert.pointer(pointer),
             Some(&json!(value)),
@@ -171,8 +135,8 @@ impl Stage {
     /// Waits until the approval is reverted and returns the elapsed time.
     pub async fn until_reverted(&self, approved: &Approved, limit: Duration) -> Duration {
         until(limit, "the write to be taken back", async || {
-            self.git().check().map_err(|e| e.to_string())?;
-            if self.machine().await.spec.approved {
+            self.real_git().check().map_err(|e| e.to_string())?;
+            if self.pending_machine().await.spec.approved {
                 Err("it is as it was written".to_owned())
             } else {
                 Ok(())
@@ -187,7 +151,7 @@ impl Stage {
 
     /// The open pull request that proposes the approval.
     pub async fn proposal(&self) -> PullRequest {
-        let pulls = self.git().gitea().pulls().await.unwrap();
+        let pulls = self.real_git().gitea().pulls().await.unwrap();
         let ours: Vec<_> = pulls
             .into_iter()
             .filter(|p| p.state == "open" && p.head.branch == format!("ichor/approve-{PENDING}"))
@@ -199,7 +163,7 @@ impl Stage {
     /// Merges the pull request and returns the new head of the deployed branch.
     pub async fn merge(&self) -> String {
         let pull = self.proposal().await;
-        let gitea = self.git().gitea();
+        let gitea = self.real_git().gitea();
         gitea.merge(pull.number).await.unwrap();
         gitea.head().await.unwrap()
     }
@@ -215,7 +179,7 @@ impl Stage {
 
     /// A service account with the controller's permissions but a different name.
     async fn impostor(&self) -> String {
-        let manager = self.git().manager();
+        let manager = self.real_git().manager();
         let namespace = manager.namespace();
         let name = format!("{}2", manager.account());
         let account = format!("--serviceaccount={namespace}:{name}");
@@ -224,7 +188,7 @@ impl Stage {
             &["-n", namespace, "create", "serviceaccount", &name][..],
             &["create", "clusterrolebinding", &name, &role, &account],
         ] {
-            let ran = self.kubectl("admin", args).await;
+            let ran = self.kubectl_as("admin", args).await;
             assert!(
                 ran.code == 0 || ran.stderr.contains("already exists"),
                 "{ran:?}"
@@ -237,15 +201,15 @@ impl Stage {
     /// controller's permissions but a different name.
     pub async fn others_are_refused(&self) {
         let ran = self
-            .kubectl("editor", &["label", "tm", PENDING, "--overwrite", "x=y"])
+            .kubectl_as("editor", &["label", "tm", PENDING, "--overwrite", "x=y"])
             .await;
         assert_eq!(ran.code, 1, "{ran:?}");
-        for part in [super::MANAGER, "override"] {
+        for part in [self.manager_name(), "override"] {
             assert!(ran.stderr.contains(part), "{part}: {ran:?}");
         }
         let account = self.impostor().await;
         let client = self
-            .git()
+            .real_git()
             .client_of_account(&self.admin, &account)
             .await
             .unwrap();
@@ -267,6 +231,6 @@ impl Stage {
         .await
         .unwrap();
         assert_eq!(answer.code, 403, "{answer:?}");
-        assert!(answer.message.contains(super::MANAGER), "{answer:?}");
+        assert!(answer.message.contains(self.manager_name()), "{answer:?}");
     }
 }

@@ -5,31 +5,35 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 
-use super::stage::Stage;
+use ichor_test_env::TestEnv;
+
+use super::Controller;
 
 pub struct Scenarios<'a> {
-    stage: &'a Stage,
+    env: &'a TestEnv,
+    controller: Controller,
     of: &'static str,
     played: usize,
     failed: Vec<&'static str>,
 }
 
 impl<'a> Scenarios<'a> {
-    pub fn new(stage: &'a Stage, of: &'static str) -> Self {
+    pub fn new(env: &'a TestEnv, controller: Controller, of: &'static str) -> Self {
         Self {
-            stage,
+            env,
+            controller,
             of,
             played: 0,
             failed: Vec::new(),
         }
     }
 
-    /// Resets the stage and runs one scenario.
+    /// Resets the environment and runs one scenario.
     pub async fn play(&mut self, name: &'static str, scenario: impl Future<Output = ()>) {
         println!("  {}: {name}", self.of);
         let began = Instant::now();
         let whole = async {
-            self.stage.set().await;
+            self.controller.reset(self.env).await;
             scenario.await;
         };
         let passed = AssertUnwindSafe(whole).catch_unwind().await.is_ok();

@@ -1,41 +1,61 @@
 //! Helpers that run kubectl and the plugin as different users, and read the audit trail.
 
-#![allow(dead_code, reason = "each binary uses what it needs")]
-
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_bed::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_bed::gitops::real::RealGitOps;
+use ichor_bed::gitops::{GitOps, Manager};
 use ichor_bed::wait::until;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use k8s_openapi::api::events::v1::Event;
-use kube::Api;
-use kube::api::{ListParams, PostParams};
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
+use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use super::stage::Stage;
-use ichor_test_env::{Ran, SOON};
+use crate::{Ran, SOON, TestEnv};
 
 /// The label on every binding that a test creates.
 pub const MADE_HERE: &str = "made-by=test";
 
-impl Stage {
-    pub fn machines(&self) -> Api<TalosMachine> {
-        Api::namespaced(self.admin.clone(), NAMESPACE)
+impl TestEnv {
+    /// The simulated GitOps controller, with its Git host.
+    pub fn git(&self) -> &'static GitOps {
+        self.bed.gitops().unwrap()
+    }
+
+    /// The GitOps controller as it appears in denials and notices.
+    pub fn manager_name(&self) -> &'static str {
+        match self
+            .bed
+            .real_gitops()
+            .map_or_else(|_| self.git().manager(), RealGitOps::manager)
+        {
+            Manager::ArgoCd => "Argo CD (Application argocd/infra)",
+            Manager::Flux => "Flux (Kustomization flux-system/infra)",
+            Manager::None => panic!("the bed has no GitOps controller"),
+        }
+    }
+
+    fn git_token(&self) -> &str {
+        self.bed
+            .real_gitops()
+            .map_or_else(|_| self.git().token(), |real| real.gitea().token())
     }
 
     /// Runs kubectl in `context`.
-    pub async fn kubectl(&self, context: &str, args: &[&str]) -> Ran {
-        self.run(&["--context", context], args, None).await
+    pub async fn kubectl_as(&self, context: &str, args: &[&str]) -> Ran {
+        self.run_kubectl(&["--context", context], args, None).await
     }
 
     /// Runs kubectl in `context` with `input` on stdin.
     pub async fn kubectl_with(&self, context: &str, args: &[&str], input: &str) -> Ran {
-        self.run(&["--context", context], args, Some(input)).await
+        self.run_kubectl(&["--context", context], args, Some(input))
+            .await
     }
 
-    /// Runs kubectl with the token of one of [`USERS`].
+    /// Runs kubectl with the token of one of the bed's users.
     pub async fn as_user(&self, name: &str, args: &[&str]) -> Ran {
-        self.run(
+        self.run_kubectl(
             &["--context", "editor", "--token", &self.token(name)],
             args,
             None,
@@ -53,16 +73,16 @@ impl Stage {
         let mut all = vec!["ichor"];
         all.extend(args);
         all.extend(["--context", context, "-v", "9"]);
-        let ran = self.run(&[], &all, None).await;
+        let ran = self.run_kubectl(&[], &all, None).await;
         let token = self.git_token();
         assert!(!ran.stdout.contains(token) && !ran.stderr.contains(token));
         ran
     }
 
-    async fn run(&self, first: &[&str], args: &[&str], input: Option<&str>) -> Ran {
+    async fn run_kubectl(&self, first: &[&str], args: &[&str], input: Option<&str>) -> Ran {
         use tokio::io::AsyncWriteExt as _;
         let mut command = self.bed.kubectl();
-        let path = ichor_test_env::path(self.bed);
+        let path = crate::path(self.bed);
         command.env("PATH", path).current_dir(self.bed.state());
         // For `kubectl edit`: the editor adds a label, and the copy of a denied edit is saved in
         // the bed's directory.
@@ -99,11 +119,11 @@ impl Stage {
         };
         let mut args = vec!["create", kind, &name, &role, whom];
         args.extend(&place);
-        let ran = self.kubectl("admin", &args).await;
+        let ran = self.kubectl_as("admin", &args).await;
         assert_eq!(ran.code, 0, "{ran:?}");
         let mut args = vec!["label", kind, &name, MADE_HERE];
         args.extend(&place);
-        let ran = self.kubectl("admin", &args).await;
+        let ran = self.kubectl_as("admin", &args).await;
         assert_eq!(ran.code, 0, "{ran:?}");
     }
 
@@ -181,18 +201,33 @@ impl Stage {
             .filter_map(|event| event.note)
             .collect()
     }
+
+    /// Asserts that admission rejected `user` for lacking `override` on a managed machine.
+    pub fn assert_needs_override(&self, ran: &Ran, user: &str, machine: &str) {
+        assert_eq!(ran.code, 1, "{ran:?}");
+        let permission = format!("override on talosmachines {machine}");
+        for part in ["[rule: tracked]", self.manager_name(), &permission, user] {
+            assert!(ran.stderr.contains(part), "{part}: {ran:?}");
+        }
+    }
+
+    /// Retries a write as `client` until it fails with `code`, and returns the message. RBAC
+    /// changes take a moment to propagate.
+    pub async fn until_answered(&self, client: &Client, code: u16) -> String {
+        let api: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
+        let patch = Patch::Merge(json!({"metadata": {"labels": {"x": "tried"}}}));
+        until(SOON, &format!("{code} for an answer"), async || {
+            match api.patch("m1", &PatchParams::default(), &patch).await {
+                Err(kube::Error::Api(status)) if status.code == code => Ok(status.message),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await
+        .unwrap()
+    }
 }
 
 /// Parses a command's stdout as JSON.
 pub fn json_of(ran: &Ran) -> Value {
     serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
-}
-
-/// Asserts that admission rejected `user` for lacking `override` on a managed machine.
-pub fn assert_needs_override(ran: &Ran, user: &str, machine: &str) {
-    assert_eq!(ran.code, 1, "{ran:?}");
-    let permission = format!("override on talosmachines {machine}");
-    for part in ["[rule: tracked]", super::MANAGER, &permission, user] {
-        assert!(ran.stderr.contains(part), "{part}: {ran:?}");
-    }
 }

@@ -6,10 +6,12 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use super::stage::{Stage, on_stage};
+use super::reset::with_reset;
+use crate::beds::ARGO_CD;
+use ichor_test_env::TestEnv;
 
 /// Allows the user `local` to write clusters, patches and machines, without `override`.
-async fn writer(stage: &Stage) {
+async fn writer(env: &TestEnv) {
     let make = [
         "create",
         "clusterrole",
@@ -17,14 +19,14 @@ async fn writer(stage: &Stage) {
         "--verb=get,list,create,update,patch,delete",
         "--resource=talosclusters.ichor.maesh.dev,talosconfigpatches.ichor.maesh.dev,talosmachines.ichor.maesh.dev",
     ];
-    assert_eq!(stage.kubectl("admin", &make).await.code, 0);
-    stage.bind("writer", "--user=local", Some("default")).await;
+    assert_eq!(env.kubectl_as("admin", &make).await.code, 0);
+    env.bind("writer", "--user=local", Some("default")).await;
     let can = ["auth", "can-i", "patch", "talosclusters.ichor.maesh.dev"];
     ichor_bed::wait::until(
         ichor_test_env::SOON,
         "the binding to be known",
         async || {
-            let ran = stage.as_user("local", &can).await;
+            let ran = env.as_user("local", &can).await;
             if ran.code == 0 {
                 Ok(())
             } else {
@@ -38,8 +40,8 @@ async fn writer(stage: &Stage) {
 
 #[test]
 fn api_server_enforces_single_object_rules() {
-    on_stage(async |stage| {
-        writer(stage).await;
+    with_reset(&ARGO_CD, async |env| {
+        writer(env).await;
         let patch = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
             "metadata": {"name": "held", "finalizers": ["ichor.maesh.dev/x", "example.org/y"]},
             "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "worker"}, "patch": "machine: {}"}});
@@ -55,7 +57,7 @@ fn api_server_enforces_single_object_rules() {
             .to_string()
         };
         for object in [patch.to_string(), upgrade.to_string(), cluster("Reset")] {
-            let ran = stage
+            let ran = env
                 .kubectl_with("admin", &["create", "-f", "-"], &object)
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
@@ -227,8 +229,8 @@ fn api_server_enforces_single_object_rules() {
         ];
         for (user, args, refused) in cases {
             let ran = match user {
-                "local" => stage.as_user(user, &args).await,
-                _ => stage.kubectl(user, &args).await,
+                "local" => env.as_user(user, &args).await,
+                _ => env.kubectl_as(user, &args).await,
             };
             assert_eq!(
                 ran.code == 0,
@@ -246,21 +248,21 @@ fn api_server_enforces_single_object_rules() {
         let mut new = cluster("Reset").replace("other", "third");
         for policy in ["Reset", "Orphan"] {
             new = new.replace("Reset", policy);
-            let token = stage.token("local");
+            let token = env.token("local");
             let args = [&create[..], &["--token", &token]].concat();
-            let ran = stage.kubectl_with("editor", &args, &new).await;
+            let ran = env.kubectl_with("editor", &args, &new).await;
             assert_eq!(ran.code == 0, policy == "Orphan", "{ran:?}");
         }
         // Deleting a Git-managed object always gives the same actionable denial.
         for _ in 0..10 {
-            let ran = stage.kubectl("editor", &["delete", "tm", "m1"]).await;
+            let ran = env.kubectl_as("editor", &["delete", "tm", "m1"]).await;
             assert!(
                 ran.stderr
                     .contains("kubectl ichor remove m1 -n default [rule"),
                 "{ran:?}"
             );
         }
-        let policies: Api<ValidatingAdmissionPolicy> = Api::all(stage.admin.clone());
+        let policies: Api<ValidatingAdmissionPolicy> = Api::all(env.admin.clone());
         let status = policies
             .get("ichor")
             .await
@@ -270,7 +272,7 @@ fn api_server_enforces_single_object_rules() {
         let checked = status.type_checking.unwrap_or_default();
         assert_eq!(checked.expression_warnings.unwrap_or_default(), []);
 
-        let patches: Api<TalosConfigPatch> = Api::namespaced(stage.admin.clone(), "default");
+        let patches: Api<TalosConfigPatch> = Api::namespaced(env.admin.clone(), "default");
         let free = Patch::Merge(json!({"metadata": {"finalizers": null}}));
         patches
             .patch("held", &PatchParams::default(), &free)
@@ -294,7 +296,7 @@ fn api_server_enforces_single_object_rules() {
                 "clusterrole/writer",
             ],
         ] {
-            let ran = stage.kubectl("admin", args).await;
+            let ran = env.kubectl_as("admin", args).await;
             assert_eq!(ran.code, 0, "{ran:?}");
         }
     });
@@ -303,7 +305,7 @@ fn api_server_enforces_single_object_rules() {
 /// Uncomments and builds the example in the overlay.
 #[test]
 fn exempt_accounts_are_configured_in_one_place() {
-    on_stage(async |stage| {
+    with_reset(&ARGO_CD, async |env| {
         let folder = tempfile::tempdir().unwrap();
         let copy = ["-r", "deploy", folder.path().to_str().unwrap()];
         let root = ichor_bed::assets::workspace_root();
@@ -318,8 +320,8 @@ fn exempt_accounts_are_configured_in_one_place() {
         let (before, example) = text.split_once("# patches:").unwrap();
         let example = format!("patches:{}", example.replace("\n# ", "\n"));
         std::fs::write(&file, format!("{before}{example}")).unwrap();
-        let ran = stage
-            .kubectl("admin", &["kustomize", overlay.to_str().unwrap()])
+        let ran = env
+            .kubectl_as("admin", &["kustomize", overlay.to_str().unwrap()])
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
         let named = "openshift-gitops-argocd-application-controller";

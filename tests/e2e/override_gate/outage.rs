@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::hands::json_of;
-use super::stage::on_stage;
+use super::reset::with_reset;
+use crate::beds::FLUX;
+use ichor_test_env::overrides::json_of;
 
 #[test]
 fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletions() {
-    on_stage(async |stage| {
-        let agents = stage.bed.agents().unwrap();
+    with_reset(&FLUX, async |env| {
+        let agents = env.bed.agents().unwrap();
         let minute = Duration::from_mins(1);
         agents.stop(None, minute).await.unwrap();
 
         let label = async |value: &str| {
             let value = format!("x={value}");
             let args = ["label", "tm", "m1", "--overwrite", &value];
-            stage.kubectl("editor", &args).await
+            env.kubectl_as("editor", &args).await
         };
         let nobody_answers = "failed calling webhook \"gate.ichor.maesh.dev\"";
         let refused = label("editor").await;
@@ -27,36 +28,33 @@ fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletion
         );
         // A no-op write does not call the webhook.
         let nothing = ["patch", "tm", "m1", "--type=merge", "-p", "{}"];
-        let ran = stage.kubectl("editor", &nothing).await;
+        let ran = env.kubectl_as("editor", &nothing).await;
         assert_eq!(ran.code, 0, "{ran:?}");
 
         // Sync the existing manifest and a new one. The controller does not have `override`.
-        stage.git().sync().await.unwrap();
+        env.git().sync().await.unwrap();
         let patch = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
             "metadata": {"name": "by-git", "namespace": "default"},
             "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "worker"}, "patch": "machine: {}"}});
         let file = "clusters/demo/by-git.yaml";
         let write = |text: Option<&[u8]>| {
-            stage
-                .git()
-                .host()
-                .repository(|r| r.write("main", file, text));
+            env.git().host().repository(|r| r.write("main", file, text));
         };
         write(Some(patch.to_string().as_bytes()));
-        stage.git().sync().await.unwrap();
+        env.git().sync().await.unwrap();
         let get = ["get", "tcp", "by-git"];
-        assert_eq!(stage.kubectl("viewer", &get).await.code, 0);
+        assert_eq!(env.kubectl_as("viewer", &get).await.code, 0);
 
-        stage.grant().await;
+        env.grant().await;
         let ran = label("holder").await;
         assert_eq!(ran.code, 0, "{ran:?}");
-        let ran = stage
+        let ran = env
             .ichor("editor", &["reject", "m2", "--override", "-o", "json"])
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(json_of(&ran)["agentConfirmed"], false);
         let delete = ["delete", "tcp", "by-git"];
-        let waits = stage.kubectl("admin", &delete).await;
+        let waits = env.kubectl_as("admin", &delete).await;
         assert!(
             waits.code == 1 && waits.stderr.contains(nobody_answers),
             "{waits:?}"
@@ -65,7 +63,7 @@ fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletion
         agents.start_again(None).await.unwrap();
         agents.wait_ready(1, minute).await.unwrap();
         write(None);
-        stage.git().sync().await.unwrap();
-        assert_eq!(stage.kubectl("viewer", &get).await.code, 1);
+        env.git().sync().await.unwrap();
+        assert_eq!(env.kubectl_as("viewer", &get).await.code, 1);
     });
 }
