@@ -1,14 +1,11 @@
 //! Checks that the commands in the manual are valid and tested, and that its links resolve.
 
-#[path = "../../../tests/support/bed/src/docs.rs"]
-#[allow(dead_code, reason = "the end-to-end tests use the rest")]
-mod pages;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
+use ichor_test_inputs::docs as pages;
 use kubectl_ichor::cli::{Cli, parsed};
 
 /// The tests that run whole sections of the docs, identified by page and heading.

@@ -1,10 +1,8 @@
 //! Compares the parser of `spec.drain.skipSelector` with the API server's, on fuzzed selectors.
 
-#[path = "../../../crates/rules/tests/rules/fuzz_selector/inputs.rs"]
-mod inputs;
-
 use ichor_rules::drain::LabelQuery;
 use ichor_test_env::{BED, WORK, with_env};
+use ichor_test_inputs::selectors as inputs;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams};
 use serde_json::json;

@@ -5,7 +5,7 @@
 mod forecasts;
 mod support;
 
-mod compile_fail;
+mod compile_pass;
 mod forecast;
 mod forecast_flux;
 mod tracking;

@@ -1,12 +1,11 @@
 //! Fuzzes the label selector parser against an oracle that shares no code with it: the grammar as
 //! a regular expression, and kube's implementation of matching.
 
-mod inputs;
-
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use ichor_rules::drain::LabelQuery;
+use ichor_test_inputs::selectors as inputs;
 use ichor_text::is_unprintable;
 use kube::core::{Expression, SelectorExt as _};
 use regex::Regex;

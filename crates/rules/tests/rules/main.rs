@@ -5,7 +5,7 @@
 mod oracle;
 mod support;
 
-mod compile_fail;
+mod compile_pass;
 mod field_reports;
 mod fuzz_selector;
 mod properties;

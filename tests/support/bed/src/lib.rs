@@ -9,7 +9,6 @@ pub mod backups;
 pub mod bed;
 pub mod cluster;
 pub mod controlplane;
-pub mod docs;
 pub mod egress;
 pub mod gitops;
 pub mod kubelet;
@@ -26,3 +25,4 @@ pub mod writes;
 
 pub use ichor_fake_talos as sim;
 pub use ichor_test_host::{BedError, Result, assets, error, process, secrets, wait};
+pub use ichor_test_inputs::docs;

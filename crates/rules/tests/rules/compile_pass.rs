@@ -10,11 +10,8 @@ use std::path::Path;
 macro_rules! twins {
     ($($name:ident),+ $(,)?) => {
         $(
-            #[allow(dead_code, clippy::module_inception, clippy::ptr_arg)]
-            #[path = "../compile_pass"]
-            mod $name {
-                mod $name;
-            }
+            #[allow(dead_code, clippy::ptr_arg)]
+            mod $name;
         )+
         const TWINS: &[&str] = &[$(stringify!($name)),+];
     };
@@ -67,5 +64,5 @@ fn programs(folder: &str) -> BTreeSet<String> {
 fn every_program_that_must_not_compile_has_a_twin_that_does() {
     let twins: BTreeSet<String> = TWINS.iter().map(ToString::to_string).collect();
     assert_eq!(programs("compile_fail"), twins);
-    assert_eq!(programs("compile_pass"), twins);
+    assert_eq!(programs("rules/compile_pass"), twins);
 }

@@ -10,11 +10,8 @@ use std::path::Path;
 macro_rules! twins {
     ($($name:ident),+ $(,)?) => {
         $(
-            #[allow(dead_code, clippy::module_inception, clippy::ptr_arg)]
-            #[path = "../compile_pass"]
-            mod $name {
-                mod $name;
-            }
+            #[allow(dead_code, clippy::ptr_arg)]
+            mod $name;
         )+
         const TWINS: &[&str] = &[$(stringify!($name)),+];
     };
@@ -58,5 +55,5 @@ fn programs(folder: &str) -> BTreeSet<String> {
 fn every_compile_fail_program_has_a_passing_twin() {
     let twins: BTreeSet<String> = TWINS.iter().map(ToString::to_string).collect();
     assert_eq!(programs("compile_fail"), twins);
-    assert_eq!(programs("compile_pass"), twins);
+    assert_eq!(programs("gitops/compile_pass"), twins);
 }
