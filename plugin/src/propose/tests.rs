@@ -12,12 +12,12 @@ use super::source::{Files, Source, Variables};
 use super::*;
 
 /// A test Git host, and the home directory of a user who can access it.
-struct Bed {
+struct Setup {
     server: Server,
     home: tempfile::TempDir,
 }
 
-impl Bed {
+impl Setup {
     async fn new(kind: Kind) -> Self {
         let server = Server::start(kind, &[("README.md", "Hello.\n")])
             .await
@@ -108,7 +108,7 @@ fn reason(error: &Error) -> String {
 
 /// Prepares `work` for `name`. Returns the changed lines, or the error.
 async fn outcome(
-    bed: &Bed,
+    setup: &Setup,
     files: &[(&str, &str)],
     source: &Source,
     name: &str,
@@ -116,7 +116,7 @@ async fn outcome(
 ) -> Result<Vec<String>, String> {
     static NUMBER: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
     let number = NUMBER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let checkout = bed.checkout(&format!("case-{number}"), files).await;
+    let checkout = setup.checkout(&format!("case-{number}"), files).await;
     let prepared = checkout
         .prepare(std::slice::from_ref(source), &object(name), work)
         .await;
@@ -132,7 +132,7 @@ const APPROVED: [&str; 2] = ["-  approved: false # wait", "+  approved: true # w
 
 #[tokio::test]
 async fn approval_edits_only_an_unambiguous_machine() {
-    let bed = Bed::new(Kind::Gitea).await;
+    let setup = Setup::new(Kind::Gitea).await;
     let (m1, m2) = (machine("m1"), machine("m2"));
     let both = format!("{m1}---\n{m2}");
     let sops = format!("{m1}sops: {{mac: x}}\n");
@@ -180,7 +180,7 @@ async fn approval_edits_only_an_unambiguous_machine() {
             .concat(),
         )
     };
-    let remote = format!("resources: [m.yaml, '{}/base?ref=v1']\n", bed.url());
+    let remote = format!("resources: [m.yaml, '{}/base?ref=v1']\n", setup.url());
     for (files, name, expected) in [
         (
             &[("apps/m.yaml", both.as_str())][..],
@@ -223,7 +223,7 @@ async fn approval_edits_only_an_unambiguous_machine() {
             one("apps/m.yaml"),
         ),
     ] {
-        let told = outcome(&bed, files, &docs(), name, &approved()).await;
+        let told = outcome(&setup, files, &docs(), name, &approved()).await;
         match (told, expected) {
             (Ok(lines), Ok(wanted)) => assert_eq!(lines[..wanted.len()], wanted, "{files:?}"),
             (Err(why), Err(part)) => assert!(why.contains(part), "{part}: {why}"),
@@ -238,7 +238,7 @@ async fn approval_edits_only_an_unambiguous_machine() {
         shared[3],
         shared[4],
     ];
-    let lines = outcome(&bed, &overlay, &docs(), "a-m1", &approved())
+    let lines = outcome(&setup, &overlay, &docs(), "a-m1", &approved())
         .await
         .unwrap();
     assert_eq!(lines[1..3], APPROVED);
@@ -247,7 +247,7 @@ async fn approval_edits_only_an_unambiguous_machine() {
 
 #[tokio::test]
 async fn overlay_from_the_gitops_object_is_applied() {
-    let bed = Bed::new(Kind::Gitea).await;
+    let setup = Setup::new(Kind::Gitea).await;
     let m1 = machine("m1");
     let files = [
         ("apps/a/m.yaml", m1.as_str()),
@@ -262,17 +262,17 @@ async fn overlay_from_the_gitops_object_is_applied() {
     };
     let named = flux(json!({"namePrefix": "x-"}));
     assert!(
-        outcome(&bed, &files, &named, "x-m1", &approved())
+        outcome(&setup, &files, &named, "x-m1", &approved())
             .await
             .is_ok()
     );
     assert!(
-        outcome(&bed, &files, &named, "m1", &approved())
+        outcome(&setup, &files, &named, "m1", &approved())
             .await
             .is_err()
     );
     let component = flux(json!({"components": ["../c"]}));
-    let why = outcome(&bed, &files, &component, "m1", &approved())
+    let why = outcome(&setup, &files, &component, "m1", &approved())
         .await
         .unwrap_err();
     assert!(why.contains("c/kustomization.yaml: BroadPatch"), "{why}");
@@ -280,7 +280,7 @@ async fn overlay_from_the_gitops_object_is_applied() {
     let mut source = flux(json!({}));
     source.variables = Some(Variables::default());
     let why = outcome(
-        &bed,
+        &setup,
         &[("apps/m.yaml", &filled)],
         &source,
         "m1",
@@ -292,7 +292,7 @@ async fn overlay_from_the_gitops_object_is_applied() {
 
 #[tokio::test]
 async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
-    let bed = Bed::new(Kind::Gitea).await;
+    let setup = Setup::new(Kind::Gitea).await;
     let (m1, m2) = (machine("m1"), machine("m2"));
     let docs = || source("apps", Files::default());
     let listed = "resources: # all\n- m1.yaml # the first\n- m2.yaml\n";
@@ -301,7 +301,7 @@ async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
         ("apps/m1.yaml", m1.as_str()),
         ("apps/m2.yaml", &m2),
     ];
-    let lines = outcome(&bed, &files, &docs(), "m1", &Work::Remove)
+    let lines = outcome(&setup, &files, &docs(), "m1", &Work::Remove)
         .await
         .unwrap();
     assert!(
@@ -313,16 +313,16 @@ async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
         ("apps/kustomization.yaml", "resources: [m1.yaml]\n"),
         files[1],
     ];
-    let lines = outcome(&bed, &alone, &docs(), "m1", &Work::Remove)
+    let lines = outcome(&setup, &alone, &docs(), "m1", &Work::Remove)
         .await
         .unwrap();
     assert!(lines.contains(&"+resources: []".to_owned()), "{lines:?}");
-    let why = outcome(&bed, &files[1..2], &docs(), "m1", &Work::Remove)
+    let why = outcome(&setup, &files[1..2], &docs(), "m1", &Work::Remove)
         .await
         .unwrap_err();
     assert_eq!(why, "apps/m1.yaml: LastFile");
     assert_eq!(
-        outcome(&bed, &files, &docs(), "m9", &Work::Remove)
+        outcome(&setup, &files, &docs(), "m9", &Work::Remove)
             .await
             .unwrap(),
         [""; 0]
@@ -331,7 +331,7 @@ async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
     let manifest = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
         "metadata": {"name": "m3", "namespace": "default"}, "spec": {"approved": true}});
     let add = Work::Set(Vec::new(), Some(manifest));
-    let lines = outcome(&bed, &files, &docs(), "m3", &add).await.unwrap();
+    let lines = outcome(&setup, &files, &docs(), "m3", &add).await.unwrap();
     assert!(
         lines.contains(&"+- talosmachine-m3.yaml".to_owned()),
         "{lines:?}"
@@ -340,16 +340,16 @@ async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
 
 #[tokio::test]
 async fn hostile_repository_cannot_run_read_or_fetch_anything() {
-    let bed = Bed::new(Kind::Gitea).await;
-    let marker = bed.home.path().join("ran");
+    let setup = Setup::new(Kind::Gitea).await;
+    let marker = setup.home.path().join("ran");
     let touch = format!("#!/bin/sh\ntouch {}\n", marker.display());
     let attributes = "*.yaml filter=evil\n";
     let m1 = machine("m1");
-    let outside = bed.home.path().join("outside.yaml");
+    let outside = setup.home.path().join("outside.yaml");
     std::fs::write(&outside, &m1).unwrap();
     let link = format!("resources: [{}]\n", outside.display());
     // The user's hooks path points inside each repository.
-    let mut access = bed.access();
+    let mut access = setup.access();
     for (n, (key, value)) in [("core.hooksPath", ".githooks")].iter().enumerate() {
         access
             .env
@@ -374,8 +374,8 @@ async fn hostile_repository_cannot_run_read_or_fetch_anything() {
         .iter()
         .map(|(p, t)| (*p, Some(t.as_bytes())))
         .collect();
-    bed.server.repository(|r| r.commit("hostile", &files));
-    let checkout = Checkout::open(access, &bed.url(), Some("hostile"))
+    setup.server.repository(|r| r.commit("hostile", &files));
+    let checkout = Checkout::open(access, &setup.url(), Some("hostile"))
         .await
         .unwrap();
     let sources = [source("apps", Files::default())];
@@ -384,7 +384,7 @@ async fn hostile_repository_cannot_run_read_or_fetch_anything() {
     assert!(!marker.exists());
     // A symlink that points outside the repository.
     let outside_path = outside.display().to_string();
-    bed.server.repository(|r| {
+    setup.server.repository(|r| {
         r.write(
             "linked",
             "apps/kustomization.yaml",
@@ -392,7 +392,7 @@ async fn hostile_repository_cannot_run_read_or_fetch_anything() {
         );
         r.link("linked", "apps/m.yaml", &outside_path);
     });
-    let linked = Checkout::open(bed.access(), &bed.url(), Some("linked"))
+    let linked = Checkout::open(setup.access(), &setup.url(), Some("linked"))
         .await
         .unwrap();
     let refused = linked.prepare(&sources, &object("m1"), &approved()).await;
@@ -407,21 +407,23 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
         (Kind::GitLab, GitProvider::Gitlab),
         (Kind::Gitea, GitProvider::Gitea),
     ] {
-        let bed = Bed::new(kind).await;
-        bed.server
+        let setup = Setup::new(kind).await;
+        setup
+            .server
             .with(|state| state.token = Some("s3cret".to_owned()));
-        let mut access = bed.access();
+        let mut access = setup.access();
         access.provider = Some(provider);
         access.secret = Ok(Secret {
-            host: bed.server.url(),
+            host: setup.server.url(),
             token: "s3cret".to_owned(),
         });
         let m1 = machine("m1");
-        bed.server
+        setup
+            .server
             .repository(|r| r.write("main", "apps/m.yaml", Some(m1.as_bytes())));
         let (sources, object) = ([source("apps", Files::default())], object("m1"));
         let propose = async |access: &Access, overridden: bool| {
-            let checkout = Checkout::open(access.clone(), &bed.url(), None)
+            let checkout = Checkout::open(access.clone(), &setup.url(), None)
                 .await
                 .unwrap();
             let prepared = checkout
@@ -451,7 +453,7 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
             matches!(&again, Outcome::AlreadyOpen(r) if r.number == 1),
             "{again:?}"
         );
-        bed.server.repository(|r| {
+        setup.server.repository(|r| {
             assert_eq!(r.pulls[0].title, "[override] approve m1");
             assert_eq!(r.changed(&r.pulls[0]), APPROVED);
             r.merge(1).unwrap();
@@ -463,8 +465,8 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
         );
         // Without an API token, the branch is pushed and the user opens the pull request.
         access.secret = Err(String::new());
-        bed.server.with(|state| state.token = None);
-        bed.server.repository(|r| r.pulls.clear());
+        setup.server.with(|state| state.token = None);
+        setup.server.repository(|r| r.pulls.clear());
         for _ in 0..2 {
             let pushed = propose(&access, false).await;
             assert!(

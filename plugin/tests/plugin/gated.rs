@@ -2,7 +2,6 @@
 
 mod adding;
 mod asking;
-mod bed;
 mod breaking;
 mod deleting;
 mod editing;
@@ -10,6 +9,7 @@ mod extensions;
 mod knowing;
 mod publishing;
 mod removing;
+mod setup;
 mod sources;
 mod updating;
 mod upgrading;

@@ -8,9 +8,9 @@ type When = fn(&Asked) -> bool;
 
 const TOKEN: &str = "s3cret";
 
-async fn host(kind: Kind) -> (Bed, Access) {
-    let bed = Bed::new(kind).await;
-    bed.server.with(|state| {
+async fn host(kind: Kind) -> (Setup, Access) {
+    let setup = Setup::new(kind).await;
+    setup.server.with(|state| {
         state.token = Some(TOKEN.to_owned());
         state
             .repository
@@ -22,15 +22,15 @@ async fn host(kind: Kind) -> (Bed, Access) {
         Kind::Gitea => GitProvider::Gitea,
     };
     let secret = Ok(Secret {
-        host: bed.server.url(),
+        host: setup.server.url(),
         token: TOKEN.to_owned(),
     });
     let access = Access {
         provider: Some(provider),
         secret,
-        ..bed.access()
+        ..setup.access()
     };
-    (bed, access)
+    (setup, access)
 }
 
 async fn propose(access: &Access, url: &str, work: Work) -> Result<Outcome, Error> {
@@ -81,14 +81,16 @@ fn redirect(asked: &Asked, to: &str) -> Reply {
 #[tokio::test]
 async fn a_renamed_repository_gets_its_pull_request() {
     for kind in [Kind::GitHub, Kind::GitLab, Kind::Gitea] {
-        let (bed, access) = host(kind).await;
+        let (setup, access) = host(kind).await;
         let moved = |asked: &Asked| {
             let to = asked.path.replace("former", "acme");
             (to != asked.path && asked.headers.contains_key("authorization"))
                 .then(|| redirect(asked, &to))
         };
-        bed.server.with(|state| state.faults.push(Box::new(moved)));
-        let old = bed.url().replace("acme", "former");
+        setup
+            .server
+            .with(|state| state.faults.push(Box::new(moved)));
+        let old = setup.url().replace("acme", "former");
         opens_once(&access, &old, approved()).await;
         // Without a clone, as over SSH, only the API reveals the new name.
         let api = requests(access, &old).await.unwrap().unwrap();
@@ -104,11 +106,11 @@ async fn a_renamed_repository_gets_its_pull_request() {
 #[tokio::test]
 async fn a_host_under_a_path_gets_its_pull_request() {
     for kind in [Kind::GitLab, Kind::Gitea] {
-        let (bed, access) = host(kind).await;
-        bed.server.with(|state| state.prefix = "/tools/git");
+        let (setup, access) = host(kind).await;
+        setup.server.with(|state| state.prefix = "/tools/git");
         opens_once(
             &access,
-            &bed.url().replace("/acme", "/tools/git/acme"),
+            &setup.url().replace("/acme", "/tools/git/acme"),
             approved(),
         )
         .await;
@@ -117,15 +119,15 @@ async fn a_host_under_a_path_gets_its_pull_request() {
 
 #[tokio::test]
 async fn no_redirect_takes_a_token_to_another_host() {
-    let (bed, mut access) = host(Kind::GitHub).await;
+    let (setup, mut access) = host(Kind::GitHub).await;
     let other = Server::start(Kind::GitHub, &[("README.md", "x")])
         .await
         .unwrap();
     // The user trusts both certificates, and their own settings would forward the token.
-    let authorities = [&bed.server, &other].map(|server| {
+    let authorities = [&setup.server, &other].map(|server| {
         std::fs::read_to_string(server.git_config().with_file_name("git-authority.pem")).unwrap()
     });
-    let bundle = bed.home.path().join("ca.pem");
+    let bundle = setup.home.path().join("ca.pem");
     std::fs::write(&bundle, authorities.concat()).unwrap();
     access
         .env
@@ -133,9 +135,9 @@ async fn no_redirect_takes_a_token_to_another_host() {
         .insert("GIT_SSL_CAINFO".to_owned(), bundle.display().to_string());
     let settings = format!(
         "[http \"{}\"]\nfollowRedirects = true\nextraHeader = Private-Token: {TOKEN}\n",
-        bed.url()
+        setup.url()
     );
-    std::fs::write(bed.home.path().join(".gitconfig"), settings).unwrap();
+    std::fs::write(setup.home.path().join(".gitconfig"), settings).unwrap();
     let steps: [(When, _); 5] = [
         (|_| true, other.url()),
         (
@@ -159,9 +161,12 @@ async fn no_redirect_takes_a_token_to_another_host() {
         let moved = move |asked: &Asked| {
             when(asked).then(|| redirect(asked, &format!("{to}{}", asked.path)))
         };
-        bed.server
+        setup
+            .server
             .with(|state| state.faults = vec![Box::new(moved)]);
-        let error = propose(&access, &bed.url(), approved()).await.unwrap_err();
+        let error = propose(&access, &setup.url(), approved())
+            .await
+            .unwrap_err();
         assert!(
             matches!(&error, Error::Failed { what, .. } if what.contains(&cause)),
             "{error:?}"
@@ -172,7 +177,7 @@ async fn no_redirect_takes_a_token_to_another_host() {
 
 #[tokio::test]
 async fn a_failing_host_reports_its_cause_and_a_retry_reuses_the_branch() {
-    let (bed, access) = host(Kind::GitHub).await;
+    let (setup, access) = host(Kind::GitHub).await;
     let exhausted = Reply::message(403, "Forbidden").header("x-ratelimit-remaining", "0");
     let mut messages = Vec::new();
     for (reply, is_transient) in [
@@ -193,8 +198,10 @@ async fn a_failing_host_reports_its_cause_and_a_retry_reuses_the_branch() {
             false,
         ),
     ] {
-        bed.server.fault(is_api, reply);
-        let error = propose(&access, &bed.url(), approved()).await.unwrap_err();
+        setup.server.fault(is_api, reply);
+        let error = propose(&access, &setup.url(), approved())
+            .await
+            .unwrap_err();
         assert_eq!(
             matches!(error, Error::Unavailable { .. }),
             is_transient,
@@ -202,38 +209,42 @@ async fn a_failing_host_reports_its_cause_and_a_retry_reuses_the_branch() {
         );
         assert!(!error.is_permanent() && !error.to_string().contains(TOKEN));
         assert_eq!(
-            bed.server.repository(|r| r.branches()),
+            setup.server.repository(|r| r.branches()),
             ["ichor/approve-m1"]
         );
-        messages
-            .push(format!("{error}\n{}", error.next()).replace(&bed.server.url(), "https://HOST"));
-        bed.server.with(|state| state.faults.clear());
+        messages.push(
+            format!("{error}\n{}", error.next()).replace(&setup.server.url(), "https://HOST"),
+        );
+        setup.server.with(|state| state.faults.clear());
     }
     for status in [429, 502] {
-        bed.server.fault(|_| true, Reply::message(status, "no"));
-        let error = propose(&access, &bed.url(), approved()).await.unwrap_err();
+        setup.server.fault(|_| true, Reply::message(status, "no"));
+        let error = propose(&access, &setup.url(), approved())
+            .await
+            .unwrap_err();
         assert!(
             matches!(&error, Error::Unavailable { what, .. } if what.contains(&format!(" {status}"))),
             "{error:?}"
         );
-        bed.server.with(|state| state.faults.clear());
+        setup.server.with(|state| state.faults.clear());
     }
-    opens_once(&access, &bed.url(), approved()).await;
+    opens_once(&access, &setup.url(), approved()).await;
     insta::assert_snapshot!(messages.join("\n\n"));
 }
 
 #[tokio::test]
 async fn a_pull_request_is_found_after_a_lost_response() {
-    let (bed, access) = host(Kind::GitLab).await;
-    bed.server.with(|state| state.loses_responses = true);
-    opens_once(&access, &bed.url(), approved()).await;
+    let (setup, access) = host(Kind::GitLab).await;
+    setup.server.with(|state| state.loses_responses = true);
+    opens_once(&access, &setup.url(), approved()).await;
 }
 
 #[tokio::test]
 async fn a_deletion_beside_a_chart_finds_its_open_pull_request() {
-    let (bed, access) = host(Kind::Gitea).await;
+    let (setup, access) = host(Kind::Gitea).await;
     let root = b"resources: [m.yaml]\nhelmCharts: [{name: x}]\n";
-    bed.server
+    setup
+        .server
         .repository(|r| r.write("main", "apps/kustomization.yaml", Some(root)));
-    opens_once(&access, &bed.url(), Work::Remove).await;
+    opens_once(&access, &setup.url(), Work::Remove).await;
 }

@@ -13,20 +13,20 @@ struct Case {
     checkout: Checkout,
     files: BTreeMap<String, String>,
     sources: Vec<Source>,
-    bed: Bed,
+    setup: Setup,
 }
 
 impl Case {
     async fn new(files: &[(&str, &str)]) -> Self {
-        let bed = Bed::new(Kind::Gitea).await;
+        let setup = Setup::new(Kind::Gitea).await;
         Self {
-            checkout: bed.checkout("main", files).await,
+            checkout: setup.checkout("main", files).await,
             files: files
                 .iter()
                 .map(|(path, text)| ((*path).to_owned(), (*text).to_owned()))
                 .collect(),
             sources: vec![source("./apps/", Files::default())],
-            bed,
+            setup,
         }
     }
 
@@ -147,7 +147,7 @@ async fn a_multi_source_application_uses_the_declared_repository() {
         ("chart/Chart.yaml", "name: c\n"),
     ])
     .await;
-    let url = case.bed.url();
+    let url = case.setup.url();
     let other = url.replace("infra", "other");
     for (last, part) in [
         (json!({"repoURL": other, "chart": "machines"}), "machines"),
@@ -314,7 +314,7 @@ async fn an_object_is_not_called_absent_while_anything_is_unrendered() {
     );
     case.cannot_tell("m1", "apps/shared").await;
     case.flux(json!({}), json!({}), &[]);
-    case.bed
+    case.setup
         .server
         .repository(|r| r.link("main", MANIFEST, "../base/m.yaml"));
     case.checkout.switch("main", "HEAD").await.unwrap();

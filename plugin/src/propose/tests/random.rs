@@ -198,7 +198,7 @@ fn deployed(root: &Path, source: &Source) -> BTreeMap<String, Value> {
     named.collect()
 }
 
-async fn one(bed: &Bed, seed: u64) -> bool {
+async fn one(setup: &Setup, seed: u64) -> bool {
     let mut random = StdRng::seed_from_u64(seed);
     let Repository {
         files,
@@ -233,7 +233,7 @@ async fn one(bed: &Bed, seed: u64) -> bool {
         .iter()
         .map(|(path, text)| (path.as_str(), text.as_str()))
         .collect();
-    let checkout = bed.checkout(&format!("random-{seed}"), &files).await;
+    let checkout = setup.checkout(&format!("random-{seed}"), &files).await;
     let prepared = match checkout
         .prepare(std::slice::from_ref(&source), &object(name), &work)
         .await
@@ -294,10 +294,10 @@ async fn one(bed: &Bed, seed: u64) -> bool {
 
 async fn many(seeds: std::ops::Range<u64>) {
     let count = seeds.end - seeds.start;
-    let bed = Bed::new(Kind::Gitea).await;
+    let setup = Setup::new(Kind::Gitea).await;
     let mut proposed = 0;
     for seed in seeds {
-        proposed += u64::from(one(&bed, seed).await);
+        proposed += u64::from(one(&setup, seed).await);
     }
     println!(
         "proof: {count} random repositories, {proposed} proposals, each of one field: 0 failed"

@@ -2,44 +2,44 @@
 
 use serde_json::json;
 
-use super::bed::{Bed, json_of, machine};
+use super::setup::{Setup, json_of, machine};
 use crate::support::status;
 
 const ADD: &str = "add m3 --address 192.0.2.3 --role worker";
 const CREATED: &str = "api POST /talosmachines";
 
-fn managed(bed: Bed) -> Bed {
-    let bed = bed.argocd();
+fn managed(setup: Setup) -> Setup {
+    let setup = setup.argocd();
     let id = "infra:ichor.maesh.dev/TalosCluster:default/demo";
-    bed.cluster(|c| c["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": id}));
-    bed.stand(|asked| {
+    setup.cluster(|c| c["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": id}));
+    setup.stand(|asked| {
         let is_creation = asked.method == "POST" && asked.body["kind"] == "TalosMachine";
         is_creation.then(|| (201, asked.body.clone()))
     });
-    bed
+    setup
 }
 
-fn created(bed: &Bed) -> bool {
-    bed.steps().iter().any(|step| step == CREATED)
+fn created(setup: &Setup) -> bool {
+    setup.steps().iter().any(|step| step == CREATED)
 }
 
 #[test]
 fn add_opens_one_pull_request_and_continues_after_the_sync() {
-    let bed = managed(Bed::new().declares());
-    let ran = bed.ichor(&format!("{ADD} --of demo --dry-run=server"));
+    let setup = managed(Setup::new().declares());
+    let ran = setup.ichor(&format!("{ADD} --of demo --dry-run=server"));
     assert!(
-        ran.out.contains("+  address: \"192.0.2.3\"") && bed.requests() == 0,
+        ran.out.contains("+  address: \"192.0.2.3\"") && setup.requests() == 0,
         "{ran:?}"
     );
     // The second run corrects a mistyped address.
-    bed.ichor("add m3 --address 192.0.2.33 --role worker --of demo");
-    let ran = bed.ichor(&format!("{ADD} --of demo -o json"));
+    setup.ichor("add m3 --address 192.0.2.33 --role worker --of demo");
+    let ran = setup.ichor(&format!("{ADD} --of demo -o json"));
     assert_eq!(json_of(&ran)["git"], "proposed", "{ran:?}");
     assert!(
-        ran.err.contains("kubectl ichor approve m3") && !created(&bed),
+        ran.err.contains("kubectl ichor approve m3") && !created(&setup),
         "{ran:?}"
     );
-    let (diff, title) = bed.request();
+    let (diff, title) = setup.request();
     assert_eq!(title, "add TalosMachine default/m3");
     assert!(
         diff.contains(&"+  address: \"192.0.2.3\"".to_owned()),
@@ -53,36 +53,36 @@ fn add_opens_one_pull_request_and_continues_after_the_sync() {
     let mut synced = machine("m3");
     synced["spec"]["address"] = json!("192.0.2.3");
     let mut lists = 0;
-    bed.stand(move |asked| {
+    setup.stand(move |asked| {
         lists += usize::from(asked.uri.contains("/talosmachines?"));
         let list = json!({"metadata": {}, "items": [synced]});
         (lists > 1 && asked.uri.contains("/talosmachines?")).then_some((200, list))
     });
-    let ran = bed.ichor(&format!("{ADD} --of demo -w --no-approve"));
+    let ran = setup.ichor(&format!("{ADD} --of demo -w --no-approve"));
     assert!(
         ran.code == 0 && ran.err.contains("To approve the machine"),
         "{ran:?}"
     );
-    assert_eq!(bed.requests(), 1);
+    assert_eq!(setup.requests(), 1);
 }
 
 #[test]
 fn add_does_not_change_a_machine_that_git_already_has() {
-    let bed = managed(Bed::new().declares());
-    bed.with(|world| world.machines.remove("m2"));
-    let ran = bed.ichor("add m2 --address 192.0.2.99 --role worker --of demo");
-    assert_eq!((ran.code, bed.requests()), (3, 0), "{ran:?}");
-    let ran = bed.ichor("add m2 --address 192.0.2.2 --role worker --of demo --label a=b");
-    assert_eq!((ran.code, bed.requests()), (3, 0), "{ran:?}");
-    let ran = bed.ichor("add m2 --address 192.0.2.2 --role worker --of demo");
-    assert_eq!((ran.code, bed.requests()), (0, 0), "{ran:?}");
+    let setup = managed(Setup::new().declares());
+    setup.with(|world| world.machines.remove("m2"));
+    let ran = setup.ichor("add m2 --address 192.0.2.99 --role worker --of demo");
+    assert_eq!((ran.code, setup.requests()), (3, 0), "{ran:?}");
+    let ran = setup.ichor("add m2 --address 192.0.2.2 --role worker --of demo --label a=b");
+    assert_eq!((ran.code, setup.requests()), (3, 0), "{ran:?}");
+    let ran = setup.ichor("add m2 --address 192.0.2.2 --role worker --of demo");
+    assert_eq!((ran.code, setup.requests()), (0, 0), "{ran:?}");
 }
 
 #[test]
 fn add_with_other_labels_names_the_earlier_pull_request() {
-    let bed = managed(Bed::new().declares());
-    bed.ichor(&format!("{ADD} --of demo"));
-    let ran = bed.ichor(&format!("{ADD} --of demo --label gpu=true"));
+    let setup = managed(Setup::new().declares());
+    setup.ichor(&format!("{ADD} --of demo"));
+    let ran = setup.ichor(&format!("{ADD} --of demo --label gpu=true"));
     assert!(
         ran.err.contains("Warning: the open pull request"),
         "{ran:?}"
@@ -91,48 +91,48 @@ fn add_with_other_labels_names_the_earlier_pull_request() {
 
 #[test]
 fn add_prints_the_manifest_if_no_pull_request_is_possible() {
-    let bed = managed(Bed::new());
-    let ran = bed.ichor(&format!("{ADD} --of demo"));
+    let setup = managed(Setup::new());
+    let ran = setup.ichor(&format!("{ADD} --of demo"));
     assert!(
         ran.code == 3 && ran.out.contains("kind: TalosMachine"),
         "{ran:?}"
     );
-    assert!(!created(&bed));
+    assert!(!created(&setup));
 }
 
 #[test]
 fn a_user_who_cannot_read_the_gitops_settings_does_not_bypass_git() {
     for is_marked in [true, false] {
-        let bed = managed(Bed::new());
+        let setup = managed(Setup::new());
         if !is_marked {
-            bed.cluster(|cluster| cluster["metadata"]["annotations"] = json!({}));
+            setup.cluster(|cluster| cluster["metadata"]["annotations"] = json!({}));
         }
-        bed.with(|world| world.may = false);
-        bed.stand(|asked| {
+        setup.with(|world| world.may = false);
+        setup.stand(|asked| {
             if asked.uri.contains("argocd-cm") || asked.method == "PATCH" {
                 return Some((403, status(403, "Forbidden", "forbidden")));
             }
             let is_creation = asked.method == "POST" && asked.body["kind"] == "TalosMachine";
             is_creation.then(|| (201, asked.body.clone()))
         });
-        let ran = bed.ichor(&format!("{ADD} --of demo --no-approve"));
+        let ran = setup.ichor(&format!("{ADD} --of demo --no-approve"));
         let expected = if is_marked { (3, false) } else { (0, true) };
-        assert_eq!((ran.code, created(&bed)), expected, "{ran:?}");
+        assert_eq!((ran.code, created(&setup)), expected, "{ran:?}");
         assert!(ran.err.contains("you lack permission"), "{ran:?}");
     }
 }
 
 #[test]
 fn add_with_override_needs_the_verb_and_writes_before_it_proposes() {
-    let bed = managed(Bed::new().declares());
+    let setup = managed(Setup::new().declares());
     let words = format!("{ADD} --of demo --override --no-approve");
-    bed.with(|world| world.may = false);
-    assert_eq!(bed.ichor(&words).code, 3);
-    assert!(!created(&bed) && !bed.asked_git());
-    bed.with(|world| world.may = true);
-    assert_eq!(bed.ichor(&words).code, 0);
-    let steps = bed.steps();
+    setup.with(|world| world.may = false);
+    assert_eq!(setup.ichor(&words).code, 3);
+    assert!(!created(&setup) && !setup.asked_git());
+    setup.with(|world| world.may = true);
+    assert_eq!(setup.ichor(&words).code, 0);
+    let steps = setup.steps();
     let mut before_git = steps.iter().take_while(|step| !step.starts_with("git "));
     assert!(before_git.any(|step| step == CREATED), "{steps:?}");
-    assert_eq!(bed.request().1, "[override] add TalosMachine default/m3");
+    assert_eq!(setup.request().1, "[override] add TalosMachine default/m3");
 }

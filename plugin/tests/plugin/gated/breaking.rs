@@ -7,11 +7,12 @@ use kubectl_ichor::kubeconfig;
 use kubectl_ichor::session::Session;
 use serde_json::{Value, json};
 
-use super::bed::{Bed, CONFLICT, FILE, MACHINES, PAUSE, json_of};
+use super::setup::{CONFLICT, FILE, MACHINES, PAUSE, Setup, json_of};
 use crate::support::status;
 
-fn patches_sent(bed: &Bed) -> usize {
-    bed.api
+fn patches_sent(setup: &Setup) -> usize {
+    setup
+        .api
         .asked()
         .iter()
         .filter(|a| a.method == "PATCH")
@@ -20,11 +21,11 @@ fn patches_sent(bed: &Bed) -> usize {
 
 #[test]
 fn denied_override_writes_nothing_and_suggests_a_grant() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.may = false);
-    let ran = bed.ichor("approve m1 --override");
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.may = false);
+    let ran = setup.ichor("approve m1 --override");
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(patches_sent(&bed) == 0 && !bed.asked_git());
+    assert!(patches_sent(&setup) == 0 && !setup.asked_git());
     for said in [
         "talosmachines",
         "m1",
@@ -43,17 +44,17 @@ fn failed_access_review_does_not_allow_an_override() {
             json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "metadata": {}, "spec": {}, "status": {"allowed": false, "evaluationError": "the authorizer is away"}}),
         ),
     ] {
-        let bed = Bed::new().declares().argocd();
-        bed.stand(move |asked| {
+        let setup = Setup::new().declares().argocd();
+        setup.stand(move |asked| {
             asked
                 .uri
                 .contains("/selfsubjectaccessreviews")
                 .then(|| answer.clone())
         });
-        let ran = bed.ichor("approve m1 --override");
+        let ran = setup.ichor("approve m1 --override");
         assert_eq!(ran.code, 1, "{ran:?}");
         assert!(ran.err.contains("away"), "{}", ran.err);
-        assert!(patches_sent(&bed) == 0 && !bed.asked_git());
+        assert!(patches_sent(&setup) == 0 && !setup.asked_git());
     }
 }
 
@@ -83,14 +84,14 @@ fn failed_write_is_not_retried_or_proposed() {
             "--clusterrole=ichor-editor --user=alice -n default",
         ),
     ] {
-        let bed = Bed::new().declares().argocd();
-        bed.patches_answer(code, reason, message);
-        bed.with(|world| world.lacks = "patch");
-        let ran = bed.ichor("approve m1 --override");
+        let setup = Setup::new().declares().argocd();
+        setup.patches_answer(code, reason, message);
+        setup.with(|world| world.lacks = "patch");
+        let ran = setup.ichor("approve m1 --override");
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(patches_sent(&bed), 1);
-        assert!(!bed.asked_git() && bed.patches().is_empty());
+        assert_eq!(patches_sent(&setup), 1);
+        assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
 
@@ -113,22 +114,22 @@ fn is_replaced(object: &mut Value) {
 #[test]
 fn write_is_retried_after_a_status_only_conflict() {
     for command in ["approve m1", "approve m1 --override"] {
-        let bed = Bed::new();
-        bed.with(|world| world.meanwhile = vec![status_changes; 4]);
-        let ran = bed.ichor(command);
+        let setup = Setup::new();
+        setup.with(|world| world.meanwhile = vec![status_changes; 4]);
+        let ran = setup.ichor(command);
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(patches_sent(&bed), 5, "{}", ran.err);
-        bed.with(|world| assert_eq!(world.machines["m1"]["spec"]["approved"], json!(true)));
+        assert_eq!(patches_sent(&setup), 5, "{}", ran.err);
+        setup.with(|world| assert_eq!(world.machines["m1"]["spec"]["approved"], json!(true)));
     }
     // The pull request is opened once, after the write succeeds.
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.meanwhile = vec![status_changes]);
-    let ran = bed.ichor("approve m1 --override");
-    assert_eq!((ran.code, bed.requests()), (0, 1), "{ran:?}");
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.meanwhile = vec![status_changes]);
+    let ran = setup.ichor("approve m1 --override");
+    assert_eq!((ran.code, setup.requests()), (0, 1), "{ran:?}");
     // Persistent conflicts end in an error.
-    bed.with(|world| world.meanwhile = vec![status_changes; 5]);
-    let ran = bed.ichor("approve m2 --override");
-    assert_eq!((ran.code, bed.requests()), (1, 1), "{ran:?}");
+    setup.with(|world| world.meanwhile = vec![status_changes; 5]);
+    let ran = setup.ichor("approve m2 --override");
+    assert_eq!((ran.code, setup.requests()), (1, 1), "{ran:?}");
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
 }
 
@@ -136,29 +137,29 @@ fn write_is_retried_after_a_status_only_conflict() {
 fn write_is_aborted_if_the_spec_or_uid_changed() {
     for change in [spec_changes, is_replaced] {
         for command in ["approve m1", "approve m1 --override"] {
-            let bed = Bed::new();
-            bed.with(|world| world.meanwhile = vec![change]);
-            let ran = bed.ichor(command);
-            assert_eq!((ran.code, patches_sent(&bed)), (1, 1), "{ran:?}");
+            let setup = Setup::new();
+            setup.with(|world| world.meanwhile = vec![change]);
+            let ran = setup.ichor(command);
+            assert_eq!((ran.code, patches_sent(&setup)), (1, 1), "{ran:?}");
             assert!(ran.err.contains(CONFLICT), "{}", ran.err);
-            bed.with(|world| assert_ne!(world.machines["m1"]["spec"]["approved"], json!(true)));
+            setup.with(|world| assert_ne!(world.machines["m1"]["spec"]["approved"], json!(true)));
         }
     }
 }
 
 #[test]
 fn grant_is_suggested_only_when_the_override_permission_is_missing() {
-    let bed = Bed::new();
-    bed.patches_refused(403, "tracked", "m1 is managed by Argo CD");
-    let ran = bed.ichor("approve m1");
+    let setup = Setup::new();
+    setup.patches_refused(403, "tracked", "m1 is managed by Argo CD");
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("m1 is managed by Argo CD"), "{}", ran.err);
     assert!(
         ran.err
             .contains("--clusterrole=ichor-override-role --user=alice -n default")
     );
-    bed.patches_refused(503, "cannot-tell", "cannot tell who manages m1");
-    let ran = bed.ichor("approve m1");
+    setup.patches_refused(503, "cannot-tell", "cannot tell who manages m1");
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(
         ran.err.contains("kubectl logs deployment/ichor-agent"),
@@ -167,25 +168,25 @@ fn grant_is_suggested_only_when_the_override_permission_is_missing() {
     );
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
     // A denial by another rule does not suggest a grant either.
-    bed.patches_refused(403, "single-control-plane", "a second control plane");
-    let ran = bed.ichor("approve m1");
+    setup.patches_refused(403, "single-control-plane", "a second control plane");
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
 }
 
 #[test]
 fn failed_pull_request_after_an_override_saves_a_patch_and_succeeds() {
-    let bed = Bed::new().declares().argocd();
-    bed.git_writes_answer(403, "no write access");
-    let ran = bed.ichor("approve m1 --override -o json");
+    let setup = Setup::new().declares().argocd();
+    setup.git_writes_answer(403, "no write access");
+    let ran = setup.ichor("approve m1 --override -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(bed.approved("m1"));
-    assert_eq!(bed.requests(), 0);
+    assert!(setup.approved("m1"));
+    assert_eq!(setup.requests(), 0);
     let record: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(record["action"], "approve-override");
     assert_eq!(record["pullRequest"], Value::Null);
     let notice = record["notice"].as_str().unwrap();
-    let left = bed.patches();
+    let left = setup.patches();
     assert_eq!(left.len(), 1);
     assert_eq!(record["git"], "failed");
     assert_eq!(record["savedChange"], json!(left[0]));
@@ -193,28 +194,28 @@ fn failed_pull_request_after_an_override_saves_a_patch_and_succeeds() {
         assert!(notice.contains(said), "{notice}");
     }
     // A rerun after the Git host recovers does not repeat the write.
-    bed.git_takes_writes();
-    assert_eq!(bed.ichor("approve m1 --override").code, 0);
-    assert_eq!(patches_sent(&bed), 1);
-    assert_eq!(bed.requests(), 1);
+    setup.git_takes_writes();
+    assert_eq!(setup.ichor("approve m1 --override").code, 0);
+    assert_eq!(patches_sent(&setup), 1);
+    assert_eq!(setup.requests(), 1);
 }
 
 #[test]
 fn failed_pull_request_without_an_override_prints_the_patch_and_fails() {
-    let bed = Bed::new().declares().argocd();
-    bed.git_writes_answer(403, "no write access");
-    let ran = bed.ichor("approve m1");
+    let setup = Setup::new().declares().argocd();
+    setup.git_writes_answer(403, "no write access");
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert_eq!(bed.requests(), 0);
+    assert_eq!(setup.requests(), 0);
     let applies = "+  approved: true # m1: wait for the rack";
     assert!(ran.out.contains(applies), "{}", ran.out);
-    assert!(patches_sent(&bed) == 0 && !bed.approved("m1"));
+    assert!(patches_sent(&setup) == 0 && !setup.approved("m1"));
 }
 
 #[test]
 fn unknown_user_identity_does_not_block_an_override() {
-    let bed = Bed::new().declares().argocd();
-    bed.stand(|asked| {
+    let setup = Setup::new().declares().argocd();
+    setup.stand(|asked| {
         asked.uri.contains("/selfsubjectreviews").then(|| {
             (
                 404,
@@ -226,16 +227,16 @@ fn unknown_user_identity_does_not_block_an_override() {
             )
         })
     });
-    let ran = bed.ichor("approve m1 --override -o json");
+    let ran = setup.ichor("approve m1 --override -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
     let record: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(record["actor"], "unknown");
-    assert!(bed.approved("m1"));
+    assert!(setup.approved("m1"));
 }
 
 /// Runs `approve m1 m2 --override` and interrupts it when `interrupt` completes.
-fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
-    let (env, mut out, mut err) = (bed.env(), Vec::new(), Vec::new());
+fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String) {
+    let (env, mut out, mut err) = (setup.env(), Vec::new(), Vec::new());
     let flags = kubectl_ichor::cli::ConnectionFlags::default();
     let args = GatedArgs {
         write: GatedWriteArgs {
@@ -272,10 +273,10 @@ fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
 
 #[test]
 fn ctrl_c_before_the_pull_request_reports_partial_progress() {
-    let bed = Bed::new().declares().argocd();
+    let setup = Setup::new().declares().argocd();
     let (tell, told) = tokio::sync::oneshot::channel();
     let mut tell = Some(tell);
-    bed.git.with(|state| {
+    setup.git.with(|state| {
         state.faults.push(Box::new(move |_| {
             if let Some(tell) = tell.take() {
                 let _ = tell.send(());
@@ -283,11 +284,11 @@ fn ctrl_c_before_the_pull_request_reports_partial_progress() {
             None
         }));
     });
-    let (code, err) = broken_off(&bed, async {
+    let (code, err) = broken_off(&setup, async {
         let _ = told.await;
     });
     assert_eq!(code, 130, "{err}");
-    assert!(bed.approved("m1") && !bed.approved("m2"));
+    assert!(setup.approved("m1") && !setup.approved("m2"));
     for said in [
         "TalosMachine m1",
         PAUSE,
@@ -300,20 +301,20 @@ fn ctrl_c_before_the_pull_request_reports_partial_progress() {
 
 #[test]
 fn ctrl_c_during_the_write_reports_an_unknown_result() {
-    let bed = Bed::new().declares().argocd();
-    let (code, err) = broken_off(&bed, async {});
+    let setup = Setup::new().declares().argocd();
+    let (code, err) = broken_off(&setup, async {});
     assert_eq!(code, 130, "{err}");
     assert!(err.contains("kubectl get tm m1 -o yaml"), "{err}");
-    assert!(bed.patches().is_empty());
-    assert!(!bed.asked_git());
+    assert!(setup.patches().is_empty());
+    assert!(!setup.asked_git());
 }
 
 #[test]
 fn an_override_after_a_merge_that_did_not_sync_forecasts_no_revert() {
-    let bed = Bed::new().declares().flux();
-    bed.commit(FILE, &MACHINES.replace("approved: false", "approved: true"));
-    let ran = bed.ichor("approve m1 --override -o json");
-    assert!(ran.code == 0 && bed.approved("m1"), "{ran:?}");
+    let setup = Setup::new().declares().flux();
+    setup.commit(FILE, &MACHINES.replace("approved: false", "approved: true"));
+    let ran = setup.ichor("approve m1 --override -o json");
+    assert!(ran.code == 0 && setup.approved("m1"), "{ran:?}");
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert_eq!(json_of(&ran)["revert"], Value::Null);
     assert!(!ran.out.contains("suspend"), "{ran:?}");

@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::bed::{Bed, PATCHES, PATCHES_FILE, PAUSE, assert_reverts, json_of};
+use super::setup::{PATCHES, PATCHES_FILE, PAUSE, Setup, assert_reverts, json_of};
 use crate::support::status;
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const DELETE: &str = "api DELETE /talosconfigpatches/p1";
 const KUSTOMIZATION: &str = "clusters/demo/kustomization.yaml";
 
-fn there(bed: &Bed) -> bool {
-    bed.with(|world| world.patches.contains_key("p1"))
+fn there(setup: &Setup) -> bool {
+    setup.with(|world| world.patches.contains_key("p1"))
 }
 
 /// The contents of the file in Git after `p1` is removed.
@@ -19,17 +19,17 @@ fn without_p1() -> String {
     format!("# The patches of demo.\n{second}")
 }
 
-fn file(bed: &Bed, path: &str) -> Option<String> {
-    bed.git.repository(|r| {
+fn file(setup: &Setup, path: &str) -> Option<String> {
+    setup.git.repository(|r| {
         let branch = r.open_pulls()[0].branch.clone();
         r.file(&branch, path)
     })
 }
 
 /// Puts each patch in its own file in Git, with `resources` as the kustomization.
-fn by_kustomization(bed: &Bed, resources: &str) {
+fn by_kustomization(setup: &Setup, resources: &str) {
     let documents: Vec<&str> = PATCHES.split("---\n").collect();
-    bed.git.repository(|r| {
+    setup.git.repository(|r| {
         r.write("main", PATCHES_FILE, None);
         r.write(
             "main",
@@ -47,38 +47,44 @@ fn by_kustomization(bed: &Bed, resources: &str) {
 
 #[test]
 fn deleting_a_tracked_patch_only_opens_a_pull_request() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let ran = bed.ichor("delete-patch p1 -o json");
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let ran = setup.ichor("delete-patch p1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(there(&bed) && bed.steps().iter().all(|step| step.starts_with("git ")));
-        assert_eq!(file(&bed, PATCHES_FILE).unwrap(), without_p1());
-        let (_, title) = bed.request();
+        assert!(there(&setup) && setup.steps().iter().all(|step| step.starts_with("git ")));
+        assert_eq!(file(&setup, PATCHES_FILE).unwrap(), without_p1());
+        let (_, title) = setup.request();
         assert_eq!(title, "delete TalosConfigPatch default/p1");
         let record: Value = serde_json::from_str(&ran.out).unwrap();
         assert_eq!(record["action"], "delete");
         assert_eq!(record["pullRequest"]["branch"], "ichor/delete-p1");
-        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        let body = setup.git.repository(|r| r.pulls[0].body.clone());
         assert!(body.contains("workers"), "{body}");
-        assert_eq!(bed.ichor("delete-patch p1").code, 0);
-        assert_eq!(bed.requests(), 1);
+        assert_eq!(setup.ichor("delete-patch p1").code, 0);
+        assert_eq!(setup.requests(), 1);
     }
 }
 
 #[test]
 fn override_checks_access_then_deletes_then_proposes() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let ran = bed.ichor("override delete-patch p1 -o json");
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let ran = setup.ichor("override delete-patch p1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        let steps = bed.steps();
+        let steps = setup.steps();
         assert_eq!(steps[..2], [REVIEW, DELETE]);
         assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
-        let asked = bed.api.asked();
+        let asked = setup.api.asked();
         let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
         assert_eq!(sent.body["preconditions"]["uid"], "uid-p1");
-        assert!(!there(&bed));
-        assert_eq!(file(&bed, PATCHES_FILE).unwrap(), without_p1());
+        assert!(!there(&setup));
+        assert_eq!(file(&setup, PATCHES_FILE).unwrap(), without_p1());
         assert_eq!(
-            bed.request().1,
+            setup.request().1,
             "[override] delete TalosConfigPatch default/p1"
         );
         let record: Value = serde_json::from_str(&ran.out).unwrap();
@@ -93,12 +99,12 @@ fn untracked_patch_is_deleted_and_override_is_ignored() {
         "delete-patch p1 p2 -o name",
         "override delete-patch p1 p2 -o name",
     ] {
-        let bed = Bed::new().declares();
-        bed.with(|world| world.may = false);
-        let ran = bed.ichor(words);
+        let setup = Setup::new().declares();
+        setup.with(|world| world.may = false);
+        let ran = setup.ichor(words);
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(bed.steps(), [DELETE, "api DELETE /talosconfigpatches/p2"]);
-        assert!(!bed.asked_git());
+        assert_eq!(setup.steps(), [DELETE, "api DELETE /talosconfigpatches/p2"]);
+        assert!(!setup.asked_git());
         let object = "talosconfigpatch.ichor.maesh.dev";
         assert_eq!(ran.out, format!("{object}/p1\n{object}/p2\n"));
     }
@@ -106,15 +112,15 @@ fn untracked_patch_is_deleted_and_override_is_ignored() {
 
 #[test]
 fn deleting_the_only_document_removes_the_file_and_its_kustomization_entry() {
-    let bed = Bed::new().declares().argocd();
+    let setup = Setup::new().declares().argocd();
     let before = "# kustomization of demo\nresources: # all of them\n  - machines.yaml   # by hand\n  - p1.yaml # the first\n  - \"p2.yaml\"\n";
-    by_kustomization(&bed, before);
-    let ran = bed.ichor("delete-patch p1");
+    by_kustomization(&setup, before);
+    let ran = setup.ichor("delete-patch p1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(file(&bed, "clusters/demo/p1.yaml"), None);
-    assert!(file(&bed, "clusters/demo/p2.yaml").is_some());
+    assert_eq!(file(&setup, "clusters/demo/p1.yaml"), None);
+    assert!(file(&setup, "clusters/demo/p2.yaml").is_some());
     assert_eq!(
-        file(&bed, KUSTOMIZATION).unwrap(),
+        file(&setup, KUSTOMIZATION).unwrap(),
         before.replace("  - p1.yaml # the first\n", "")
     );
 }
@@ -132,80 +138,83 @@ fn deletion_that_cannot_be_made_in_git_fails_and_prints_the_change() {
         // kustomize rejects the unknown field.
         ("resources: &all [p1.yaml, machines.yaml]\nx: *all\n", 1),
     ] {
-        let bed = Bed::new().declares().argocd();
-        by_kustomization(&bed, resources);
+        let setup = Setup::new().declares().argocd();
+        by_kustomization(&setup, resources);
         let over = PATCHES.split("---\n").next().unwrap();
-        bed.git
+        setup
+            .git
             .repository(|r| r.write("main", "clusters/demo/over.yaml", Some(over.as_bytes())));
-        let ran = bed.ichor("delete-patch p1");
+        let ran = setup.ichor("delete-patch p1");
         assert_eq!(ran.code, 1, "{resources}: {ran:?}");
-        assert!(there(&bed) && bed.requests() == 0, "{resources}");
+        assert!(there(&setup) && setup.requests() == 0, "{resources}");
 
         assert!(!ran.out.is_empty(), "the patch is printed: {ran:?}");
         // An override deletes the object and saves the change to a file.
-        let ran = bed.ichor("delete-patch p1 --override");
+        let ran = setup.ichor("delete-patch p1 --override");
         assert_eq!(ran.code, code, "{resources}: {ran:?}");
-        assert!(!there(&bed) && bed.requests() == 0);
-        assert_eq!(bed.patches().len(), 1);
-        assert!(bed.patches()[0].ends_with("ichor-delete-patch-default-p1.txt"));
+        assert!(!there(&setup) && setup.requests() == 0);
+        assert_eq!(setup.patches().len(), 1);
+        assert!(setup.patches()[0].ends_with("ichor-delete-patch-default-p1.txt"));
         assert!(ran.err.contains(PAUSE), "{}", ran.err);
     }
 }
 
 #[test]
 fn patch_already_removed_from_git_is_not_proposed_or_recreated() {
-    let bed = Bed::new().declares().argocd();
-    bed.git
+    let setup = Setup::new().declares().argocd();
+    setup
+        .git
         .repository(|r| r.write("main", PATCHES_FILE, Some(without_p1().as_bytes())));
-    let ran = bed.ichor("delete-patch p1 -o json");
+    let ran = setup.ichor("delete-patch p1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert!(
         ran.out.contains("spec.syncPolicy.automated.prune"),
         "{ran:?}"
     );
-    let ran = bed.ichor("delete-patch p1 --override -o json");
+    let ran = setup.ichor("delete-patch p1 --override -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(!there(&bed) && bed.requests() == 0);
+    assert!(!there(&setup) && setup.requests() == 0);
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert_eq!(json_of(&ran)["revert"], Value::Null);
-    assert!(bed.patches().is_empty());
+    assert!(setup.patches().is_empty());
 }
 
 #[test]
 fn absence_from_the_declared_path_does_not_prove_absence_from_git() {
     // The Application is unreadable, and `spec.gitops.path` is a different directory.
-    let bed = Bed::new().declares().argocd();
-    bed.cluster(|cluster| cluster["spec"]["gitops"]["path"] = json!("elsewhere"));
+    let setup = Setup::new().declares().argocd();
+    setup.cluster(|cluster| cluster["spec"]["gitops"]["path"] = json!("elsewhere"));
     let other = PATCHES.split("---\n").nth(1).unwrap().as_bytes();
-    bed.git
+    setup
+        .git
         .repository(|r| r.write("main", "elsewhere/p2.yaml", Some(other)));
-    bed.stand(|asked| {
+    setup.stand(|asked| {
         let hidden = asked.uri.contains("/applications/infra");
         hidden.then(|| (403, status(403, "Forbidden", "applications is forbidden")))
     });
-    let ran = bed.ichor("delete-patch p1");
+    let ran = setup.ichor("delete-patch p1");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(there(&bed) && bed.requests() == 0);
-    assert_eq!(bed.patches().len(), 1);
+    assert!(there(&setup) && setup.requests() == 0);
+    assert_eq!(setup.patches().len(), 1);
 }
 
 #[test]
 fn prune_warning_appears_only_when_pruning_is_disabled() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| {
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| {
         let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
         let automated =
             &mut world.objects.get_mut(path).unwrap()["spec"]["syncPolicy"]["automated"];
         automated["prune"] = json!(true);
     });
-    let ran = bed.ichor("delete-patch p1");
+    let ran = setup.ichor("delete-patch p1");
     assert!(!ran.err.contains("prune"), "{}", ran.err);
-    bed.with(|world| {
+    setup.with(|world| {
         let annotations = &mut world.patches.get_mut("p1").unwrap()["metadata"]["annotations"];
         annotations["argocd.argoproj.io/sync-options"] = json!("Validate=false, Prune=false");
     });
-    let ran = bed.ichor("delete-patch p1");
+    let ran = setup.ichor("delete-patch p1");
     assert!(ran.err.contains("sync-options: Prune=false"), "{}", ran.err);
 }
 
@@ -215,61 +224,61 @@ fn failed_deletion_is_not_retried_or_proposed() {
         (500, "InternalError", 1, "etcd is away"),
         (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
     ] {
-        let bed = Bed::new().declares().argocd();
-        bed.stand(move |asked| {
+        let setup = Setup::new().declares().argocd();
+        setup.stand(move |asked| {
             (asked.method == "DELETE").then(|| (code, status(code, reason, "etcd is away")))
         });
-        let ran = bed.ichor("delete-patch p1 --override");
+        let ran = setup.ichor("delete-patch p1 --override");
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(bed.steps(), [REVIEW, DELETE]);
-        assert!(!bed.asked_git() && bed.patches().is_empty());
+        assert_eq!(setup.steps(), [REVIEW, DELETE]);
+        assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
 
 #[test]
 fn concurrently_replaced_patch_is_not_deleted() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.meanwhile = vec![|patch| patch["metadata"]["uid"] = json!("another")]);
-    let ran = bed.ichor("delete-patch p1 --override");
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.meanwhile = vec![|patch| patch["metadata"]["uid"] = json!("another")]);
+    let ran = setup.ichor("delete-patch p1 --override");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("uid mismatch"), "{}", ran.err);
-    assert_eq!(bed.steps(), [REVIEW, DELETE]);
-    assert!(there(&bed) && !bed.asked_git());
+    assert_eq!(setup.steps(), [REVIEW, DELETE]);
+    assert!(there(&setup) && !setup.asked_git());
 }
 
 #[test]
 fn dry_run_calls_the_api_server_and_shows_the_diff() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.ichor("delete-patch p1 --override --dry-run=server");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.ichor("delete-patch p1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.steps(), [REVIEW, DELETE]);
-    let asked = bed.api.asked();
+    assert_eq!(setup.steps(), [REVIEW, DELETE]);
+    let asked = setup.api.asked();
     let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
     assert_eq!(sent.body["dryRun"], json!(["All"]));
-    assert!(there(&bed) && bed.requests() == 0);
+    assert!(there(&setup) && setup.requests() == 0);
     assert!(ran.out.contains("-  name: p1\n"), "{}", ran.out);
 }
 
 #[test]
 fn interactive_deletion_offers_an_override() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.asked("delete-patch p1", "y");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.asked("delete-patch p1", "y");
     assert_eq!(ran.code, 0, "{ran:?}");
     for said in [PAUSE, "delete-patch p1 --override"] {
         assert!(ran.err.contains(said), "{}", ran.err);
     }
-    assert!(!there(&bed) && bed.request().1.starts_with("[override]"));
+    assert!(!there(&setup) && setup.request().1.starts_with("[override]"));
 }
 
 #[test]
 fn a_deletion_that_fails_without_the_webhook_suggests_editing_the_patch() {
-    let bed = Bed::new();
+    let setup = Setup::new();
     let failure = "failed calling webhook \"gate.ichor.maesh.dev\": connection refused";
-    bed.stand(move |asked| {
+    setup.stand(move |asked| {
         (asked.method == "DELETE").then(|| (500, status(500, "InternalError", failure)))
     });
-    let ran = bed.ichor("delete-patch p1 --override --yes");
+    let ran = setup.ichor("delete-patch p1 --override --yes");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("kubectl edit tcp"), "{ran:?}");
 }

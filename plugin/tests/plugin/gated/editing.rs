@@ -1,6 +1,6 @@
 //! Tests `update-patch` with an editor, which behaves like `kubectl edit`.
 
-use super::bed::{Bed, PATCHES, PATCHES_FILE, TEXT};
+use super::setup::{PATCHES, PATCHES_FILE, Setup, TEXT};
 use crate::support::{refusal, status};
 
 const BETTER: &str = r#"sed -i 's/1000/2000/' "$1""#;
@@ -11,24 +11,24 @@ fn new_text() -> String {
 
 /// An editor script that runs `first` on its first call and `then` on later calls. It saves each
 /// input as `seen-1`, `seen-2` and so on.
-fn in_turn(bed: &Bed, first: &str, then: &str) -> String {
-    let folder = bed.folder.path().display();
+fn in_turn(setup: &Setup, first: &str, then: &str) -> String {
+    let folder = setup.folder.path().display();
     format!(
         "n=$(cat {folder}/turns 2>/dev/null || echo 0); n=$((n+1)); echo $n > {folder}/turns\ncp \"$1\" {folder}/seen-$n\nif [ $n = 1 ]; then {first}; else {then}; fi"
     )
 }
 
-fn seen(bed: &Bed, turn: usize) -> String {
-    std::fs::read_to_string(bed.folder.path().join(format!("seen-{turn}"))).unwrap()
+fn seen(setup: &Setup, turn: usize) -> String {
+    std::fs::read_to_string(setup.folder.path().join(format!("seen-{turn}"))).unwrap()
 }
 
-fn turns(bed: &Bed) -> String {
-    std::fs::read_to_string(bed.folder.path().join("turns")).unwrap()
+fn turns(setup: &Setup) -> String {
+    std::fs::read_to_string(setup.folder.path().join("turns")).unwrap()
 }
 
 /// Returns the contents of the only remaining draft and asserts that `err` names it.
-fn kept(bed: &Bed, err: &str) -> String {
-    let drafts = bed.drafts();
+fn kept(setup: &Setup, err: &str) -> String {
+    let drafts = setup.drafts();
     assert_eq!(drafts.len(), 1, "{err}");
     assert!(err.contains(drafts[0].to_str().unwrap()), "{err}");
     std::fs::read_to_string(&drafts[0]).unwrap()
@@ -36,13 +36,13 @@ fn kept(bed: &Bed, err: &str) -> String {
 
 #[test]
 fn edit_is_applied_and_its_draft_is_deleted() {
-    let bed = Bed::new();
-    let ran = bed.edited("update-patch p1", &in_turn(&bed, BETTER, "exit 1"), "");
+    let setup = Setup::new();
+    let ran = setup.edited("update-patch p1", &in_turn(&setup, BETTER, "exit 1"), "");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.text("p1"), new_text());
-    assert_eq!(bed.steps(), ["api PATCH /talosconfigpatches/p1"]);
-    assert!(bed.drafts().is_empty());
-    let seen = seen(&bed, 1);
+    assert_eq!(setup.text("p1"), new_text());
+    assert_eq!(setup.steps(), ["api PATCH /talosconfigpatches/p1"]);
+    assert!(setup.drafts().is_empty());
+    let seen = seen(&setup, 1);
     assert!(
         seen.starts_with('#') && seen.contains("TalosConfigPatch default/p1"),
         "{seen}"
@@ -56,21 +56,21 @@ fn edit_is_applied_and_its_draft_is_deleted() {
 
 #[test]
 fn edit_of_a_tracked_patch_opens_a_pull_request_and_offers_an_override() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.edited("update-patch p1", BETTER, "y");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.edited("update-patch p1", BETTER, "y");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(
         ran.err.contains("update-patch p1 --override"),
         "{}",
         ran.err
     );
-    assert_eq!(bed.text("p1"), new_text());
-    assert_eq!(bed.requests(), 1);
-    let text = bed
+    assert_eq!(setup.text("p1"), new_text());
+    assert_eq!(setup.requests(), 1);
+    let text = setup
         .git
         .repository(|r| r.text("ichor/update-p1", PATCHES_FILE));
     assert_eq!(text, PATCHES.replacen("1000", "2000", 1));
-    assert!(bed.drafts().is_empty());
+    assert!(setup.drafts().is_empty());
 }
 
 #[test]
@@ -84,12 +84,12 @@ fn unchanged_or_empty_file_cancels_and_leaves_no_draft() {
         r#": > "$1""#,
         r#"echo '# nothing' > "$1""#,
     ] {
-        let bed = Bed::new();
-        let ran = bed.edited("update-patch p1 --override", script, "");
+        let setup = Setup::new();
+        let ran = setup.edited("update-patch p1 --override", script, "");
         assert_eq!(ran.code, 0, "{script}: {ran:?}");
         messages.push_str(&ran.err);
         assert!(
-            bed.steps().is_empty() && bed.drafts().is_empty(),
+            setup.steps().is_empty() && setup.drafts().is_empty(),
             "{script}"
         );
     }
@@ -120,34 +120,34 @@ fn invalid_edit_reopens_the_editor_with_the_error() {
             "mashine",
         ),
     ] {
-        let bed = Bed::new();
-        let ran = bed.edited("update-patch p1", &in_turn(&bed, bad, good), "");
+        let setup = Setup::new();
+        let ran = setup.edited("update-patch p1", &in_turn(&setup, bad, good), "");
         assert_eq!(ran.code, 0, "{ran:?}");
-        let second = seen(&bed, 2);
+        let second = seen(&setup, 2);
         let above: Vec<&str> = second.lines().take_while(|l| l.starts_with('#')).collect();
         assert!(above.iter().any(|l| l.contains(reason)), "{second}");
         // The editor reopens with the user's edit, not the original text.
         assert_eq!(second.contains("1000"), bad.contains('['), "{second}");
-        assert_eq!(bed.text("p1"), new_text());
-        assert!(bed.drafts().is_empty());
+        assert_eq!(setup.text("p1"), new_text());
+        assert!(setup.drafts().is_empty());
     }
 }
 
 #[test]
 fn abandoned_invalid_edit_is_saved_and_its_path_is_printed() {
     for then in [":", r#": > "$1""#] {
-        let bed = Bed::new();
+        let setup = Setup::new();
         let script = in_turn(
-            &bed,
+            &setup,
             r#"sed -i 's/machine:/machine: [/; s/1000/2000/' "$1""#,
             then,
         );
-        let ran = bed.edited("update-patch p1", &script, "");
+        let ran = setup.edited("update-patch p1", &script, "");
         assert_eq!(ran.code, 1, "{ran:?}");
 
-        assert_eq!(turns(&bed), "2\n");
-        assert!(bed.steps().is_empty());
-        let kept = kept(&bed, &ran.err);
+        assert_eq!(turns(&setup), "2\n");
+        assert!(setup.steps().is_empty());
+        let kept = kept(&setup, &ran.err);
         assert!(
             kept.contains("machine: [") && kept.contains("2000"),
             "{kept}"
@@ -162,77 +162,77 @@ fn edit_rejected_by_the_api_server_reopens_the_editor() {
         ("Too long", status(422, "Invalid", "spec.patch: Too long")),
         ("spec.patch: no", refusal(403, "patch", "spec.patch: no")),
     ] {
-        let bed = Bed::new();
+        let setup = Setup::new();
         let mut refuse = true;
-        bed.stand(move |asked| {
+        setup.stand(move |asked| {
             let code = answer["code"].as_u64().unwrap().try_into().unwrap();
             (asked.method == "PATCH" && std::mem::take(&mut refuse)).then(|| (code, answer.clone()))
         });
         let better = r#"sed -i 's/2000/3000/' "$1""#;
-        let ran = bed.edited("update-patch p1", &in_turn(&bed, BETTER, better), "");
+        let ran = setup.edited("update-patch p1", &in_turn(&setup, BETTER, better), "");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(seen(&bed, 2).contains(message), "{}", seen(&bed, 2));
-        assert_eq!(bed.text("p1"), TEXT.replace("1000", "3000"));
+        assert!(seen(&setup, 2).contains(message), "{}", seen(&setup, 2));
+        assert_eq!(setup.text("p1"), TEXT.replace("1000", "3000"));
     }
 }
 
 #[test]
 fn denied_write_keeps_a_reusable_draft() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.may = false);
-    let ran = bed.edited(
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.may = false);
+    let ran = setup.edited(
         "update-patch p1 --override",
-        &in_turn(&bed, BETTER, "exit 1"),
+        &in_turn(&setup, BETTER, "exit 1"),
         "",
     );
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(kept(&bed, &ran.err).contains("2000"));
-    assert_eq!(bed.text("p1"), TEXT);
-    bed.with(|world| world.may = true);
+    assert!(kept(&setup, &ran.err).contains("2000"));
+    assert_eq!(setup.text("p1"), TEXT);
+    setup.with(|world| world.may = true);
     let again = format!(
         "update-patch p1 --override -f {}",
-        bed.drafts()[0].display()
+        setup.drafts()[0].display()
     );
-    assert_eq!(bed.ichor(&again).code, 0);
-    assert_eq!(bed.text("p1"), new_text());
+    assert_eq!(setup.ichor(&again).code, 0);
+    assert_eq!(setup.text("p1"), new_text());
 }
 
 #[test]
 fn dry_run_keeps_the_draft() {
-    let bed = Bed::new();
-    let ran = bed.edited("update-patch p1 --dry-run=server", BETTER, "");
+    let setup = Setup::new();
+    let ran = setup.edited("update-patch p1 --dry-run=server", BETTER, "");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.text("p1"), TEXT);
-    assert!(kept(&bed, &ran.err).contains("2000"));
+    assert_eq!(setup.text("p1"), TEXT);
+    assert!(kept(&setup, &ran.err).contains("2000"));
 }
 
 #[test]
 fn edit_does_not_overwrite_a_concurrent_change() {
-    let bed = Bed::new();
+    let setup = Setup::new();
     let mut reads = 0;
-    bed.stand(move |asked| {
+    setup.stand(move |asked| {
         let read = asked.method == "GET" && asked.uri.ends_with("/talosconfigpatches/p1");
         reads += usize::from(read);
-        let mut object = super::bed::patch("p1");
+        let mut object = super::setup::patch("p1");
         object["spec"]["patch"] = "machine: {}\n".into();
         (read && reads > 1).then_some((200, object))
     });
-    let ran = bed.edited("update-patch p1", BETTER, "");
+    let ran = setup.edited("update-patch p1", BETTER, "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("spec.patch"), "{}", ran.err);
-    assert!(bed.steps().is_empty());
-    assert!(kept(&bed, &ran.err).contains("2000"));
+    assert!(setup.steps().is_empty());
+    assert!(kept(&setup, &ran.err).contains("2000"));
 }
 
 #[test]
 fn editor_failure_is_reported_and_the_draft_is_kept() {
-    let bed = Bed::new();
-    let ran = bed.edited("update-patch p1", "exit 3", "");
+    let setup = Setup::new();
+    let ran = setup.edited("update-patch p1", "exit 3", "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("exit status: 3"), "{}", ran.err);
-    assert!(bed.steps().is_empty() && bed.drafts().is_empty());
-    let ran = bed.edited("update-patch p1", &format!("{BETTER}; exit 3"), "");
+    assert!(setup.steps().is_empty() && setup.drafts().is_empty());
+    let ran = setup.edited("update-patch p1", &format!("{BETTER}; exit 3"), "");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(kept(&bed, &ran.err).contains("2000"));
-    assert!(bed.steps().is_empty());
+    assert!(kept(&setup, &ran.err).contains("2000"));
+    assert!(setup.steps().is_empty());
 }

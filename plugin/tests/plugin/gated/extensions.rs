@@ -5,7 +5,7 @@ use ichor_api::upgrade::Component;
 use ichor_image_factory::{Factory, Server};
 use serde_json::{Value, json};
 
-use super::bed::{Bed, json_of};
+use super::setup::{Setup, json_of};
 use super::upgrading::{FILE, managed};
 use crate::support::Ran;
 
@@ -19,7 +19,7 @@ customization:
 ";
 
 struct Fixture {
-    bed: Bed,
+    setup: Setup,
     factory: Factory,
     server: Server,
     runtime: tokio::runtime::Runtime,
@@ -28,18 +28,18 @@ struct Fixture {
 impl Fixture {
     /// A cluster that Argo CD manages.
     fn managed() -> Self {
-        let (bed, factory) = (managed(), Factory::default());
+        let (setup, factory) = (managed(), Factory::default());
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let server = runtime.block_on(factory.serve()).unwrap();
         let id = factory.register(BOARD).unwrap();
-        bed.with(|world| {
+        setup.with(|world| {
             let m1 = json!({"schematic": id, "extensions": ["zfs", "modules.dep"], "signedImage": false});
             for (name, facts) in [("m1", m1), ("m2", json!({"signedImage": false}))] {
                 world.machines.get_mut(name).unwrap()["status"]["installer"] = facts;
             }
         });
         Self {
-            bed,
+            setup,
             factory,
             server,
             runtime,
@@ -50,14 +50,14 @@ impl Fixture {
     fn unmanaged() -> Self {
         let fixture = Self::managed();
         fixture
-            .bed
+            .setup
             .cluster(|cluster| cluster["metadata"]["annotations"] = json!({}));
         fixture
     }
 
     fn run(&self, code: u8, words: &str) -> Ran {
         let ran = self
-            .bed
+            .setup
             .with_variable("ICHOR_FACTORY", &self.server.url, words);
         assert_eq!(ran.code, code, "{words}: {ran:?}");
         assert!(!format!("{ran:?}").contains("hunter2"));
@@ -83,19 +83,19 @@ impl Fixture {
 
     /// Stores and returns the installers of the last write.
     fn written(&self) -> Value {
-        let asked = self.bed.api.asked();
+        let asked = self.setup.api.asked();
         let write = asked.iter().rfind(|asked| asked.method == "PATCH").unwrap();
         self.set(&write.body["spec"]["upgrades"]["installers"])
     }
 
     fn set(&self, installers: &Value) -> Value {
-        self.bed
+        self.setup
             .cluster(|cluster| cluster["spec"]["upgrades"]["installers"] = installers.clone());
         installers.clone()
     }
 
     fn assert_nothing_written(&self) {
-        let mut steps = self.bed.steps();
+        let mut steps = self.setup.steps();
         steps.retain(|step| !step.ends_with("/selfsubjectaccessreviews"));
         assert_eq!(steps, [""; 0]);
     }
@@ -225,7 +225,7 @@ fn a_failing_factory_changes_nothing() {
 #[test]
 fn a_machine_without_a_schematic_to_edit_is_refused() {
     let fixture = Fixture::unmanaged();
-    fixture.bed.with(|world| {
+    fixture.setup.with(|world| {
         world.machines.get_mut("m2").unwrap()["status"]["installer"]["extensions"] = json!(["own"]);
     });
     assert!(
@@ -251,7 +251,7 @@ fn the_plan_reports_an_extension_that_a_step_lacks() {
     let plan = "plan upgrade demo --talos v1.14.1";
     fixture.run(0, plan);
     fixture
-        .bed
+        .setup
         .cluster(|cluster| cluster["spec"]["upgrades"]["via"] = json!({"talos": ["v1.13.10"]}));
     fixture
         .factory
@@ -271,7 +271,7 @@ fn the_plan_reports_an_extension_that_a_step_lacks() {
 #[test]
 fn the_plan_asks_no_factory_about_machines_without_extensions() {
     let fixture = Fixture::unmanaged();
-    fixture.bed.with(|world| {
+    fixture.setup.with(|world| {
         world.machines.get_mut("m1").unwrap()["status"]["installer"]["extensions"] = json!([]);
     });
     fixture.run(0, "plan upgrade demo --talos v1.14.1");
@@ -295,7 +295,7 @@ fn the_advice_for_a_missing_extension_adds_it() {
 fn a_change_that_git_has_pending_is_never_undone() {
     let fixture = Fixture::managed();
     fixture.extensions(0, "add gvisor --machine m2");
-    let proposed = fixture.bed.request();
+    let proposed = fixture.setup.request();
     assert_eq!(
         proposed.1,
         "update TalosCluster default/demo (system extensions)"
@@ -312,10 +312,10 @@ fn a_change_that_git_has_pending_is_never_undone() {
         ran.err.contains("already changes spec.upgrades.installers"),
         "{ran:?}"
     );
-    assert_eq!(fixture.bed.request(), proposed);
+    assert_eq!(fixture.setup.request(), proposed);
 
     fixture
-        .bed
+        .setup
         .git
         .repository(|r| r.merge(r.pulls[0].number))
         .unwrap();
@@ -328,18 +328,18 @@ fn a_change_that_git_has_pending_is_never_undone() {
             .contains("next sync")
     );
 
-    let text = fixture.bed.git.repository(|r| r.text("main", FILE));
+    let text = fixture.setup.git.repository(|r| r.text("main", FILE));
     let merged: Value = serde_saphyr::from_str(&text).unwrap();
     fixture.set(&merged["spec"]["upgrades"]["installers"]);
     fixture.extensions(0, "add i915 --machine m2");
-    let diff = fixture.bed.request().0;
+    let diff = fixture.setup.request().0;
     assert!(
         diff.len() == 3 && diff.iter().any(|line| line.ends_with("- siderolabs/i915")),
         "{diff:?}"
     );
     assert!(
         fixture
-            .bed
+            .setup
             .steps()
             .iter()
             .all(|step| !step.starts_with("api"))
@@ -353,7 +353,7 @@ fn overrides_accumulate_in_one_pull_request() {
         fixture.extensions(0, &format!("add {name} --machine m2 --override"));
         fixture.written();
     }
-    let diff = fixture.bed.request().0.concat();
+    let diff = fixture.setup.request().0.concat();
     assert!(diff.contains("gvisor") && diff.contains("i915"), "{diff}");
 }
 
@@ -361,11 +361,11 @@ fn overrides_accumulate_in_one_pull_request() {
 fn installers_that_change_while_the_command_runs_are_not_overwritten() {
     let fixture = Fixture::unmanaged();
     let mut changed = Value::Null;
-    fixture.bed.cluster(|cluster| changed = cluster.clone());
+    fixture.setup.cluster(|cluster| changed = cluster.clone());
     changed["spec"]["upgrades"]["installers"] =
         json!([{"target": {"role": "worker"}, "repository": "registry.test/own"}]);
     let factory = fixture.factory.clone();
-    fixture.bed.stand(move |asked| {
+    fixture.setup.stand(move |asked| {
         let is_later = !factory.contents().requests.is_empty();
         (is_later && asked.uri.contains("/talosclusters/demo")).then(|| (200, changed.clone()))
     });
@@ -382,7 +382,7 @@ fn installers_that_change_while_the_command_runs_are_not_overwritten() {
 fn a_held_upgrade_is_not_restarted() {
     let fixture = Fixture::unmanaged();
     let hold = |version: &str| {
-        fixture.bed.cluster(|cluster| {
+        fixture.setup.cluster(|cluster| {
             cluster["spec"]["talos"]["version"] = json!(version);
             let typed: TalosCluster = serde_json::from_value(cluster.clone()).unwrap();
             let hold = json!({"reason": "RolledBack", "message": "m1 was rolled back", "targets": [typed.target_id(Component::Talos)], "token": "t"});
@@ -410,9 +410,9 @@ fn a_held_upgrade_is_not_restarted() {
 fn a_user_who_may_not_write_installers_uploads_nothing() {
     let fixture = Fixture::unmanaged();
     fixture
-        .bed
+        .setup
         .cluster(|cluster| cluster["spec"]["gitops"] = Value::Null);
-    fixture.bed.with(|world| world.may = false);
+    fixture.setup.with(|world| world.may = false);
     fixture.extensions(3, "add gvisor");
     assert!(!fixture.has_uploaded());
 }
@@ -430,12 +430,12 @@ fn the_pull_request_of_an_override_never_deletes_an_entry_that_only_git_has() {
     let fixture = Fixture::managed();
     fixture.extensions(0, "add gvisor --machine m1");
     fixture
-        .bed
+        .setup
         .git
         .repository(|r| r.merge(r.pulls[0].number))
         .unwrap();
     let ran = fixture.extensions(0, "add i915 --machine m2 --override");
     assert!(ran.err.contains("entries that only Git has"), "{ran:?}");
     assert_eq!(fixture.written()[0]["target"]["machines"], json!(["m2"]));
-    assert_eq!(fixture.bed.requests(), 1);
+    assert_eq!(fixture.setup.requests(), 1);
 }

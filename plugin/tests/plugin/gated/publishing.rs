@@ -5,12 +5,12 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
-use super::bed::{APPLICATION, Bed, PATCHES, PATCHES_FILE};
+use super::setup::{APPLICATION, PATCHES, PATCHES_FILE, Setup};
 use crate::support::status;
 
 /// The title, the body and the commit message of the only pull request.
-fn published(bed: &Bed) -> String {
-    bed.git.repository(|r| {
+fn published(setup: &Setup) -> String {
+    setup.git.repository(|r| {
         let [pull] = &r.pulls[..] else {
             panic!("{:?}", r.pulls)
         };
@@ -22,17 +22,17 @@ fn published(bed: &Bed) -> String {
 fn random_connection_flags_never_reach_git() {
     for seed in 0..8 {
         let mut random = StdRng::seed_from_u64(seed);
-        let bed = Bed::new().declares();
-        let bed = if seed % 2 == 0 {
-            bed.argocd()
+        let setup = Setup::new().declares();
+        let setup = if seed % 2 == 0 {
+            setup.argocd()
         } else {
-            bed.flux()
+            setup.flux()
         };
-        let home = bed.folder.path().display().to_string();
+        let home = setup.folder.path().display().to_string();
         let user = format!("user{}", random.random::<u32>());
         let optional = [
             format!("--kubeconfig {home}/config"),
-            format!("--server {}", bed.api.url),
+            format!("--server {}", setup.api.url),
             "--context one".to_owned(),
             "--cluster c-one".to_owned(),
             "--user u-one".to_owned(),
@@ -43,9 +43,9 @@ fn random_connection_flags_never_reach_git() {
         flags.extend(optional.into_iter().filter(|_| random.random_bool(0.7)));
 
         // API errors name the user and the server too.
-        let denied = status(403, "Forbidden", &format!("{user} at {}", bed.api.url));
+        let denied = status(403, "Forbidden", &format!("{user} at {}", setup.api.url));
         let identity = json!({"metadata": {}, "status": {"userInfo": {"username": user}}});
-        bed.stand(move |asked| {
+        setup.stand(move |asked| {
             if asked.uri.contains("/selfsubjectreviews") {
                 return Some((201, identity.clone()));
             }
@@ -54,16 +54,16 @@ fn random_connection_flags_never_reach_git() {
         let command = ["approve m1", "delete-patch p1"]
             .choose(&mut random)
             .unwrap();
-        let ran = bed.ichor(&format!("{command} --override {}", flags.join(" ")));
+        let ran = setup.ichor(&format!("{command} --override {}", flags.join(" ")));
         assert_eq!(ran.code, 0, "seed {seed}: {ran:?}");
 
-        let text = published(&bed);
+        let text = published(&setup);
         for flag in &flags {
             assert!(ran.err.contains(flag), "seed {seed}: {flag}: {ran:?}");
             let (name, _) = flag.split_once(' ').unwrap();
             assert!(!text.contains(name), "seed {seed}: {name}: {text}");
         }
-        for value in [home.as_str(), &user, &bed.api.url, "c-one", "u-one"] {
+        for value in [home.as_str(), &user, &setup.api.url, "c-one", "u-one"] {
             assert!(!text.contains(value), "seed {seed}: {value}: {text}");
         }
     }
@@ -78,14 +78,16 @@ fn random_markup_from_objects_and_paths_is_inert() {
             let chosen = [(); 3].map(|()| *pieces.choose(&mut random).unwrap());
             format!("a {}", chosen.join(" "))
         };
-        let bed = Bed::new().declares().argocd();
+        let setup = Setup::new().declares().argocd();
         // The body names a file that is outside the source's directory.
         let file = format!("base/{}.yaml", markup());
-        bed.git.repository(|r| r.write("main", PATCHES_FILE, None));
-        bed.commit(&file, PATCHES);
+        setup
+            .git
+            .repository(|r| r.write("main", PATCHES_FILE, None));
+        setup.commit(&file, PATCHES);
         let resources = json!({"resources": [format!("../../{file}")]});
-        bed.commit("clusters/demo/kustomization.yaml", &resources.to_string());
-        bed.with(|world| {
+        setup.commit("clusters/demo/kustomization.yaml", &resources.to_string());
+        setup.with(|world| {
             let spec = &mut world.patches.get_mut("p1").unwrap()["spec"];
             spec["target"] = json!({"machines": [markup(), format!("a\n/MARK {}", markup())]});
             spec["patch"] = json!("machine: {env: {A: hunter2}}");
@@ -93,25 +95,25 @@ fn random_markup_from_objects_and_paths_is_inert() {
                 json!([{"group": "*", "kind": "*", "jqPathExpressions": [markup()]}]);
         });
         let identity = json!({"metadata": {}, "status": {"userInfo": {"username": markup()}}});
-        bed.stand(move |asked| {
+        setup.stand(move |asked| {
             asked
                 .uri
                 .contains("/selfsubjectreviews")
                 .then(|| (201, identity.clone()))
         });
-        let content = bed.folder.path().join("content");
+        let content = setup.folder.path().join("content");
         std::fs::write(
             &content,
             format!("machine: {{sysctls: {{a.b: \"1\"}}}} # ` {}", markup()),
         )
         .unwrap();
-        let ran = bed.ichor(&format!(
+        let ran = setup.ichor(&format!(
             "update-patch p1 --override -f {}",
             content.display()
         ));
-        assert_eq!((ran.code, bed.requests()), (0, 1), "seed {seed}: {ran:?}");
+        assert_eq!((ran.code, setup.requests()), (0, 1), "seed {seed}: {ran:?}");
 
-        let text = published(&bed);
+        let text = published(&setup);
         for outside_code in text.lines().flat_map(|line| line.split('`').step_by(2)) {
             assert!(!outside_code.contains("MARK"), "seed {seed}: {text}");
         }

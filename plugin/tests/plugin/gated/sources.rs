@@ -4,19 +4,19 @@
 use base64::Engine as _;
 use serde_json::{Value, json};
 
-use super::bed::{
-    APPLICATION, Bed, FILE, GIT_REPOSITORY, KUSTOMIZATION, MACHINES, PATCHES, PATCHES_FILE, PAUSE,
-    TEXT, assert_reverts, json_of,
-};
 use super::removing::adopted;
+use super::setup::{
+    APPLICATION, FILE, GIT_REPOSITORY, KUSTOMIZATION, MACHINES, PATCHES, PATCHES_FILE, PAUSE,
+    Setup, TEXT, assert_reverts, json_of,
+};
 use crate::support::status;
 
-fn argocd() -> Bed {
-    Bed::new().declares().argocd()
+fn argocd() -> Setup {
+    Setup::new().declares().argocd()
 }
 
-fn flux() -> Bed {
-    Bed::new().declares().flux()
+fn flux() -> Setup {
+    Setup::new().declares().flux()
 }
 
 fn chart() -> Value {
@@ -27,9 +27,9 @@ fn directory(url: &str, path: &str) -> Value {
     json!({"repoURL": url, "path": path, "targetRevision": "main"})
 }
 
-fn owned_by(kind: &str, api_version: &str, label: &str) -> Bed {
-    let bed = Bed::new().declares();
-    bed.with(|world| {
+fn owned_by(kind: &str, api_version: &str, label: &str) -> Setup {
+    let setup = Setup::new().declares();
+    setup.with(|world| {
         world.objects.insert(
             format!("/apis/{api_version}/namespaces/flux-system/{}s/infra", kind.to_lowercase()),
             json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "infra", "namespace": "flux-system"}}),
@@ -37,10 +37,10 @@ fn owned_by(kind: &str, api_version: &str, label: &str) -> Bed {
         world.machines.get_mut("m1").unwrap()["metadata"]["labels"] =
             json!({format!("{label}/name"): "infra", format!("{label}/namespace"): "flux-system"});
     });
-    bed
+    setup
 }
 
-pub fn helm_release() -> Bed {
+pub fn helm_release() -> Setup {
     owned_by(
         "HelmRelease",
         "helm.toolkit.fluxcd.io/v2",
@@ -48,7 +48,7 @@ pub fn helm_release() -> Bed {
     )
 }
 
-pub fn resource_set() -> Bed {
+pub fn resource_set() -> Setup {
     owned_by(
         "ResourceSet",
         "fluxcd.controlplane.io/v1",
@@ -56,7 +56,7 @@ pub fn resource_set() -> Bed {
     )
 }
 
-pub fn oci() -> Bed {
+pub fn oci() -> Setup {
     flux().spec(
         KUSTOMIZATION,
         "sourceRef",
@@ -65,42 +65,42 @@ pub fn oci() -> Bed {
 }
 
 /// An Application whose objects come from its chart, not from its directory.
-pub fn from_a_chart() -> Bed {
-    let bed = argocd();
-    bed.commit(
+pub fn from_a_chart() -> Setup {
+    let setup = argocd();
+    setup.commit(
         "extra/a.yaml",
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n",
     );
-    let sources = json!([chart(), directory(&bed.url, "extra")]);
-    bed.spec(APPLICATION, "sources", sources)
+    let sources = json!([chart(), directory(&setup.url, "extra")]);
+    setup.spec(APPLICATION, "sources", sources)
 }
 
 /// A Kustomization in which the names `m1` and `p1` end in the variable `N`.
-fn with_variables(post_build: Value) -> Bed {
-    let bed = flux().spec(KUSTOMIZATION, "postBuild", post_build);
+fn with_variables(post_build: Value) -> Setup {
+    let setup = flux().spec(KUSTOMIZATION, "postBuild", post_build);
     let machines = MACHINES.replace("name: m1", "name: m${N}");
-    bed.commit(FILE, &machines.replace("192.0.2.1", "${PRIVATE}"));
-    bed.commit(PATCHES_FILE, &PATCHES.replace("name: p1", "name: p${N}"));
-    bed
+    setup.commit(FILE, &machines.replace("192.0.2.1", "${PRIVATE}"));
+    setup.commit(PATCHES_FILE, &PATCHES.replace("name: p1", "name: p${N}"));
+    setup
 }
 
-fn with_an_unreadable_secret() -> Bed {
-    let bed = with_variables(
+fn with_an_unreadable_secret() -> Setup {
+    let setup = with_variables(
         json!({"substituteFrom": [{"kind": "Secret", "name": "vars", "optional": true}]}),
     );
-    bed.stand(|asked| {
+    setup.stand(|asked| {
         asked
             .uri
             .contains("/secrets/")
             .then(|| (403, status(403, "Forbidden", "no")))
     });
-    bed
+    setup
 }
 
 #[test]
 fn an_override_without_a_pull_request_still_warns_of_the_revert() {
     let suspend = "kubectl -n flux-system patch kustomizations.kustomize.toolkit.fluxcd.io infra";
-    for (bed, when, pause) in [
+    for (setup, when, pause) in [
         (oci(), "atNextInterval", suspend),
         (
             flux().spec(GIT_REPOSITORY, "ref", json!({"semver": ">=1"})),
@@ -122,10 +122,10 @@ fn an_override_without_a_pull_request_still_warns_of_the_revert() {
             "revertedNow",
             PAUSE,
         ),
-        (Bed::new().argocd(), "revertedNow", PAUSE),
+        (Setup::new().argocd(), "revertedNow", PAUSE),
     ] {
-        let ran = bed.ichor("approve m1 --override --context one -o json");
-        assert_eq!((ran.code, bed.approved("m1")), (0, true), "{ran:?}");
+        let ran = setup.ichor("approve m1 --override --context one -o json");
+        assert_eq!((ran.code, setup.approved("m1")), (0, true), "{ran:?}");
         let record = json_of(&ran);
         let command = record["notice"].as_str().unwrap().lines().last().unwrap();
         assert!(
@@ -134,13 +134,13 @@ fn an_override_without_a_pull_request_still_warns_of_the_revert() {
         );
         assert_eq!(record["revert"]["when"], when);
         assert_eq!(record["git"], "manual");
-        let checked = json_of(&bed.ichor("override check m1 -o json"));
+        let checked = json_of(&setup.ichor("override check m1 -o json"));
         assert_eq!(checked["revert"], record["revert"]);
 
         // Repeating the command reports the same file, which still holds the change.
-        let again = json_of(&bed.ichor("approve m1 --override -o json"));
-        assert_eq!(json!([again["savedChange"]]), json!(bed.patches()));
-        let saved = std::fs::read_to_string(&bed.patches()[0]).unwrap();
+        let again = json_of(&setup.ichor("approve m1 --override -o json"));
+        assert_eq!(json!([again["savedChange"]]), json!(setup.patches()));
+        let saved = std::fs::read_to_string(&setup.patches()[0]).unwrap();
         let saved: Value = serde_saphyr::from_str(&saved).unwrap();
         assert_eq!(saved["spec"]["approved"], true);
     }
@@ -148,13 +148,13 @@ fn an_override_without_a_pull_request_still_warns_of_the_revert() {
 
 #[test]
 fn an_object_of_a_resource_set_is_not_written_without_override() {
-    let bed = resource_set();
+    let setup = resource_set();
     for (command, code) in [("approve m1", 3), ("where m1", 1)] {
-        let ran = bed.ichor(command);
+        let ran = setup.ichor(command);
         assert_eq!(ran.code, code, "{ran:?}");
         assert!(ran.err.contains("ResourceSet flux-system/infra"), "{ran:?}");
     }
-    assert!(bed.steps().is_empty());
+    assert!(setup.steps().is_empty());
 }
 
 #[test]
@@ -166,30 +166,30 @@ fn a_partly_rendered_source_fails_and_saves_the_change() {
             "approve m1",
             "update-patch p1 -f -",
         ] {
-            let bed = if command.starts_with("remove") {
+            let setup = if command.starts_with("remove") {
                 adopted(layout())
             } else {
                 layout()
             };
             let run = |flags: &str| {
-                let ran = bed.piped(&format!("{command} {flags}"), &TEXT.replace("1000", "2"));
+                let ran = setup.piped(&format!("{command} {flags}"), &TEXT.replace("1000", "2"));
                 assert_eq!(
-                    (ran.code, bed.requests()),
+                    (ran.code, setup.requests()),
                     (1, 0),
                     "{command} {flags}: {ran:?}"
                 );
                 ran
             };
-            let objects = || bed.with(|world| json!([world.machines, world.patches]));
+            let objects = || setup.with(|world| json!([world.machines, world.patches]));
             let before = objects();
             run("--dry-run=server");
-            assert!(bed.patches().is_empty(), "{command}");
+            assert!(setup.patches().is_empty(), "{command}");
 
             let ran = run("");
             assert_eq!(objects(), before, "{command}");
-            assert_eq!(bed.patches().len(), 1, "{command}: {ran:?}");
+            assert_eq!(setup.patches().len(), 1, "{command}: {ran:?}");
             assert!(
-                ran.err.contains(bed.patches()[0].to_str().unwrap()),
+                ran.err.contains(setup.patches()[0].to_str().unwrap()),
                 "{ran:?}"
             );
 
@@ -214,27 +214,29 @@ fn a_partly_rendered_source_fails_and_saves_the_change() {
 
 #[test]
 fn a_multi_source_application_uses_the_declared_repository() {
-    let bed = argocd();
-    let other = bed.url.replace("infra", "other");
+    let setup = argocd();
+    let other = setup.url.replace("infra", "other");
     let sources = json!([
         chart(),
-        directory(&bed.url, "clusters/demo"),
+        directory(&setup.url, "clusters/demo"),
         directory(&other, "apps")
     ]);
-    let bed = bed.spec(APPLICATION, "sources", sources);
-    let ran = bed.ichor("approve m1");
+    let setup = setup.spec(APPLICATION, "sources", sources);
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.request().0.len(), 2);
-    assert_eq!(json_of(&bed.ichor("where m1 -o json"))["file"], FILE);
+    assert_eq!(setup.request().0.len(), 2);
+    assert_eq!(json_of(&setup.ichor("where m1 -o json"))["file"], FILE);
 
     // An object that is missing from this repository may come from the other one.
     let sources = json!([
         directory(&other, "apps"),
-        directory(&bed.url, "clusters/demo")
+        directory(&setup.url, "clusters/demo")
     ]);
-    let bed = bed.spec(APPLICATION, "sources", sources);
-    bed.git.repository(|r| r.write("main", PATCHES_FILE, None));
-    let ran = bed.ichor("delete-patch p1 --override -o json");
+    let setup = setup.spec(APPLICATION, "sources", sources);
+    setup
+        .git
+        .repository(|r| r.write("main", PATCHES_FILE, None));
+    let ran = setup.ichor("delete-patch p1 --override -o json");
     assert_eq!(json_of(&ran)["git"], "cannotTell");
 }
 
@@ -252,7 +254,7 @@ fn flux_variables_identify_the_object_and_secret_values_stay_private() {
         ("7", json!({"N": encode("1")}), json!({})),
         ("7", json!({"N": encode("8")}), json!({"N": "1"})),
     ] {
-        let bed = with_variables(json!({"substitute": inline, "substituteFrom": from}));
+        let setup = with_variables(json!({"substitute": inline, "substituteFrom": from}));
         secret["PRIVATE"] = json!(encode("hunter2"));
         for (kind, data) in [("ConfigMap", json!({"N": config_map})), ("Secret", secret)] {
             let path = format!(
@@ -260,67 +262,67 @@ fn flux_variables_identify_the_object_and_secret_values_stay_private() {
                 kind.to_lowercase()
             );
             let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "vars"}, "data": data});
-            bed.with(|world| world.objects.insert(path, object));
+            setup.with(|world| world.objects.insert(path, object));
         }
-        let ran = bed.ichor("approve m1 --override");
-        assert_eq!((ran.code, bed.requests()), (0, 1), "{ran:?}");
-        let (lines, _) = bed.request();
+        let ran = setup.ichor("approve m1 --override");
+        assert_eq!((ran.code, setup.requests()), (0, 1), "{ran:?}");
+        let (lines, _) = setup.request();
         assert_eq!(lines[1..], ["+  approved: true # m1: wait for the rack"]);
-        let published = bed.git.repository(|r| format!("{ran:?} {:?}", r.pulls));
+        let published = setup.git.repository(|r| format!("{ran:?} {:?}", r.pulls));
         assert!(!published.contains("hunter2") && !published.contains(&encode("hunter2")));
     }
 }
 
 #[test]
 fn a_copy_that_the_git_repository_ignores_is_not_edited() {
-    let bed = flux().spec(GIT_REPOSITORY, "ignore", json!("archive/\n"));
-    bed.commit("clusters/demo/archive/machines.yaml", MACHINES);
-    let ran = bed.ichor("approve m1");
+    let setup = flux().spec(GIT_REPOSITORY, "ignore", json!("archive/\n"));
+    setup.commit("clusters/demo/archive/machines.yaml", MACHINES);
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.request().0.len(), 2);
+    assert_eq!(setup.request().0.len(), 2);
     assert_ne!(
-        bed.git.repository(|r| r.text("ichor/approve-m1", FILE)),
+        setup.git.repository(|r| r.text("ichor/approve-m1", FILE)),
         MACHINES
     );
 }
 
 #[test]
 fn a_source_that_does_not_build_does_not_prevent_the_write() {
-    let bed = flux();
-    bed.commit(
+    let setup = flux();
+    setup.commit(
         FILE,
         &format!("{MACHINES}---\napiVersion: v1\nkind: ConfigMap\n"),
     );
-    let ran = bed.ichor("approve m1 --override -o json");
-    assert_eq!((ran.code, bed.approved("m1")), (1, true), "{ran:?}");
+    let ran = setup.ichor("approve m1 --override -o json");
+    assert_eq!((ran.code, setup.approved("m1")), (1, true), "{ran:?}");
     assert_eq!(json_of(&ran)["git"], "cannotTell");
     assert_reverts(&json_of(&ran));
 }
 
-fn unreadable(bed: Bed, path: &'static str) -> Bed {
-    bed.stand(move |asked| (asked.uri == path).then(|| (403, status(403, "Forbidden", "no"))));
-    bed
+fn unreadable(setup: Setup, path: &'static str) -> Setup {
+    setup.stand(move |asked| (asked.uri == path).then(|| (403, status(403, "Forbidden", "no"))));
+    setup
 }
 
 #[test]
 fn substituted_values_in_the_live_patch_are_not_printed_saved_or_proposed() {
-    for bed in [flux(), unreadable(flux(), GIT_REPOSITORY), oci()] {
-        let bed = bed.spec(
+    for setup in [flux(), unreadable(flux(), GIT_REPOSITORY), oci()] {
+        let setup = setup.spec(
             KUSTOMIZATION,
             "postBuild",
             json!({"substitute": {"P": "hunter2"}}),
         );
-        bed.commit(PATCHES_FILE, &PATCHES.replace("more of them", "${P}"));
+        setup.commit(PATCHES_FILE, &PATCHES.replace("more of them", "${P}"));
         let live = TEXT.replace("more of them", "hunter2");
-        bed.with(|world| world.patches.get_mut("p1").unwrap()["spec"]["patch"] = json!(live));
+        setup.with(|world| world.patches.get_mut("p1").unwrap()["spec"]["patch"] = json!(live));
         let new = live.replace("1000", "2000");
         for flags in ["", "--override", "--override"] {
-            let ran = bed.piped(&format!("update-patch p1 -f - {flags}"), &new);
+            let ran = setup.piped(&format!("update-patch p1 -f - {flags}"), &new);
             assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
-            assert_eq!(bed.requests(), 0, "{ran:?}");
+            assert_eq!(setup.requests(), 0, "{ran:?}");
         }
-        assert_eq!(bed.text("p1"), new);
-        let saved: String = bed
+        assert_eq!(setup.text("p1"), new);
+        let saved: String = setup
             .patches()
             .iter()
             .map(|path| std::fs::read_to_string(path).unwrap())
@@ -334,16 +336,16 @@ fn substituted_values_in_the_live_patch_are_not_printed_saved_or_proposed() {
 
 #[test]
 fn an_unreadable_owner_leaves_it_unknown_whether_git_has_the_change() {
-    let bed = unreadable(argocd(), APPLICATION);
-    bed.commit(
+    let setup = unreadable(argocd(), APPLICATION);
+    setup.commit(
         FILE,
         &MACHINES.replacen("approved: false", "approved: true", 1),
     );
-    let ran = bed.ichor("approve m1");
-    assert_eq!((ran.code, bed.patches().len()), (1, 1), "{ran:?}");
-    let ran = bed.ichor("approve m1 --override -o json");
+    let ran = setup.ichor("approve m1");
+    assert_eq!((ran.code, setup.patches().len()), (1, 1), "{ran:?}");
+    let ran = setup.ichor("approve m1 --override -o json");
     assert_eq!(json_of(&ran)["git"], "cannotTell");
     // An actual edit is still proposed.
-    let ran = bed.ichor("approve m2 -o json");
+    let ran = setup.ichor("approve m2 -o json");
     assert_eq!(json_of(&ran)["git"], "proposed");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::bed::{Bed, CONFLICT, PATCHES, PATCHES_FILE, TEXT, assert_reverts, patch};
+use super::setup::{CONFLICT, PATCHES, PATCHES_FILE, Setup, TEXT, assert_reverts, patch};
 use crate::support::status;
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -13,49 +13,56 @@ fn new_text() -> String {
 }
 
 /// Writes a file, and the words that name it.
-fn update(bed: &Bed, content: &str) -> String {
-    let file = bed.folder.path().join("content");
+fn update(setup: &Setup, content: &str) -> String {
+    let file = setup.folder.path().join("content");
     std::fs::write(&file, content).unwrap();
     format!("update-patch p1 -f {}", file.display())
 }
 
-fn in_git(bed: &Bed) -> String {
-    bed.git
+fn in_git(setup: &Setup) -> String {
+    setup
+        .git
         .repository(|r| r.text(&r.open_pulls()[0].branch, PATCHES_FILE))
 }
 
 #[test]
 fn updating_a_tracked_patch_only_opens_a_minimal_pull_request() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let words = update(&bed, &new_text());
-        let ran = bed.ichor(&format!("{words} -o json"));
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let words = update(&setup, &new_text());
+        let ran = setup.ichor(&format!("{words} -o json"));
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
-        assert_eq!(bed.text("p1"), TEXT);
-        assert_eq!(in_git(&bed), PATCHES.replacen("1000", "2000", 1));
-        let (_, title) = bed.request();
+        assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
+        assert_eq!(setup.text("p1"), TEXT);
+        assert_eq!(in_git(&setup), PATCHES.replacen("1000", "2000", 1));
+        let (_, title) = setup.request();
         assert_eq!(title, "update TalosConfigPatch default/p1");
         let record: Value = serde_json::from_str(&ran.out).unwrap();
         assert_eq!(record["action"], "update");
         assert_eq!(record["object"]["kind"], "TalosConfigPatch");
         assert_eq!(record["pullRequest"]["branch"], "ichor/update-p1");
-        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        let body = setup.git.repository(|r| r.pulls[0].body.clone());
         assert!(body.contains("workers") && body.contains("demo"), "{body}");
-        assert_eq!(bed.ichor(&words).code, 0);
-        assert_eq!(bed.requests(), 1);
+        assert_eq!(setup.ichor(&words).code, 0);
+        assert_eq!(setup.requests(), 1);
     }
 }
 
 #[test]
 fn override_checks_access_then_writes_then_proposes() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let words = update(&bed, &new_text());
-        let ran = bed.ichor(&format!("override {words} -o json"));
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let words = update(&setup, &new_text());
+        let ran = setup.ichor(&format!("override {words} -o json"));
         assert_eq!(ran.code, 0, "{ran:?}");
-        let steps = bed.steps();
+        let steps = setup.steps();
         assert_eq!(steps[..2], [REVIEW, PATCH]);
         assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
-        let asked = bed.api.asked();
+        let asked = setup.api.asked();
         let review = asked.iter().find(|a| a.uri.contains("accessreviews"));
         assert_eq!(
             review.unwrap().body["spec"]["resourceAttributes"],
@@ -68,11 +75,11 @@ fn override_checks_access_then_writes_then_proposes() {
             json!({"resourceVersion": "7", "uid": "uid-p1"})
         );
         assert!(sent.uri.contains("fieldManager=ichor"), "{}", sent.uri);
-        assert_eq!(bed.text("p1"), new_text());
-        assert_eq!(bed.text("p2"), TEXT);
-        assert_eq!(in_git(&bed), PATCHES.replacen("1000", "2000", 1));
+        assert_eq!(setup.text("p1"), new_text());
+        assert_eq!(setup.text("p2"), TEXT);
+        assert_eq!(in_git(&setup), PATCHES.replacen("1000", "2000", 1));
         assert_eq!(
-            bed.request().1,
+            setup.request().1,
             "[override] update TalosConfigPatch default/p1"
         );
         let record: Value = serde_json::from_str(&ran.out).unwrap();
@@ -84,44 +91,44 @@ fn override_checks_access_then_writes_then_proposes() {
 #[test]
 fn untracked_patch_is_updated_directly_from_stdin() {
     for flag in ["", " --override"] {
-        let bed = Bed::new();
-        bed.with(|world| world.may = false);
+        let setup = Setup::new();
+        setup.with(|world| world.may = false);
         let words = format!("update-patch tcp/p1 -f - -o name{flag}");
-        let ran = bed.piped(&words, &new_text());
+        let ran = setup.piped(&words, &new_text());
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(bed.steps(), [PATCH]);
-        assert_eq!(bed.text("p1"), new_text());
+        assert_eq!(setup.steps(), [PATCH]);
+        assert_eq!(setup.text("p1"), new_text());
         assert_eq!(ran.out, "talosconfigpatch.ichor.maesh.dev/p1\n");
     }
 }
 
 #[test]
 fn full_object_is_accepted_as_input() {
-    let bed = Bed::new();
+    let setup = Setup::new();
     let mut object = patch("p1");
     object["spec"]["patch"] = json!(new_text());
     object["status"] = json!({"applied": 3});
     object["metadata"]["resourceVersion"] = json!("5");
     object["metadata"]["managedFields"] = json!([{"manager": "kubectl"}]);
-    let ran = bed.ichor(&update(&bed, &object.to_string()));
+    let ran = setup.ichor(&update(&setup, &object.to_string()));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.text("p1"), new_text());
+    assert_eq!(setup.text("p1"), new_text());
     // A manifest from Git has fewer fields than the live object and may use CRLF line endings.
-    let bed = Bed::new().argocd().declares();
+    let setup = Setup::new().argocd().declares();
     let copy = PATCHES.split("---").next().unwrap();
     let copy = copy.replace("1000", "3000").replace('\n', "\r\n");
-    let ran = bed.ichor(&format!("{} --override", update(&bed, &copy)));
+    let ran = setup.ichor(&format!("{} --override", update(&setup, &copy)));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.text("p1"), TEXT.replace("1000", "3000"));
+    assert_eq!(setup.text("p1"), TEXT.replace("1000", "3000"));
 }
 
 #[test]
 fn crlf_line_endings_are_normalized() {
-    let bed = Bed::new();
+    let setup = Setup::new();
     let text = format!("\u{feff}{}", new_text().replace('\n', "\r\n"));
-    let ran = bed.ichor(&update(&bed, &text));
+    let ran = setup.ichor(&update(&setup, &text));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.text("p1"), new_text());
+    assert_eq!(setup.text("p1"), new_text());
 }
 
 /// The object with a new patch text and with `value` set at `pointer`.
@@ -169,18 +176,18 @@ fn changes_to_other_fields_are_rejected_by_name() {
         ),
         (with("/data", json!({})), "data"),
     ] {
-        let bed = Bed::new().declares().argocd();
-        let ran = bed.ichor(&format!("{} --override", update(&bed, &content)));
+        let setup = Setup::new().declares().argocd();
+        let ran = setup.ichor(&format!("{} --override", update(&setup, &content)));
         assert_eq!(ran.code, 3, "{content}: {ran:?}");
         assert!(ran.err.contains(said), "{said}: {}", ran.err);
 
-        assert!(bed.steps().is_empty() && !bed.asked_git(), "{content}");
+        assert!(setup.steps().is_empty() && !setup.asked_git(), "{content}");
     }
 }
 
 #[test]
 fn invalid_input_is_rejected_before_any_request() {
-    let machine = super::bed::machine("m1").to_string();
+    let machine = super::setup::machine("m1").to_string();
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [patch("p1")]}).to_string();
     for (content, said) in [
         ("machine:\n  a: 1\n  a: 2\n".to_owned(), "line 3"),
@@ -207,31 +214,31 @@ fn invalid_input_is_rejected_before_any_request() {
             "262144",
         ),
     ] {
-        let bed = Bed::new();
-        let ran = bed.ichor(&update(&bed, &content));
+        let setup = Setup::new();
+        let ran = setup.ichor(&update(&setup, &content));
         assert_eq!(ran.code, 3, "{said}: {ran:?}");
         assert!(ran.err.contains(said), "{said}: {}", ran.err);
-        assert!(bed.api.asked().is_empty(), "{said}");
+        assert!(setup.api.asked().is_empty(), "{said}");
     }
-    let bed = Bed::new();
-    let file = bed.folder.path().join("content");
+    let setup = Setup::new();
+    let file = setup.folder.path().join("content");
     std::fs::write(&file, b"machine: \xff").unwrap();
-    let ran = bed.ichor(&format!("update-patch p1 -f {}", file.display()));
-    assert_eq!((ran.code, bed.api.asked().len()), (3, 0), "{ran:?}");
-    let ran = bed.ichor("update-patch p1 -f /nowhere/at/all");
-    assert_eq!((ran.code, bed.api.asked().len()), (1, 0), "{ran:?}");
+    let ran = setup.ichor(&format!("update-patch p1 -f {}", file.display()));
+    assert_eq!((ran.code, setup.api.asked().len()), (3, 0), "{ran:?}");
+    let ran = setup.ichor("update-patch p1 -f /nowhere/at/all");
+    assert_eq!((ran.code, setup.api.asked().len()), (1, 0), "{ran:?}");
 }
 
 #[test]
 fn errors_never_quote_patch_values() {
-    let bed = Bed::new().declares().argocd();
+    let setup = Setup::new().declares().argocd();
     for content in [
         "machine:\n  token: hunter2\n  token: hunter2\n".to_owned(),
         with("/spec/patch", json!("machine:\n  type: hunter2\n")),
         with("/spec/priority", json!("hunter2")),
         with("/metadata/labels", json!({"a": "hunter2"})),
     ] {
-        let ran = bed.ichor(&update(&bed, &content));
+        let ran = setup.ichor(&update(&setup, &content));
         assert_eq!(ran.code, 3, "{ran:?}");
         assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
     }
@@ -239,7 +246,7 @@ fn errors_never_quote_patch_values() {
 
 #[test]
 fn update_requires_one_name_and_a_file_or_terminal() {
-    let bed = Bed::new();
+    let setup = Setup::new();
     for words in [
         "update-patch",
         "update-patch p1",
@@ -248,21 +255,21 @@ fn update_requires_one_name_and_a_file_or_terminal() {
         "update-patch p1 -f - --dry-run=client",
         "update-patch p1 -f - -o wide",
     ] {
-        let ran = bed.ichor(words);
+        let ran = setup.ichor(words);
         assert_eq!(ran.code, 2, "{words}: {ran:?}");
     }
-    assert!(bed.api.asked().is_empty());
-    assert_eq!(bed.piped("update-patch p9 -f -", &new_text()).code, 1);
+    assert!(setup.api.asked().is_empty());
+    assert_eq!(setup.piped("update-patch p9 -f -", &new_text()).code, 1);
 }
 
 #[test]
 fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
-    let bed = Bed::new().declares().argocd();
-    bed.git_writes_answer(403, "no write access");
-    let words = format!("override {}", update(&bed, &new_text()));
-    let ran = bed.ichor(&words);
+    let setup = Setup::new().declares().argocd();
+    setup.git_writes_answer(403, "no write access");
+    let words = format!("override {}", update(&setup, &new_text()));
+    let ran = setup.ichor(&words);
     assert_eq!(ran.code, 0, "{ran:?}");
-    let left = bed.patches();
+    let left = setup.patches();
     assert_eq!(left.len(), 1);
     assert!(left[0].ends_with("ichor-update-patch-default-p1.patch"));
     #[cfg(unix)]
@@ -271,49 +278,50 @@ fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
         let mode = left[0].metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "a patch may hold a secret");
     }
-    bed.git_takes_writes();
-    let ran = bed.ichor(&words);
+    setup.git_takes_writes();
+    let ran = setup.ichor(&words);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(ran.out.contains("unchanged"), "{}", ran.out);
-    assert_eq!(bed.steps().iter().filter(|s| *s == PATCH).count(), 1);
-    assert_eq!(bed.requests(), 1);
+    assert_eq!(setup.steps().iter().filter(|s| *s == PATCH).count(), 1);
+    assert_eq!(setup.requests(), 1);
 }
 
 #[test]
 fn drift_between_git_and_the_cluster_is_reported() {
-    let bed = Bed::new().declares().argocd();
+    let setup = Setup::new().declares().argocd();
     let ahead = PATCHES.replacen(
         "        fs.file-max",
         "        a: \"b\"\n        fs.file-max",
         1,
     );
-    bed.git
+    setup
+        .git
         .repository(|r| r.write("main", PATCHES_FILE, Some(ahead.as_bytes())));
-    let ran = bed.ichor(&update(&bed, &new_text()));
+    let ran = setup.ichor(&update(&setup, &new_text()));
     assert_eq!(ran.code, 0, "{ran:?}");
     let said = "spec.patch";
     assert!(ran.err.contains(said), "{}", ran.err);
-    let body = bed.git.repository(|r| r.pulls[0].body.clone());
+    let body = setup.git.repository(|r| r.pulls[0].body.clone());
     assert!(
         body.split_once("## Notes").unwrap().1.contains(said),
         "{body}"
     );
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.ichor(&update(&bed, &new_text()));
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.ichor(&update(&setup, &new_text()));
     assert!(!ran.err.contains(said), "{}", ran.err);
 }
 
 #[test]
 fn dry_run_shows_the_diff_and_persists_nothing() {
-    let bed = Bed::new().declares().argocd();
-    let words = update(&bed, &new_text());
-    let ran = bed.ichor(&format!("{words} --override --dry-run=server"));
+    let setup = Setup::new().declares().argocd();
+    let words = update(&setup, &new_text());
+    let ran = setup.ichor(&format!("{words} --override --dry-run=server"));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.steps(), [REVIEW, PATCH]);
-    let asked = bed.api.asked();
+    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    let asked = setup.api.asked();
     let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
     assert!(sent.uri.contains("dryRun=All"), "{}", sent.uri);
-    assert_eq!((bed.text("p1").as_str(), bed.requests()), (TEXT, 0));
+    assert_eq!((setup.text("p1").as_str(), setup.requests()), (TEXT, 0));
     for line in [
         "-        fs.file-max: \"1000\"\n",
         "+        fs.file-max: \"2000\"\n",
@@ -324,64 +332,64 @@ fn dry_run_shows_the_diff_and_persists_nothing() {
 
 #[test]
 fn update_without_a_repository_is_refused_and_prints_the_diff() {
-    let bed = Bed::new().argocd();
-    let ran = bed.ichor(&update(&bed, &new_text()));
+    let setup = Setup::new().argocd();
+    let ran = setup.ichor(&update(&setup, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(bed.steps().is_empty() && !bed.asked_git());
+    assert!(setup.steps().is_empty() && !setup.asked_git());
     let block = "@@ line 4 @@\n-    fs.file-max: \"1000\"\n+    fs.file-max: \"2000\"\n";
     assert!(ran.out.contains(block), "{}", ran.out);
 }
 
 #[test]
 fn denied_or_failed_override_changes_nothing() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.may = false);
-    let words = format!("override {}", update(&bed, &new_text()));
-    let ran = bed.ichor(&words);
-    assert_eq!((ran.code, bed.steps()), (3, vec![REVIEW.to_owned()]));
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.may = false);
+    let words = format!("override {}", update(&setup, &new_text()));
+    let ran = setup.ichor(&words);
+    assert_eq!((ran.code, setup.steps()), (3, vec![REVIEW.to_owned()]));
     let said = "--clusterrole=ichor-override-role --user=alice";
     assert!(ran.err.contains(said), "{}", ran.err);
     for (code, reason, exit, said) in [
         (422, "Invalid", 3, "spec.patch in body"),
         (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
     ] {
-        let bed = Bed::new().declares().argocd();
-        bed.stand(move |asked| {
+        let setup = Setup::new().declares().argocd();
+        setup.stand(move |asked| {
             (asked.method == "PATCH").then(|| (code, status(code, reason, "spec.patch in body")))
         });
-        let ran = bed.ichor(&format!("override {}", update(&bed, &new_text())));
+        let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(bed.steps(), [REVIEW, PATCH]);
-        assert!(!bed.asked_git() && bed.patches().is_empty());
+        assert_eq!(setup.steps(), [REVIEW, PATCH]);
+        assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
 
 #[test]
 fn update_does_not_overwrite_a_concurrent_change() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| {
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| {
         world.meanwhile = vec![|patch| {
             patch["metadata"]["resourceVersion"] = json!("8");
             patch["metadata"]["generation"] = json!(4);
         }];
     });
-    let ran = bed.ichor(&format!("override {}", update(&bed, &new_text())));
+    let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
-    assert_eq!(bed.steps(), [REVIEW, PATCH]);
-    assert!(!bed.asked_git());
+    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert!(!setup.asked_git());
 }
 
 #[test]
 fn terminating_patch_is_not_updated() {
-    let bed = Bed::new();
-    bed.with(|world| {
+    let setup = Setup::new();
+    setup.with(|world| {
         let time = json!("2026-01-02T00:00:00Z");
         world.patches.get_mut("p1").unwrap()["metadata"]["deletionTimestamp"] = time;
     });
-    let ran = bed.ichor(&update(&bed, &new_text()));
+    let ran = setup.ichor(&update(&setup, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("TalosConfigPatch p1"), "{}", ran.err);
-    assert!(bed.steps().is_empty());
+    assert!(setup.steps().is_empty());
 }

@@ -3,7 +3,7 @@
 use ichor_git_hosts::Reply;
 use serde_json::{Value, json};
 
-use super::bed::{Bed, json_of};
+use super::setup::{Setup, json_of};
 use crate::support::Ran;
 
 pub(super) const FILE: &str = "clusters/demo/cluster.yaml";
@@ -20,15 +20,15 @@ spec:
 ";
 
 /// A cluster on Talos v1.13.9 and Kubernetes v1.36.3 that Argo CD manages.
-pub(super) fn managed() -> Bed {
-    let bed = Bed::new().declares().argocd();
-    bed.commit(FILE, CLUSTER);
-    bed.cluster(|cluster| {
+pub(super) fn managed() -> Setup {
+    let setup = Setup::new().declares().argocd();
+    setup.commit(FILE, CLUSTER);
+    setup.cluster(|cluster| {
         cluster["spec"]["talos"]["version"] = json!("v1.13.9");
         cluster["spec"]["upgrades"] = json!({"backup": "Skip"});
         cluster["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": "infra:ichor.maesh.dev/TalosCluster:default/demo"});
     });
-    bed.with(|world| {
+    setup.with(|world| {
         for machine in world.machines.values_mut() {
             machine["metadata"]["finalizers"] = json!([ichor_api::names::MACHINE_FINALIZER]);
             machine["spec"]["approved"] = json!(true);
@@ -40,17 +40,17 @@ pub(super) fn managed() -> Bed {
             });
         }
     });
-    bed
+    setup
 }
 
-fn succeeds(bed: &Bed, words: &str) -> Ran {
-    let ran = bed.piped(words, "");
+fn succeeds(setup: &Setup, words: &str) -> Ran {
+    let ran = setup.piped(words, "");
     assert_eq!(ran.code, 0, "{words}: {ran:?}");
     ran
 }
 
-fn upgrade(bed: &Bed, flags: &str) -> Ran {
-    succeeds(bed, &format!("upgrade demo --queue {flags}"))
+fn upgrade(setup: &Setup, flags: &str) -> Ran {
+    succeeds(setup, &format!("upgrade demo --queue {flags}"))
 }
 
 /// An open pull request.
@@ -62,8 +62,8 @@ struct Open {
     added: Vec<String>,
 }
 
-fn open<const N: usize>(bed: &Bed) -> [Open; N] {
-    let all: Vec<_> = bed.git.repository(|repository| {
+fn open<const N: usize>(setup: &Setup) -> [Open; N] {
+    let all: Vec<_> = setup.git.repository(|repository| {
         let pulls = repository.open_pulls().into_iter();
         let describe = |pull: &ichor_git_hosts::Pull| {
             let diff = repository.changed(pull);
@@ -88,8 +88,8 @@ fn the_versions_become_a_pull_request_and_only_an_override_writes_them() {
         ("upgrade --override", "update-override"),
         ("override upgrade", "update-override"),
     ] {
-        let bed = managed();
-        let ran = bed.ichor(&format!(
+        let setup = managed();
+        let ran = setup.ichor(&format!(
             "{command} demo --talos v1.14.1 --kubernetes v1.37.0 --queue -o json"
         ));
         assert_eq!(
@@ -98,11 +98,12 @@ fn the_versions_become_a_pull_request_and_only_an_override_writes_them() {
             "{ran:?}"
         );
         assert_eq!(
-            bed.steps()
+            setup
+                .steps()
                 .contains(&"api PATCH /talosclusters/demo".to_owned()),
             action != "update"
         );
-        let mut diff = bed.request().0;
+        let mut diff = setup.request().0;
         diff.sort();
         assert_eq!(
             diff,
@@ -125,22 +126,22 @@ fn an_unapplied_change_never_joins_an_override() {
         ),
         ("--talos v1.14.2", &["version: v1.14.2"]),
     ] {
-        let bed = managed();
-        upgrade(&bed, "--talos v1.14.1 --override");
-        let [before] = open(&bed);
+        let setup = managed();
+        upgrade(&setup, "--talos v1.14.1 --override");
+        let [before] = open(&setup);
         assert!(
-            upgrade(&bed, "--talos v1.14.1")
+            upgrade(&setup, "--talos v1.14.1")
                 .out
                 .contains("already open")
         );
-        let ran = upgrade(&bed, flags);
+        let ran = upgrade(&setup, flags);
         assert_eq!(
             ran.err.contains("pulls/1 also sets spec.talos.version"),
             flags.contains("talos"),
             "{ran:?}"
         );
-        upgrade(&bed, flags);
-        let [first, second] = open(&bed);
+        upgrade(&setup, flags);
+        let [first, second] = open(&setup);
         assert_eq!(first, before);
         assert_eq!(second.added, added);
         assert!(!second.title.contains("override") && !second.body.contains("already applied"));
@@ -149,47 +150,47 @@ fn an_unapplied_change_never_joins_an_override() {
 
 #[test]
 fn an_override_never_claims_an_unapplied_change() {
-    let bed = managed();
-    upgrade(&bed, "--kubernetes v1.36.4");
-    let [before] = open(&bed);
-    upgrade(&bed, "--talos v1.13.10 --override");
-    let [first, second] = open(&bed);
+    let setup = managed();
+    upgrade(&setup, "--kubernetes v1.36.4");
+    let [before] = open(&setup);
+    upgrade(&setup, "--talos v1.13.10 --override");
+    let [first, second] = open(&setup);
     assert_eq!(first, before);
     assert_eq!(second.added, ["version: v1.13.10"]);
 }
 
 #[test]
 fn a_new_version_replaces_the_diff_and_the_description_together() {
-    let bed = managed();
-    upgrade(&bed, "--kubernetes v1.36.4");
+    let setup = managed();
+    upgrade(&setup, "--kubernetes v1.36.4");
     // The clone is shallow, and no longer has the commit that the branch started from.
     for number in 0..6 {
-        bed.commit("README.md", &number.to_string());
+        setup.commit("README.md", &number.to_string());
     }
-    let ran = upgrade(&bed, "--kubernetes v1.36.5");
+    let ran = upgrade(&setup, "--kubernetes v1.36.5");
     assert!(
         ran.out.contains("pushed to the open pull request"),
         "{ran:?}"
     );
-    let [Open { body, added, .. }] = open(&bed);
+    let [Open { body, added, .. }] = open(&setup);
     assert_eq!(added, ["kubernetes:", "version: v1.36.5"]);
     assert!(
         body.contains("v1.36.5") && !body.contains("v1.36.4"),
         "{body}"
     );
 
-    bed.git.fault(
+    setup.git.fault(
         |asked| asked.method == "PATCH",
         Reply::message(503, "Maintenance"),
     );
-    let ran = bed.ichor("upgrade demo --queue --kubernetes v1.36.6");
+    let ran = setup.ichor("upgrade demo --queue --kubernetes v1.36.6");
     assert!(
         ran.code == 1 && ran.err.contains("still shows the earlier change"),
         "{ran:?}"
     );
-    bed.git_takes_writes();
-    upgrade(&bed, "--kubernetes v1.36.6");
-    let [Open { body, .. }] = open(&bed);
+    setup.git_takes_writes();
+    upgrade(&setup, "--kubernetes v1.36.6");
+    let [Open { body, .. }] = open(&setup);
     assert!(
         body.contains("v1.36.6") && !body.contains("v1.36.5"),
         "{body}"
@@ -198,24 +199,25 @@ fn a_new_version_replaces_the_diff_and_the_description_together() {
 
 #[test]
 fn a_branch_with_another_commit_is_left_alone() {
-    let bed = managed();
-    upgrade(&bed, "--kubernetes v1.36.4");
-    bed.git
+    let setup = managed();
+    upgrade(&setup, "--kubernetes v1.36.4");
+    setup
+        .git
         .repository(|r| r.write("ichor/update-demo", "README.md", Some(b"More.\n")));
-    let [before] = open(&bed);
-    upgrade(&bed, "--kubernetes v1.36.4 --override");
-    let [first, second] = open(&bed);
+    let [before] = open(&setup);
+    upgrade(&setup, "--kubernetes v1.36.4 --override");
+    let [first, second] = open(&setup);
     assert_eq!(first, before);
     assert_eq!(second.added, ["kubernetes:", "version: v1.36.4"]);
 }
 
 #[test]
 fn the_description_lists_what_git_lacks_and_each_point_of_no_return() {
-    let bed = managed();
+    let setup = managed();
     // An override with kubectl has already set one version.
-    bed.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
-    upgrade(&bed, "--talos v1.14.1 --kubernetes v1.37.0");
-    let [Open { body, .. }] = open(&bed);
+    setup.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
+    upgrade(&setup, "--talos v1.14.1 --kubernetes v1.37.0");
+    let [Open { body, .. }] = open(&setup);
     assert!(
         body.contains("- `spec.talos.version`: `v1.14.1`\n- `spec.kubernetes.version`: `v1.37.0`"),
         "{body}"
@@ -231,8 +233,8 @@ fn the_description_lists_what_git_lacks_and_each_point_of_no_return() {
     }
 
     for (version, is_blocked) in [("v1.13.10", false), ("v1.99.0", true)] {
-        upgrade(&bed, &format!("--talos {version}"));
-        let [_, Open { body, .. }] = open(&bed);
+        upgrade(&setup, &format!("--talos {version}"));
+        let [_, Open { body, .. }] = open(&setup);
         assert_eq!(
             body.to_lowercase().contains("point of no return"),
             is_blocked,
@@ -243,34 +245,35 @@ fn the_description_lists_what_git_lacks_and_each_point_of_no_return() {
 
 #[test]
 fn pause_and_resume_with_override_open_pull_requests() {
-    let bed = managed();
+    let setup = managed();
     let run = |verb: &str| {
         json_of(&succeeds(
-            &bed,
+            &setup,
             &format!("{verb} tcl/demo --override -o json"),
         ))
     };
     // The mock API server does not store writes to the cluster.
     let store = |paused: bool| {
-        bed.cluster(|cluster| cluster["spec"]["rollout"] = json!({"paused": paused}));
+        setup.cluster(|cluster| cluster["spec"]["rollout"] = json!({"paused": paused}));
     };
-    assert_eq!(bed.ichor("pause tcl/demo").code, 3);
-    assert_eq!(bed.steps(), [""; 0]);
+    assert_eq!(setup.ichor("pause tcl/demo").code, 3);
+    assert_eq!(setup.steps(), [""; 0]);
 
-    bed.git_writes_answer(503, "Maintenance");
+    setup.git_writes_answer(503, "Maintenance");
     let record = run("pause");
     assert_eq!(
         [&record["action"], &record["git"]],
         ["pause-override", "failed"]
     );
     assert!(
-        bed.steps()
+        setup
+            .steps()
             .contains(&"api PATCH /talosclusters/demo".to_owned())
     );
     store(true);
-    bed.git_takes_writes();
+    setup.git_takes_writes();
     assert_eq!(run("pause")["pullRequest"]["state"], "open");
-    let [pause] = open(&bed);
+    let [pause] = open(&setup);
     assert_eq!(pause.added, ["rollout:", "paused: true"]);
     assert!(pause.title.starts_with("[override]"), "{pause:?}");
 
@@ -286,31 +289,31 @@ fn pause_and_resume_with_override_open_pull_requests() {
             .unwrap()
             .contains("pulls/1 also sets")
     );
-    let [outdated] = open(&bed);
+    let [outdated] = open(&setup);
     assert!(outdated.body.starts_with("**Outdated.**"), "{outdated:?}");
     store(false);
     run("pause");
     store(true);
-    let [again] = open(&bed);
-    assert_eq!((&again.added, bed.requests()), (&pause.added, 1));
+    let [again] = open(&setup);
+    assert_eq!((&again.added, setup.requests()), (&pause.added, 1));
     assert!(again.body.starts_with("User alice used"), "{again:?}");
 
-    bed.git.repository(|r| r.merge(1).unwrap());
+    setup.git.repository(|r| r.merge(1).unwrap());
     run("resume");
-    let [resume] = open(&bed);
+    let [resume] = open(&setup);
     assert_eq!(resume.added, ["paused: false"]);
 }
 
 #[test]
 fn a_cluster_that_git_may_manage_is_paused_only_with_override() {
     for (verb, paused) in [("pause", false), ("resume", true)] {
-        let bed = managed().cannot_tell();
-        bed.cluster(|cluster| cluster["spec"]["rollout"] = json!({"paused": paused}));
-        let is_written = || bed.steps().iter().any(|step| step.contains("PATCH"));
-        assert_eq!(bed.ichor(&format!("{verb} tcl/demo")).code, 3);
+        let setup = managed().cannot_tell();
+        setup.cluster(|cluster| cluster["spec"]["rollout"] = json!({"paused": paused}));
+        let is_written = || setup.steps().iter().any(|step| step.contains("PATCH"));
+        assert_eq!(setup.ichor(&format!("{verb} tcl/demo")).code, 3);
         assert!(!is_written());
         let record = json_of(&succeeds(
-            &bed,
+            &setup,
             &format!("{verb} tcl/demo --override -o json"),
         ));
         assert_eq!(record["action"], format!("{verb}-override"));
@@ -323,18 +326,18 @@ fn a_cluster_that_git_may_manage_is_paused_only_with_override() {
 
 #[test]
 fn each_override_is_listed_with_its_own_pull_request() {
-    let bed = managed();
-    upgrade(&bed, "--talos v1.13.10 --override");
-    succeeds(&bed, "pause tcl/demo --override");
-    upgrade(&bed, "--talos v1.13.11");
-    bed.cluster(|cluster| {
+    let setup = managed();
+    upgrade(&setup, "--talos v1.13.10 --override");
+    succeeds(&setup, "pause tcl/demo --override");
+    upgrade(&setup, "--talos v1.13.11");
+    setup.cluster(|cluster| {
         let record = |changed: &str| json!({"verb": "update", "kind": "TalosCluster", "name": "demo", "changed": [changed], "user": "alice", "time": "2026-01-01T00:00:00Z"});
         let changed = ["spec.talos.version", "spec.rollout.paused: true", "spec.backup.keep: 3"];
         cluster["status"] = json!({"overrides": changed.map(record)});
     });
-    super::knowing::listed_by(&bed);
-    let list = json_of(&succeeds(&bed, "override list -o json"));
-    let url = |number: u8| json!(format!("{}/acme/infra/pulls/{number}", bed.git.url()));
+    super::knowing::listed_by(&setup);
+    let list = json_of(&succeeds(&setup, "override list -o json"));
+    let url = |number: u8| json!(format!("{}/acme/infra/pulls/{number}", setup.git.url()));
     assert_eq!(
         [0, 1, 2].map(|at| list[at]["pullRequest"].clone()),
         [url(1), url(2), Value::Null]
@@ -343,11 +346,11 @@ fn each_override_is_listed_with_its_own_pull_request() {
 
 #[test]
 fn the_description_leaves_out_the_steps_of_an_override_in_progress() {
-    let bed = managed();
-    upgrade(&bed, "--talos v1.14.1 --override");
-    bed.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
-    upgrade(&bed, "--kubernetes v1.36.4");
-    let [first, second] = open(&bed);
+    let setup = managed();
+    upgrade(&setup, "--talos v1.14.1 --override");
+    setup.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
+    upgrade(&setup, "--kubernetes v1.36.4");
+    let [first, second] = open(&setup);
     assert!(first.body.contains("1. Talos"), "{first:?}");
     let body = second.body;
     assert!(

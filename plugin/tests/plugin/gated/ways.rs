@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::bed::{Bed, FILE, MACHINES, assert_reverts, json_of};
+use super::setup::{FILE, MACHINES, Setup, assert_reverts, json_of};
 use crate::support::{refusal, status};
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -15,29 +15,32 @@ fn record(out: &str) -> Value {
 #[test]
 fn untracked_machine_is_written_and_override_is_ignored() {
     for words in ["approve m1", "approve m1 --override", "override approve m1"] {
-        let bed = Bed::new().declares();
-        bed.with(|world| world.may = false);
-        let ran = bed.ichor(&format!("{words} -o json"));
+        let setup = Setup::new().declares();
+        setup.with(|world| world.may = false);
+        let ran = setup.ichor(&format!("{words} -o json"));
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(bed.steps(), [PATCH], "{words}");
-        assert!(!bed.asked_git() && bed.approved("m1") && !bed.approved("m2"));
+        assert_eq!(setup.steps(), [PATCH], "{words}");
+        assert!(!setup.asked_git() && setup.approved("m1") && !setup.approved("m2"));
         let record = record(&ran.out);
         assert_eq!(record["action"], "approve");
         assert_eq!(record["pullRequest"], Value::Null);
         assert_eq!(record["notice"], Value::Null);
-        let patch = bed.api.asked().into_iter().find(|a| a.method == "PATCH");
+        let patch = setup.api.asked().into_iter().find(|a| a.method == "PATCH");
         assert!(patch.unwrap().uri.contains("fieldManager=ichor"));
     }
 }
 
 #[test]
 fn approving_a_tracked_machine_only_opens_a_one_line_pull_request() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let ran = bed.ichor("approve m1 -o json");
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let ran = setup.ichor("approve m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(!bed.approved("m1"));
-        assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
-        let (diff, title) = bed.request();
+        assert!(!setup.approved("m1"));
+        assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
+        let (diff, title) = setup.request();
         assert_eq!(
             diff,
             [
@@ -75,20 +78,23 @@ fn approving_a_tracked_machine_only_opens_a_one_line_pull_request() {
         let time = record["time"].as_str().unwrap();
         assert!(time.len() == 20 && time.ends_with('Z'), "{time}");
         // A rerun reuses the open pull request.
-        assert_eq!(bed.ichor("approve m1").code, 0);
-        assert_eq!(bed.requests(), 1);
+        assert_eq!(setup.ichor("approve m1").code, 0);
+        assert_eq!(setup.requests(), 1);
     }
 }
 
 #[test]
 fn override_checks_access_then_writes_then_proposes() {
-    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
-        let ran = bed.ichor("override approve m1 -o json");
+    for setup in [
+        Setup::new().declares().argocd(),
+        Setup::new().declares().flux(),
+    ] {
+        let ran = setup.ichor("override approve m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        let steps = bed.steps();
+        let steps = setup.steps();
         assert_eq!(steps[..2], [REVIEW, PATCH]);
         assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
-        let review = bed
+        let review = setup
             .api
             .asked()
             .into_iter()
@@ -97,15 +103,15 @@ fn override_checks_access_then_writes_then_proposes() {
             review.unwrap().body["spec"]["resourceAttributes"],
             json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosmachines", "namespace": "default", "name": "m1"})
         );
-        assert!(bed.approved("m1"));
-        let (diff, title) = bed.request();
+        assert!(setup.approved("m1"));
+        let (diff, title) = setup.request();
         assert_eq!(diff.len(), 2);
         assert_eq!(title, "[override] approve TalosMachine default/m1");
         let record = record(&ran.out);
         assert_eq!(record["action"], "approve-override");
         assert_reverts(&record);
-        assert!(bed.patches().is_empty());
-        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        assert!(setup.patches().is_empty());
+        let body = setup.git.repository(|r| r.pulls[0].body.clone());
         assert!(
             body.contains("alice")
                 && body.contains("`spec.approved`: `false` → `true`")
@@ -125,27 +131,27 @@ fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
         (Some(chart), "Helm chart machines"),
         (Some(range), ">=1.2"),
     ] {
-        let mut bed = Bed::new().argocd();
+        let mut setup = Setup::new().argocd();
         if let Some(source) = source {
-            bed = bed.declares();
-            bed.with(|world| {
+            setup = setup.declares();
+            setup.with(|world| {
                 let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
                 world.objects.get_mut(path).unwrap()["spec"]["source"] = source.clone();
             });
         }
-        let ran = bed.ichor("approve m1");
+        let ran = setup.ichor("approve m1");
         assert_eq!(ran.code, 3, "{ran:?}");
-        assert!(bed.steps().is_empty() && !bed.approved("m1"));
+        assert!(setup.steps().is_empty() && !setup.approved("m1"));
         for said in [why, "--override"] {
             assert!(ran.err.contains(said), "{}", ran.err);
         }
         assert!(ran.out.contains("  approved: true"), "{}", ran.out);
 
-        let ran = bed.ichor("approve m1 --override");
+        let ran = setup.ichor("approve m1 --override");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(bed.steps(), [REVIEW, PATCH]);
-        assert!(!bed.asked_git() && bed.approved("m1"));
-        assert_eq!(bed.patches().len(), 1);
+        assert_eq!(setup.steps(), [REVIEW, PATCH]);
+        assert!(!setup.asked_git() && setup.approved("m1"));
+        assert_eq!(setup.patches().len(), 1);
         let said = format!("{ran:?}");
         assert!(said.contains(why) && said.contains("ichor-approve-default-m1.txt"));
         assert!(!said.contains("hunter2"), "{said}");
@@ -154,19 +160,19 @@ fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
 
 #[test]
 fn unknown_ownership_requires_an_override_which_saves_a_patch() {
-    let bed = Bed::new().declares().argocd().cannot_tell();
-    let ran = bed.ichor("approve m1");
+    let setup = Setup::new().declares().argocd().cannot_tell();
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("argocd-cm"), "{}", ran.err);
     // Admission always admits a user with `override`, so no dry run is sent.
-    assert_eq!(bed.steps(), [REVIEW]);
-    assert!(!bed.asked_git());
-    bed.log.lock().unwrap().clear();
-    let ran = bed.ichor("approve m1 --override -o yaml");
+    assert_eq!(setup.steps(), [REVIEW]);
+    assert!(!setup.asked_git());
+    setup.log.lock().unwrap().clear();
+    let ran = setup.ichor("approve m1 --override -o yaml");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.steps(), [REVIEW, PATCH]);
-    assert!(!bed.asked_git() && bed.approved("m1"));
-    let left = bed.patches();
+    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert!(!setup.asked_git() && setup.approved("m1"));
+    let left = setup.patches();
     assert_eq!(left.len(), 1);
     assert!(ran.out.contains("action: approve-override"), "{}", ran.out);
     assert!(ran.out.contains("when: cannotTell"), "{}", ran.out);
@@ -181,17 +187,17 @@ fn unknown_ownership_requires_an_override_which_saves_a_patch() {
 
 #[test]
 fn admission_determines_ownership_if_argocd_cm_is_forbidden() {
-    let bed = Bed::new().declares().cannot_tell();
-    bed.with(|world| world.may = false);
-    let ran = bed.ichor("approve m1");
+    let setup = Setup::new().declares().cannot_tell();
+    setup.with(|world| world.may = false);
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
     // A dry run, then the write.
-    assert_eq!(bed.steps(), [REVIEW, PATCH, PATCH]);
-    assert!(bed.approved("m1") && !bed.asked_git());
+    assert_eq!(setup.steps(), [REVIEW, PATCH, PATCH]);
+    assert!(setup.approved("m1") && !setup.asked_git());
 
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.may = false);
-    bed.stand(|asked| {
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.may = false);
+    setup.stand(|asked| {
         if asked.uri.contains("argocd-cm") {
             return Some((403, status(403, "Forbidden", "no")));
         }
@@ -201,54 +207,54 @@ fn admission_determines_ownership_if_argocd_cm_is_forbidden() {
             (403, refusal(403, "tracked", denied))
         })
     });
-    let ran = bed.ichor("approve m1");
+    let ran = setup.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
     for words in ["Argo CD Application argocd/infra", "ichor-gitops-reader"] {
         assert!(ran.err.contains(words), "{}", ran.err);
     }
-    assert!(!bed.approved("m1") && !bed.asked_git());
+    assert!(!setup.approved("m1") && !setup.asked_git());
 }
 
 #[test]
 fn strict_approval_adds_a_manifest_missing_from_git() {
-    let bed = Bed::new().declares();
-    bed.cluster(|cluster| cluster["spec"]["approval"] = json!("strict"));
-    bed.with(|world| {
-        let machine = super::bed::machine("m3");
+    let setup = Setup::new().declares();
+    setup.cluster(|cluster| cluster["spec"]["approval"] = json!("strict"));
+    setup.with(|world| {
+        let machine = super::setup::machine("m3");
         world.machines.insert("m3".into(), machine);
     });
-    let ran = bed.ichor("approve m3");
+    let ran = setup.ichor("approve m3");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(!bed.approved("m3"));
-    let (diff, _) = bed.request();
+    assert!(!setup.approved("m3"));
+    let (diff, _) = setup.request();
     assert!(diff.contains(&"+  approved: true".to_owned()), "{diff:?}");
     assert!(diff.iter().all(|line| line.starts_with('+')), "{diff:?}");
     // Strict approval does not apply to rejections.
-    assert_eq!(bed.ichor("reject m2").code, 0);
-    assert_eq!(bed.requests(), 1);
+    assert_eq!(setup.ichor("reject m2").code, 0);
+    assert_eq!(setup.requests(), 1);
 }
 
 #[test]
 fn reject_sets_rejected_and_never_revokes_an_approval() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.ichor("override reject m1 -o json");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.ichor("override reject m1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(record(&ran.out)["action"], "reject-override");
-    let (diff, _) = bed.request();
+    let (diff, _) = setup.request();
     assert_eq!(diff, ["+  rejected: true"]);
-    bed.with(|world| world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(true));
-    let ran = bed.ichor("reject m2 --override");
+    setup.with(|world| world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(true));
+    let ran = setup.ichor("reject m2 --override");
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("kubectl ichor remove m2"), "{}", ran.err);
-    assert!(bed.approved("m2"));
+    assert!(setup.approved("m2"));
 }
 
 #[test]
 fn approve_clears_a_rejection() {
-    let bed = Bed::new();
-    bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["rejected"] = json!(true));
-    assert_eq!(bed.ichor("approve m1").code, 0);
-    bed.with(|world| {
+    let setup = Setup::new();
+    setup.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["rejected"] = json!(true));
+    assert_eq!(setup.ichor("approve m1").code, 0);
+    setup.with(|world| {
         let spec = &world.machines["m1"]["spec"];
         assert_eq!(spec["approved"], json!(true));
         assert_eq!(spec["rejected"], json!(false));
@@ -257,27 +263,27 @@ fn approve_clears_a_rejection() {
 
 #[test]
 fn approved_machine_is_not_written_again() {
-    let bed = Bed::new().declares().argocd();
-    bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["approved"] = json!(true));
-    bed.with(|world| world.may = false);
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["approved"] = json!(true));
+    setup.with(|world| world.may = false);
     // As after an earlier override that failed to open its pull request.
-    let ran = bed.ichor("approve m1 --override -o json");
+    let ran = setup.ichor("approve m1 --override -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
+    assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
     assert_eq!(record(&ran.out)["action"], "approve");
-    assert!(bed.request().1.starts_with("[override]"));
+    assert!(setup.request().1.starts_with("[override]"));
 }
 
 #[test]
 fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.ichor("approve m1 --override --dry-run=server");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.ichor("approve m1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(bed.steps(), [REVIEW, PATCH]);
-    let asked = bed.api.asked();
+    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    let asked = setup.api.asked();
     let patch = asked.iter().find(|a| a.method == "PATCH").unwrap();
     assert!(patch.uri.contains("dryRun=All"), "{}", patch.uri);
-    assert!(!bed.approved("m1") && bed.requests() == 0);
+    assert!(!setup.approved("m1") && setup.requests() == 0);
     assert!(ran.out.contains("(server dry run)"), "{}", ran.out);
     assert!(
         ran.out
@@ -285,20 +291,20 @@ fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
         "{}",
         ran.out
     );
-    let ran = bed.ichor("approve m2 --dry-run=server");
+    let ran = setup.ichor("approve m2 --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(ran.out.contains("+  approved: true # m2"), "{}", ran.out);
-    assert_eq!(bed.requests(), 0);
-    assert_eq!(bed.git.repository(|r| r.text("main", FILE)), MACHINES);
-    assert_eq!(bed.ichor("approve m1 --dry-run=client").code, 2);
+    assert_eq!(setup.requests(), 0);
+    assert_eq!(setup.git.repository(|r| r.text("main", FILE)), MACHINES);
+    assert_eq!(setup.ichor("approve m1 --dry-run=client").code, 2);
 }
 
 #[test]
 fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
-    let bed = Bed::new();
-    let ran = bed.ichor("approve m9 tm/m1 m2 -o name");
+    let setup = Setup::new();
+    let ran = setup.ichor("approve m9 tm/m1 m2 -o name");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(bed.approved("m1") && bed.approved("m2"));
+    assert!(setup.approved("m1") && setup.approved("m2"));
     assert_eq!(
         ran.out,
         "talosmachine.ichor.maesh.dev/m1\ntalosmachine.ichor.maesh.dev/m2\n"
@@ -308,10 +314,10 @@ fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
 
 #[test]
 fn impersonation_applies_to_every_request() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.ichor("approve m1 --override --as bob");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.ichor("approve m1 --override --as bob");
     assert_eq!(ran.code, 0, "{ran:?}");
-    let asked = bed.api.asked();
+    let asked = setup.api.asked();
     assert!(asked.iter().any(|a| a.uri.contains("accessreviews")));
     assert!(asked.iter().any(|a| a.method == "PATCH"));
     for one in asked {
@@ -323,15 +329,15 @@ fn impersonation_applies_to_every_request() {
 #[test]
 fn cluster_git_token_is_used_only_if_its_secret_names_the_host() {
     use base64::Engine as _;
-    let bed = Bed::new().declares().argocd();
-    let approve = || bed.with_variable("GITEA_TOKEN", "", "approve m1");
+    let setup = Setup::new().declares().argocd();
+    let approve = || setup.with_variable("GITEA_TOKEN", "", "approve m1");
     let name = json!({"name": "git"});
-    bed.cluster(|cluster| cluster["spec"]["gitops"]["credentialsSecretRef"] = name);
+    setup.cluster(|cluster| cluster["spec"]["gitops"]["credentialsSecretRef"] = name);
     let ran = approve();
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("git clone"), "{}", ran.err);
-    let token = base64::engine::general_purpose::STANDARD.encode(super::bed::TOKEN);
-    let host = format!("127.0.0.1:{}", bed.git.port);
+    let token = base64::engine::general_purpose::STANDARD.encode(super::setup::TOKEN);
+    let host = format!("127.0.0.1:{}", setup.git.port);
     // Anyone who can edit the TalosCluster can choose the Secret and the host, so the Secret itself
     // must specify its purpose and host.
     let (label, says) = ("ichor.maesh.dev/credentials", "ichor.maesh.dev/host");
@@ -361,7 +367,7 @@ fn cluster_git_token_is_used_only_if_its_secret_names_the_host() {
         metadata["name"] = json!("git");
         metadata["namespace"] = json!("default");
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"token": token}});
-        bed.with(|world| {
+        setup.with(|world| {
             let path = "/api/v1/namespaces/default/secrets/git".to_owned();
             world.objects.insert(path, secret);
         });
@@ -373,18 +379,18 @@ fn cluster_git_token_is_used_only_if_its_secret_names_the_host() {
             assert_eq!(ran.code, 1, "{ran:?}");
             assert!(ran.err.contains(why), "{}", ran.err);
             let sent = |asked: &ichor_git_hosts::Asked| asked.headers.contains_key("authorization");
-            assert!(!bed.git.asked().iter().any(sent), "the token stays here");
+            assert!(!setup.git.asked().iter().any(sent), "the token stays here");
         }
     }
-    assert_eq!(bed.requests(), 1);
+    assert_eq!(setup.requests(), 1);
 }
 
 #[test]
 fn argocd_namespace_is_configurable() {
-    let bed = Bed::new().declares().argocd();
-    let ran = bed.with_variable("ICHOR_ARGOCD_NAMESPACE", "elsewhere", "approve m1");
+    let setup = Setup::new().declares().argocd();
+    let ran = setup.with_variable("ICHOR_ARGOCD_NAMESPACE", "elsewhere", "approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    let asked = bed.api.asked();
+    let asked = setup.api.asked();
     let there = "/api/v1/namespaces/elsewhere/configmaps/argocd-cm";
     assert!(asked.iter().any(|a| a.uri == there));
     assert!(
@@ -397,14 +403,15 @@ fn argocd_namespace_is_configurable() {
 #[test]
 fn an_override_that_no_agent_received_is_reported() {
     for running in [true, false] {
-        let bed = Bed::new().argocd();
+        let setup = Setup::new().argocd();
         if !running {
-            bed.api
+            setup
+                .api
                 .with(|state| state.warning = Some("from another webhook".into()));
         }
-        let dry = bed.ichor("approve m1 --override --dry-run=server -o json");
+        let dry = setup.ichor("approve m1 --override --dry-run=server -o json");
         assert_eq!(json_of(&dry)["agentConfirmed"], Value::Null);
-        let ran = bed.ichor("approve m1 --override -o json");
+        let ran = setup.ichor("approve m1 --override -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(
             ran.out.contains("kubectl ichor doctor"),
@@ -417,8 +424,8 @@ fn an_override_that_no_agent_received_is_reported() {
 
 #[test]
 fn several_names_print_one_yaml_document_each() {
-    let bed = Bed::new().argocd();
-    let ran = bed.ichor("reject m1 m2 --override -o yaml");
+    let setup = Setup::new().argocd();
+    let ran = setup.ichor("reject m1 m2 --override -o yaml");
     assert_eq!(ran.code, 0, "{ran:?}");
     let records: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap();
     let names: Vec<_> = records

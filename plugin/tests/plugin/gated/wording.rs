@@ -4,15 +4,15 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 
-use super::bed::{APPLICATION, Bed, KUSTOMIZATION};
 use super::removing::adopted;
+use super::setup::{APPLICATION, KUSTOMIZATION, Setup};
 use super::sources::{from_a_chart, helm_release, oci, resource_set};
 
 /// Runs the commands on a terminal, answering every question with "n".
-fn transcript(bed: &Bed, commands: &[&str]) -> String {
+fn transcript(setup: &Setup, commands: &[&str]) -> String {
     let mut text = String::new();
     for command in commands {
-        let ran = bed.asked(command, "n");
+        let ran = setup.asked(command, "n");
         // The removal plan has its own snapshots.
         let start = ran.out.find("talosmachine.ichor").unwrap_or(0);
         let _ = writeln!(
@@ -23,26 +23,29 @@ fn transcript(bed: &Bed, commands: &[&str]) -> String {
             ran.code
         );
     }
-    bed.git.repository(|r| {
+    setup.git.repository(|r| {
         for pull in &r.pulls {
             let _ = writeln!(text, "=== {}\n{}", pull.title, pull.body);
         }
     });
-    text.replace(&bed.git.url(), "https://git.example.com")
-        .replace(bed.folder.path().to_str().unwrap(), ".")
+    text.replace(&setup.git.url(), "https://git.example.com")
+        .replace(setup.folder.path().to_str().unwrap(), ".")
 }
 
 #[test]
 fn pull_requests() {
-    let bed = Bed::new().declares().argocd();
+    let setup = Setup::new().declares().argocd();
     let commands = [
         "approve m1",
         "approve m1 --override --yes",
         "reject m1",
         "delete-patch p1 --override",
     ];
-    let removal = transcript(&adopted(Bed::new().declares().flux()), &["remove m1 --yes"]);
-    insta::assert_snapshot!(transcript(&bed, &commands) + &removal);
+    let removal = transcript(
+        &adopted(Setup::new().declares().flux()),
+        &["remove m1 --yes"],
+    );
+    insta::assert_snapshot!(transcript(&setup, &commands) + &removal);
 }
 
 #[test]
@@ -56,7 +59,7 @@ fn no_pull_request() {
             transcript(&no_agent, &commands),
             transcript(&resource_set(), &commands),
             transcript(
-                &Bed::new().cannot_tell(),
+                &Setup::new().cannot_tell(),
                 &["approve m1 --yes", commands[0]]
             ),
             transcript(
@@ -70,22 +73,26 @@ fn no_pull_request() {
 
 #[test]
 fn override_check() {
-    let policy = |policy| Bed::new().argocd().spec(APPLICATION, "syncPolicy", policy);
+    let policy = |policy| {
+        Setup::new()
+            .argocd()
+            .spec(APPLICATION, "syncPolicy", policy)
+    };
     let synced = policy(json!({"automated": {}}));
     synced.with(|world| {
         world.objects.get_mut(APPLICATION).unwrap()["status"] =
             json!({"operationState": {"phase": "Failed"}});
     });
     let beds = [
-        Bed::new(),
+        Setup::new(),
         synced,
         policy(json!({})),
-        Bed::new()
+        Setup::new()
             .flux()
             .spec(KUSTOMIZATION, "suspend", json!(true)),
     ];
     insta::assert_snapshot!(
-        beds.map(|bed| transcript(&bed, &["override check m1"]))
+        beds.map(|setup| transcript(&setup, &["override check m1"]))
             .concat()
     );
 }

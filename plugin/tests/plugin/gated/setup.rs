@@ -81,7 +81,7 @@ pub const TEXT: &str = "machine:\n  sysctls:\n    # more of them\n    fs.file-ma
 /// A hook that can replace the fake API server's response.
 pub type Stand = Box<dyn FnMut(&Asked) -> Option<(u16, Value)> + Send>;
 
-pub struct World {
+pub struct ServerState {
     /// Objects other than machines and patches, by API path.
     pub objects: BTreeMap<String, Value>,
     pub machines: BTreeMap<String, Value>,
@@ -99,10 +99,10 @@ pub struct World {
 /// `WHO METHOD path` for every request to either server, in order of arrival.
 type Log = Arc<Mutex<Vec<String>>>;
 
-pub struct Bed {
+pub struct Setup {
     pub api: Server,
     pub git: GitServer,
-    pub world: Arc<Mutex<World>>,
+    pub world: Arc<Mutex<ServerState>>,
     pub folder: tempfile::TempDir,
     pub log: Log,
     pub url: String,
@@ -123,7 +123,7 @@ pub fn json_of(ran: &Ran) -> Value {
     serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
 }
 
-/// Asserts the forecast for [`Bed::argocd`] or [`Bed::flux`].
+/// Asserts the forecast for [`Setup::argocd`] or [`Setup::flux`].
 pub fn assert_reverts(record: &Value) {
     let notice = record["notice"].as_str().unwrap();
     let when = if notice.contains(PAUSE) {
@@ -153,7 +153,7 @@ pub fn patch(name: &str) -> Value {
     })
 }
 
-impl Bed {
+impl Setup {
     /// Creates untracked machines and a cluster with no `spec.gitops`.
     pub fn new() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -188,7 +188,7 @@ impl Bed {
             "metadata": {"name": "demo", "namespace": "default", "uid": "uid-demo", "resourceVersion": "1"},
             "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
         });
-        let world = Arc::new(Mutex::new(World {
+        let world = Arc::new(Mutex::new(ServerState {
             objects: [(format!("{OWN}/talosclusters/demo"), cluster)].into(),
             machines: ["m1", "m2"].map(|n| (n.to_owned(), machine(n))).into(),
             patches: ["p1", "p2"].map(|n| (n.to_owned(), patch(n))).into(),
@@ -223,7 +223,7 @@ impl Bed {
         }
     }
 
-    pub fn with<T>(&self, change: impl FnOnce(&mut World) -> T) -> T {
+    pub fn with<T>(&self, change: impl FnOnce(&mut ServerState) -> T) -> T {
         change(&mut self.world.lock().unwrap())
     }
 
@@ -515,7 +515,7 @@ impl Bed {
     }
 }
 
-impl World {
+impl ServerState {
     fn answer(&mut self, asked: &Asked, path: &str) -> (u16, Value) {
         if path.ends_with("/selfsubjectreviews") {
             return (
