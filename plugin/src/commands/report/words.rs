@@ -11,11 +11,9 @@ use k8s_openapi::jiff::Timestamp;
 /// What replaces a word.
 pub(super) const MASK: &str = "***";
 
-/// The words of Ichor's source, in lowercase.
-static VOCABULARY: LazyLock<HashSet<&str>> = LazyLock::new(|| {
-    let words = include_str!(concat!(env!("OUT_DIR"), "/vocabulary.txt"));
-    words.lines().collect()
-});
+/// The words that a report may disclose, in lowercase. Never add a word that could be a user's value.
+static VOCABULARY: LazyLock<HashSet<&str>> =
+    LazyLock::new(|| include_str!("vocabulary.txt").lines().collect());
 
 /// Punctuation around a word.
 const PUNCTUATION: &[char] = &[
@@ -178,4 +176,27 @@ fn is_quantity(text: &str) -> bool {
         // Four numbers are an address.
         && number.matches('.').count() < 3
         && number.split(|c: char| c.is_ascii_digit()).all(|unit| UNITS.contains(&unit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_own;
+
+    #[test]
+    fn a_report_keeps_every_documented_reason() {
+        let page = include_str!("../../../../docs/reference/conditions.md");
+        let first_cells = page
+            .lines()
+            .filter_map(|row| row.strip_prefix("| `")?.split('|').next());
+        let names: Vec<_> = first_cells
+            .flat_map(|cell| cell.split('`').step_by(2))
+            .flat_map(|name| name.split(|c: char| !c.is_ascii_alphanumeric()))
+            .collect();
+        assert!(names.len() > 50);
+        let hidden: Vec<_> = names.into_iter().filter(|name| !is_own(name)).collect();
+        assert!(
+            hidden.is_empty(),
+            "add these to vocabulary.txt in lowercase: {hidden:?}"
+        );
+    }
 }
