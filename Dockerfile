@@ -1,4 +1,4 @@
-# The image that `make image` makes, for whoever prefers it so: docker build -t ichor-agent .
+# Builds the same image as `make image`: docker build -t ichor-agent .
 FROM rust:1.95.0-bookworm AS build
 COPY . /ichor
 RUN /ichor/deploy/image.sh files /image

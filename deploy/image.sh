@@ -9,23 +9,23 @@
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-# A test that calls this has them, and ring would be built anew for each.
+# `cargo test` sets these variables, and a different value would rebuild ring.
 unset CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 name=ghcr.io/maesh-dev/ichor-agent:v$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 certificates=${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}
 
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
-# files CPU FOLDER: builds the agent, and lays out what is in the image.
+# files CPU FOLDER: builds the agent, and writes the image's files to FOLDER.
 files() {
   local target=$1-unknown-linux-gnu flags linker crates auditable
-  # Name resolution works all the same: DNS and /etc/hosts are built into glibc since 2.34.
+  # A static binary can resolve names: DNS and /etc/hosts are built into glibc since 2.34.
   flags=-Ctarget-feature=+crt-static
   if linker=$(command -v "$1-linux-gnu-gcc"); then flags+=$'\x1f'-Clinker=$linker; fi
-  # Panics name source files; these lie elsewhere on each machine.
+  # Panic messages contain source paths, which differ between hosts.
   cargo fetch --locked --target "$target"
   for crates in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do flags+=$'\x1f'--remap-path-prefix=$crates=/crates; done
-  # With it the program lists its crates, for scanners of images.
+  # cargo-auditable embeds the list of crates, which image scanners read.
   auditable=$(command -v cargo-auditable) || true
   CARGO_ENCODED_RUSTFLAGS=$flags$'\x1f'--remap-path-prefix=$PWD=/ichor \
     cargo ${auditable:+auditable} build --release --locked --target "$target" --package ichor-agent --no-default-features
@@ -35,10 +35,10 @@ files() {
   printf 'ichor:x:65532:65532::/:/ichor-agent\n' >"$2/etc/passwd"
 }
 
-# pack FOLDER: as a tar archive that tells nothing of when and by whom.
+# pack FOLDER: writes a tar archive with fixed times and owners.
 pack() { (cd "$1" && tar --sort=name --format=ustar --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX -c -- *); }
 
-# blob TYPE FILE: moves it to where its digest says; sets $digest, and $blob, which describes it.
+# blob TYPE FILE: stores FILE under its digest. Sets $digest, and $blob to its descriptor.
 blob() {
   digest=$(sha256sum "$2" | cut -d ' ' -f 1)
   blob='"mediaType":"application/vnd.oci.image.'$1'","digest":"sha256:'$digest'","size":'$(stat -c %s "$2")
@@ -58,7 +58,7 @@ image() {
 JSON
   gzip -n9 "$layout/layer"
   blob layer.v1.tar+gzip "$layout/layer.gz"; layers=$blob
-  # Docker reads this file where it does not keep images in containerd.
+  # Docker reads this file unless it uses the containerd image store.
   printf '[{"RepoTags":["%s"],"Layers":["blobs/sha256/%s"],' "$name" "$digest" >"$layout/manifest.json"
   blob config.v1+json "$layout/config"; config=$blob
   printf '"Config":"blobs/sha256/%s"}]' "$digest" >>"$layout/manifest.json"

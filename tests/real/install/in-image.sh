@@ -1,7 +1,7 @@
 #!/bin/bash
-# A kubelet's part: runs the program of the image that is unpacked in IMAGE as USER, on a root
-# that is read-only, with the pod's own environment, account and DNS. Of the arguments it
-# keeps the kubeconfig: a pod has none, and gets the same server and token in its own way.
+# Runs the agent from the unpacked IMAGE as a kubelet would: as USER, on a read-only root, with the
+# pod's environment, service account and DNS. The kubeconfig argument is not passed on. Its server
+# and token become the in-cluster configuration.
 set -euo pipefail
 config=${ICHOR_KUBECONFIG:-} arguments=()
 while [ $# -gt 0 ]; do

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154
-# A release, an index like krew's own that names it, and a person who uses krew with it.
+# Packages a release, adds it to a local krew index, and installs it with krew.
 export PATH=$tools:$PATH KREW_ROOT=$PWD/krew KREW_DEFAULT_INDEX_URI=$PWD/index
 mkdir kubectl-ichor_{linux,darwin,windows}_{amd64,arm64}
-# Only those for Linux are started here.
+# Only the Linux binaries are run.
 for folder in kubectl-ichor_linux_*; do cp "$(command -v kubectl-ichor)" "$folder/"; done
 for folder in kubectl-ichor_darwin_*; do echo "$folder" >"$folder/kubectl-ichor"; done
 for folder in kubectl-ichor_windows_*; do echo "$folder" >"$folder/kubectl-ichor.exe"; done
@@ -17,7 +17,7 @@ submit() {
   git -C index -c user.name=ichor -c user.email=ichor@localhost commit --quiet --message "ichor $1"
 }
 submit v0.0.1
-# What krew's index asks of each manifest: it installs the plugin for every platform.
+# krew's index requires that a manifest installs the plugin on every platform.
 validate-krew-manifest -manifest index/plugins/ichor.yaml
 
 kubectl krew install ichor

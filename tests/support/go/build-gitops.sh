@@ -1,9 +1,6 @@
 #!/usr/bin/env bash
-# Builds the real parts that `make proof` plays the override against (Gitea, Argo CD,
-# Flux), each from the Go module that its project publishes, once, into a cache folder
-# outside the checkout, and prints that folder on stdout. What a program reads beside
-# itself (Gitea's templates, the definitions of the custom resources) is put there too.
-# Progress goes to stderr: a cold build takes minutes.
+# Builds Gitea, Argo CD or Flux from its Go module, caches it outside the checkout with its
+# templates or CRDs, and prints the directory. Progress goes to stderr.
 #
 #   ICHOR_CACHE  where to keep what is built (default: ~/.cache/ichor)
 #
@@ -17,7 +14,7 @@ say() { printf '%s\n' "$*" >&2; }
 die() { say "error: $*"; exit 1; }
 need() { command -v "$1" >/dev/null || die "$1 is not installed: $2"; }
 
-# One folder per content of the module files and of this script, as in build.sh.
+# The cache key is a hash of the module files and this script.
 key() { cat "$here/build-gitops.sh" "$@" | sha256sum | cut -c1-16; }
 
 # build FOLDER OUTPUT PACKAGE CGO TAGS LDFLAGS
@@ -46,7 +43,7 @@ keep() {
   # Paths may be patterns.
   # shellcheck disable=SC2086
   for path in "$@"; do cp -R "$source"/$path "$out.part/"; done
-  # The module cache is read-only, which a later removal would trip over.
+  # Copies from the module cache are read-only, so deleting them would fail.
   chmod -R u+w "$out.part"
   mv "$out.part" "$out"
 }
@@ -73,7 +70,7 @@ gitea)
   keep gitea code.gitea.io/gitea "$dir/static" options templates public
   ;;
 argocd)
-  # One program, which acts by the name that it is called by.
+  # The name of the executable selects the Argo CD component.
   build argocd "$dir/argocd" github.com/argoproj/argo-cd/v3/cmd 0 "" "-s -w -X github.com/argoproj/argo-cd/v3/common.version=v3.2.6"
   ln -sf argocd "$dir/argocd-application-controller"
   ln -sf argocd "$dir/argocd-repo-server"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds what `make real-talos-metal` boots in an emulator: Talos' own programs over Debian's
-# kernel and tools, whatever runs here. Prints the folder with vmlinuz and initrd.img on stdout.
+# Builds the image that `make real-talos-metal` boots: Talos' programs with Debian's kernel and
+# tools. Prints the directory that contains vmlinuz and initrd.img.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -23,7 +23,7 @@ rm -rf "$work"; mkdir -p "$work"/apt/{etc/apt/preferences.d,var/{lib/apt/lists,c
 # Debian 13 has in its backports.
 cd "$work/apt"
 printf "deb [arch=amd64 signed-by=$keys] http://deb.debian.org/debian %s main\n" trixie trixie-backports >etc/apt/sources.list
-# As if nothing were installed, so that all libraries are named.
+# Ignore the host's packages, so that apt lists every required library.
 apt() { "apt-$1" -o Dir="$work/apt" -o Dir::State::status=/dev/null -o APT::Architecture=amd64 -o APT::Sandbox::User=root -o APT::Install-Recommends=false "${@:2}"; }
 apt get -qq update >&2
 linux=$(apt cache pkgnames linux-image- | grep -E '^linux-image-[0-9.]+\+deb13-amd64$' | sort -V | tail -n 1)
@@ -53,7 +53,7 @@ install -m 644 "$source"/udevd/*.rules "$root/usr/lib/udev/rules.d/"
 install -m 644 "$source/udevd/99-default.link" "$root/usr/lib/systemd/network/"
 touch "$root"/usr/lib/udev/hwdb.bin "$root"/etc/{hostname,hosts,resolv.conf}
 
-# Only the modules that are wanted, loaded before Talos begins.
+# The kernel modules to load before Talos starts.
 mkdir -p "$initrd"/{lib/modules,proc,sys,dev,root,run,tmp}
 depmod -b "$kernel" "$version"
 for module in configfs efivarfs pstore fuse loop squashfs overlay xfs vfat virtio_blk virtio_net virtio_rng virtio_pci dm-mod nf_tables nft_ct nft_chain_nat \

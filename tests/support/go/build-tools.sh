@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Builds what judges a release, Helm, krew with its validator of manifests, and actionlint, and puts
-# cert-manager's definitions beside them: from the Go modules that their projects publish, once,
-# into a cache folder outside the checkout. Prints that folder.
+# Builds Helm, krew, krew's manifest validator and actionlint from their Go modules. Caches them
+# outside the checkout with cert-manager's CRDs, and prints the directory.
 #
 #   ICHOR_CACHE  where to keep it (default: ~/.cache/ichor)
 set -euo pipefail

@@ -18,8 +18,7 @@ what=${1:-control-plane}
 say() { printf '%s\n' "$*" >&2; }
 die() { say "error: $*"; exit 1; }
 
-# A folder per content of the module files: a changed version is made anew,
-# an unchanged one is found again by every checkout.
+# The cache key is a hash of the module files, so checkouts with equal versions share a build.
 key() { cat "$@" | sha256sum | cut -c1-16; }
 
 # The version of a module in FOLDER's go.mod.
@@ -27,7 +26,7 @@ version() { sed -n "s|^.*$2 \(v[0-9.]*\).*|\1|p" "$here/$1/go.mod" | head -n 1; 
 
 get() { curl --fail --silent --location --connect-timeout 5 --speed-time 15 --speed-limit 10000 "$@" 2>/dev/null; }
 
-# download URL CHECKSUM OUTPUT: one with another checksum is not used.
+# download URL CHECKSUM OUTPUT: fails if the checksum differs.
 download() {
   get --output "$3" "$1" || return 1
   printf '%s  %s\n' "$2" "$3" | sha256sum --check --status && return 0
@@ -171,7 +170,7 @@ promtool | prometheus)
   dir=$cache/prometheus/$(key "$here"/prometheus/go.{mod,sum})
   mkdir -p "$dir"
   exec 9>"$dir/.lock"; flock 9
-  # Without the clients of every cloud that it could find targets in.
+  # Leave out service discovery, which would compile every cloud SDK.
   export GOFLAGS="${GOFLAGS:-} -tags=remove_all_sd"
   build prometheus "$dir/$what" "github.com/prometheus/prometheus/cmd/$what" "-s -w"
   printf '%s\n' "$dir/$what"

@@ -1,7 +1,7 @@
 #!/bin/bash
-# enter.sh PROGRAM [ARG…]: runs it where real Talos nodes can live: in network, mount and
-# process namespaces of its own, which end with it and take along all that it started. So
-# several can run beside each other, and the machine's own network is not touched.
+# enter.sh PROGRAM [ARG…]: runs PROGRAM in new network, mount and process namespaces, in which
+# Talos nodes can run. All processes in them end with PROGRAM. Several labs can run at a time,
+# and the host's network does not change.
 # It fails with the name of any missing prerequisite. Without PROGRAM, it only checks them.
 # If ICHOR_LAB_LOGS names a directory, the logs are copied there at the end.
 missing() { echo "error: cannot run real Talos nodes: $*" >&2; exit 1; }
@@ -12,7 +12,7 @@ tree=$(awk '$3 == "cgroup2" {print $2; exit}' /proc/self/mounts)
 unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child --mount-proc ip link add v0 type veth peer name v1 2>/dev/null ||
   missing "namespaces, mounts or veth devices are refused"
 [ $# != 0 ] || exit 0
-# What is not built yet comes over the network, which there is not in there.
+# Build first, because the namespaces have no access to the network.
 ICHOR_TALOS=$("$(dirname "$0")/../build-talos.sh") || exit 1
 TMPDIR=$(mktemp -d)
 ICHOR_CGROUP=$tree/$(basename "$TMPDIR")
