@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use End::{Denied, GoesBack, Runs};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosConfigPatch, TalosMachine};
@@ -16,6 +15,8 @@ use ichor_machine_config::patch_text::documents;
 use ichor_talos::ApplyMode;
 use ichor_test_env::patches::{patch, patches};
 use ichor_test_env::{TestEnv, denied, with_env};
+use ichor_test_inputs::patches::End::{Denied, GoesBack};
+use ichor_test_inputs::patches::{ON_CONTROL_PLANES, ON_WORKERS, Template, fill, round};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use rand::prelude::*;
@@ -44,106 +45,6 @@ static BED: SharedBed = SharedBed::slow(|| {
     options
 });
 
-/// The expected outcome of a patch.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum End {
-    /// The patch is applied to its machines.
-    Runs,
-    /// One machine tries the patch and reverts it.
-    GoesBack,
-    /// Admission denies the patch.
-    Denied,
-}
-
-/// `@` is replaced with the patch's name and `#` with a unique number. The last two documents have
-/// no name, so machines try them one at a time. Only a few machines use them.
-const ON_WORKERS: [(End, &str, &str); 17] = [
-    (Runs, "", "machine: {sysctls: {net.@: #}}"),
-    (Runs, "", "machine: {sysctls: {net.@: #, vm.#: 1}}"),
-    (Runs, "", "machine: {nodeLabels: {@: a#}}"),
-    (Runs, "", "machine: {certSANs: [@-#.example]}"),
-    (
-        Runs,
-        "",
-        "machine: {kubelet: {extraConfig: {evictionHard: {@: #}}}}",
-    ),
-    (Runs, "", "{kind: LinkConfig, name: @, mtu: #}"),
-    (
-        GoesBack,
-        "LinkConfig @",
-        "{kind: LinkConfig, name: @, mtu: #, routes: [{gateway: 203.0.113.1}]}",
-    ),
-    (
-        GoesBack,
-        "VLANConfig @",
-        "{kind: VLANConfig, name: @, vlanID: #, routes: [{gateway: 203.0.113.1}]}",
-    ),
-    (
-        Denied,
-        "machine.instal",
-        "machine: {instal: {disk: /dev/#}}",
-    ),
-    (
-        Denied,
-        "SideroLinkConfig",
-        "{kind: SideroLinkConfig, apiUrl: host-#.example}",
-    ),
-    (
-        Denied,
-        "type",
-        "machine: {type: controlplane, sysctls: {vm.#: 1}}",
-    ),
-    (Denied, "token", "machine: {token: #}"),
-    (Denied, "", "[{op: replace, path: /machine/type, value: #}]"),
-    (Denied, "", "#: {{"),
-    (Denied, "", "#"),
-    (
-        GoesBack,
-        "ResolverConfig",
-        "{kind: ResolverConfig, nameservers: [{address: 203.0.113.1}], searchDomains: {domains: [#]}}",
-    ),
-    (
-        GoesBack,
-        "TimeSyncConfig",
-        "{kind: TimeSyncConfig, ntp: {servers: [#.invalid]}}",
-    ),
-];
-
-const ON_CONTROL_PLANES: [(End, &str, &str); 8] = [
-    (Runs, "", "machine: {sysctls: {vm.#: 1}}"),
-    (
-        Runs,
-        "",
-        "cluster: {apiServer: {extraArgs: {max-requests-inflight: #}}}",
-    ),
-    (
-        Runs,
-        "",
-        "cluster: {etcd: {extraArgs: {snapshot-count: #}}}",
-    ),
-    (
-        GoesBack,
-        "no-such-argument",
-        "cluster: {apiServer: {extraArgs: {no-such-argument: #}}}",
-    ),
-    (
-        GoesBack,
-        "node-monitor-period",
-        "cluster: {controllerManager: {extraArgs: {node-monitor-period: never#}}}",
-    ),
-    (
-        GoesBack,
-        "LinkConfig @",
-        "{kind: LinkConfig, name: @, mtu: #, routes: [{gateway: 203.0.113.1}]}",
-    ),
-    (
-        Denied,
-        "initial-cluster",
-        "cluster: {etcd: {extraArgs: {initial-cluster: #}}}",
-    ),
-    (Denied, "ca", "cluster: {ca: {crt: #}}"),
-];
-
 /// A shared snapshot of all machines and patches. Polling per patch would overload the API server.
 type Seen = (Vec<TalosMachine>, Vec<TalosConfigPatch>);
 
@@ -163,7 +64,7 @@ struct Run<'s> {
 impl Run<'_> {
     /// Checks that no valid patch is reverted while the agent is undisturbed. Once it is killed at
     /// random, reverting is correct, and how often that happens depends on the load of the host.
-    async fn apply_each_valid(&self, name: &str, machines: &[String], texts: &[(End, &str, &str)]) {
+    async fn apply_each_valid(&self, name: &str, machines: &[String], texts: &[Template]) {
         for change in texts
             .iter()
             .filter(|(end, ..)| ![Denied, GoesBack].contains(end))
@@ -176,21 +77,9 @@ impl Run<'_> {
     /// Changes the patches of `machines` for `rounds` rounds.
     async fn write(&self, name: &str, machines: &[String], rounds: usize, random: u64) {
         let is_worker = machines.len() == 1;
-        let texts: &[_] = if name.ends_with(['1', '6']) {
-            &ON_WORKERS
-        } else if is_worker {
-            &ON_WORKERS[..15]
-        } else {
-            &ON_CONTROL_PLANES
-        };
-        // Changes in the same trial are reverted together, so each round has only one such change.
-        let is_tried =
-            |(end, _, text): &&(End, _, &str)| *end != Denied && !text.starts_with("machine:");
-        let (tried, others): (Vec<_>, Vec<_>) = texts.iter().partition(is_tried);
         let mut random = StdRng::seed_from_u64(random);
         for _ in 0..rounds {
-            let mut all = vec![*tried.choose(&mut random).unwrap()];
-            all.extend((1..self.each).map(|_| *others.choose(&mut random).unwrap()));
+            let all = round(name, self.each, &mut random);
             let each = all.into_iter().enumerate();
             let each =
                 each.map(|(at, change)| self.change(format!("{name}-{at}"), machines, change));
@@ -213,19 +102,10 @@ impl Run<'_> {
     }
 
     /// Changes the text of the patch `name` and waits for the outcome.
-    async fn change(
-        &self,
-        name: String,
-        machines: &[String],
-        (end, path, text): &(End, &str, &str),
-    ) {
+    async fn change(&self, name: String, machines: &[String], (end, path, text): &Template) {
         let number = self.number.fetch_add(1, Relaxed);
-        let filled = |text: &str| {
-            text.replace('@', &name)
-                .replace('#', &(1000 + number).to_string())
-        };
+        let filled = |text| fill(text, &name, number);
         let text = filled(text);
-        let text = text.replace("{kind", "{apiVersion: v1alpha1, kind");
         let since = std::time::Instant::now();
         let mut wanted = patch(&name, "worker", &text);
         wanted.spec.target = MachineTarget {
@@ -450,21 +330,4 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
 #[test]
 fn two_hundred_random_patches_lose_no_machine() {
     assert!(at_random(1, 10, 2) > 200);
-}
-
-#[test]
-fn ten_thousand_random_patches_lose_no_machine() {
-    let mut count = 0;
-    for thousand in ichor_bed::parts::own(1..=10) {
-        let goal = count + 1000;
-        for seed in thousand * 100.. {
-            count += at_random(seed, 40, 4);
-            if count >= goal {
-                break;
-            }
-        }
-    }
-    println!(
-        "proof: {count} changes of patches, a third of them harmful, the agent killed in between: 0 machines lost"
-    );
 }

@@ -6,6 +6,7 @@ pub(super) mod fixture;
 mod forms;
 mod lifetime;
 mod ownership;
+mod random;
 mod reverts;
 mod risks;
 mod scale;

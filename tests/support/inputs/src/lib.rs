@@ -1,6 +1,7 @@
-//! Inputs that both unit tests and end-to-end tests use.
+//! Inputs that the tests of several tiers use.
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 pub mod docs;
+pub mod patches;
 pub mod selectors;
