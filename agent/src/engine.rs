@@ -4,6 +4,7 @@ mod backoff;
 mod blocked;
 pub mod clearance;
 pub mod drain;
+pub mod handover;
 pub mod intent;
 pub mod lock;
 pub mod orphans;

@@ -762,7 +762,9 @@ spec:
                     nullable: true
                     type: string
                   instance:
-                    description: The UID of the agent pod that sends the call.
+                    description: >-
+                      The UID of the agent pod that sends the call, or `handed-over` once that pod
+                      can no longer send it.
                     type: string
                   leaseTransitions:
                     default: 0

@@ -88,10 +88,12 @@ impl IntentLog {
             return Ok(None);
         };
         let this = intent_key(intent);
+        // A handover restarts the wait, because the sender may have sent the call just before.
+        let owned = format!("{this}@{}", intent.instance);
         let seen = match &self.seen {
-            Some((seen, at)) if *seen == this => *at,
+            Some((seen, at)) if *seen == owned => *at,
             _ => {
-                self.seen = Some((this.clone(), now));
+                self.seen = Some((owned, now));
                 now
             }
         };

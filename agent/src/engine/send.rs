@@ -19,6 +19,7 @@ use super::steps::Run;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::runtime::settings::Settings;
 use crate::safeguards::mode::{self, Work};
 use crate::status::write;
@@ -151,6 +152,9 @@ async fn fenced<R: Request>(
     };
 
     run.intents.never_sent = Some(key.clone());
+    if intent.sender.is_some() {
+        ctx.own_intents.record(Key::of(machine), key.clone());
+    }
     let mark = lock.mark_intent();
     let written = write(&ctx.client, machine, |status| {
         request.begin(before, &mut intent, status);

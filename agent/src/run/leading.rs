@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::heartbeat::Heartbeat;
 use crate::controllers::{self, Holders};
+use crate::engine::handover::hand_over_intents;
 use crate::engine::lock::hand_over;
 use crate::run::RunError;
 use crate::runtime::context::Context;
@@ -143,6 +144,7 @@ async fn end(
             )));
         }
     }
+    hand_over_intents(ctx);
     if !work.is_finished() && timeout(PASSES_END_WITHIN, &mut *work).await.is_err() {
         tracing::warn!(
             "canceling reconciles that are still running {PASSES_END_WITHIN:?} after leadership ended"

@@ -1,6 +1,7 @@
 //! The clients, caches and signals that all controllers share.
 
 mod cache;
+mod intents;
 mod wakers;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use tokio::sync::RwLock;
 use tokio_util::task::TaskTracker;
 
 use self::cache::Cache;
+use self::intents::OwnIntents;
 use self::wakers::Wakers;
 pub use self::wakers::Wakes;
 use super::lease::KubeLease;
@@ -42,6 +44,7 @@ pub struct Inner {
     pub stopping: tokio_util::sync::CancellationToken,
     /// Irreversible Talos calls whose outcome is not recorded yet.
     pub calls: TaskTracker,
+    pub own_intents: OwnIntents,
     /// Asks the agent to let another replica lead.
     pub step_down: Arc<tokio::sync::Notify>,
     pub cache: Cache,
@@ -94,6 +97,7 @@ impl Context {
             locks,
             stopping: tokio_util::sync::CancellationToken::new(),
             calls: TaskTracker::new(),
+            own_intents: OwnIntents::default(),
             step_down: Arc::default(),
             cache: Cache::default(),
             wakers,

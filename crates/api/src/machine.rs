@@ -274,7 +274,7 @@ pub struct Intent {
     pub step: String,
     /// The kind, name, UID and purpose of the operation that makes the call.
     pub operation: String,
-    /// The UID of the agent pod that sends the call.
+    /// The UID of the agent pod that sends the call, or `handed-over` once that pod can no longer send it.
     pub instance: String,
     /// When the call times out, by the sender's clock. For information only.
     pub deadline: Time,

@@ -18,7 +18,7 @@ use super::steps::{
 use crate::api::resources;
 use crate::api::resources::MACHINE;
 use crate::api::{RequestFault, Stored};
-use crate::cases::procedures::{reboot, remove};
+use crate::cases::procedures::{Request, reboot, remove};
 use crate::clock;
 use crate::scenarios::steps::{crash_agents, pods_of, with_workers};
 use crate::world::Topology::AllPurpose;
@@ -193,4 +193,75 @@ fn concurrent_removals_by_two_leaders_keep_quorum() {
             assert!(!world.journal().contains("the API is down"));
         },
     );
+}
+
+/// The API fails between an intent and its call. The other pod then leads, and the sender keeps running.
+async fn change_leader_at(world: &World, phase: &str) -> Stored {
+    let mut phases = world.phases.subscribe();
+    while phases.recv().await.unwrap().name != phase {}
+    set_outage(world, true);
+    let sender = world.leader().unwrap();
+    clock::minutes(3).await;
+    let mut pods = pods_of(world, AGENT_APP);
+    pods.retain(|pod| pod.uid() != sender.uid());
+    let lease = world
+        .api
+        .get(resources::LEASE, AGENT_NAMESPACE, LEASE)
+        .unwrap();
+    world.api.patch(
+        resources::LEASE,
+        &lease,
+        &json!({"spec": {"holderIdentity": pods[0].uid()}}),
+    );
+    set_outage(world, false);
+    world
+        .until(1, "the other pod leads", || {
+            world.agents.leaders() == [pods[0].uid()]
+        })
+        .await;
+    sender
+}
+
+#[test]
+fn a_removal_does_not_wait_for_a_former_leader() {
+    on_workers(2, async |world| {
+        remove(world, "worker-1");
+        let sender = change_leader_at(world, "intent-Reset").await;
+        assert_eq!(changes(world), [""; 0]);
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+        assert_eq!(world.agents.starts(sender.uid()), 1);
+    });
+}
+
+#[test]
+fn an_installation_does_not_wait_for_a_former_leader() {
+    super::scenario(AllPurpose, async |world| {
+        Request::TalosUpgrade.make(world, "upgrade").await;
+        change_leader_at(world, "intent-Install").await;
+        world.settle().await;
+    });
+}
+
+#[test]
+fn a_late_handover_restarts_the_wait_for_the_call() {
+    on_workers(2, async |world| {
+        remove(world, "worker-1");
+        let sender = change_leader_at(world, "intent-Reset").await;
+        clock::minutes(2).await;
+        let set_sender = |uid: &str| {
+            world.edit(
+                MACHINE,
+                "worker-1",
+                json!({"status": {"intent": {"instance": uid}}}),
+            );
+        };
+        // As if the sender had been frozen until long after the deadline.
+        set_sender(sender.uid());
+        clock::minutes(15).await;
+        set_sender(ichor_lock::HANDED_OVER);
+        clock::minutes(5).await;
+        assert_eq!(changes(world), [""; 0]);
+        world.gone(MACHINE, "worker-1").await;
+    });
 }

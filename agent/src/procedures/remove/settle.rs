@@ -155,6 +155,7 @@ fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step
         };
     }
     if answer.running
+        && (intent.accepted || intent.settle_due)
         && s.waits
             .still_running
             .is_some_and(|d| d >= s.limits.reset_not_started)
