@@ -11,7 +11,7 @@ use k8s_openapi::jiff::Timestamp;
 /// What replaces a word.
 pub(super) const MASK: &str = "***";
 
-/// The words that a report may disclose, in lowercase. Never add a word that could be a user's value.
+/// The words that a report may disclose, in lowercase. Add only words of Ichor's own messages.
 static VOCABULARY: LazyLock<HashSet<&str>> =
     LazyLock::new(|| include_str!("vocabulary.txt").lines().collect());
 
