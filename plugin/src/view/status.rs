@@ -784,7 +784,8 @@ struct ClusterReport<'a> {
     lock: Option<&'a LockStatus>,
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
-    going_on: Vec<Activity>,
+    #[serde(rename = "goingOn")]
+    activities: Vec<Activity>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rollouts: Vec<RolloutReport<'a>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -854,7 +855,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
                 cordoned: is_cordoned(machine),
             })
             .collect(),
-        going_on: trouble::activities(group)
+        activities: trouble::activities(group)
             .into_iter()
             .map(|matter| matter.on)
             .collect(),
