@@ -39,8 +39,9 @@ gitops:
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
 	@for part in gitea argocd flux; do tests/support/go/build-gitops.sh $$part > /dev/null || exit 1; done
 
+# The simulation runs in virtual time, so it can use the CPU while the other tiers wait.
 test:
-	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit talos-api simulation e2e
+	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit +simulation talos-api e2e
 
 fmt:
 	$(CARGO) fmt --all --check

@@ -4,3 +4,4 @@
 
 mod dependencies;
 mod proof;
+mod tiers;
