@@ -186,6 +186,8 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
 /// Returns a group's current activities, starting with those of the cluster itself.
 pub fn activities<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
+    // Unusable credentials cause other findings, such as the hold for a possible restore.
+    found.sort_by_key(|trouble| trouble.on.reason != Reason::CredentialsInvalid.as_str());
     found.extend(operation::matters(group));
     found.extend(super::upgrade::unbooted(group));
     for machine in &group.machines {
