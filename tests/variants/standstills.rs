@@ -78,7 +78,6 @@ fn act_of(why: Why) -> Option<Act> {
             | R::EtcdUnreachable
             | R::QuorumLost
             | R::LearnerPresent
-            | R::Yielded
             | R::LeaveFailed
             | R::OutcomeUnknown
             | R::ResetFailed,
@@ -117,6 +116,7 @@ fn act_of(why: Why) -> Option<Act> {
         Why::Removal(
             R::OtherMayLeave
             | R::Restored
+            | R::Yielded
             | R::CannotRejoin
             | R::MultipleEtcdClusters
             | R::ObserveMode,

@@ -144,6 +144,8 @@ fn stalled_watch_does_not_hide_a_machine_that_waits_for_its_daemon_set() {
 
         remove(world, "worker-2");
         let message = world.machine_with("worker-2", "Removal", "Yielded").await;
+        let why = world.run_command("kubectl ichor why worker-2").await.stdout;
+        assert!(why.starts_with("worker-2: Yielded"), "{why}");
         assert!(message.contains("worker-1"));
         clock::minutes(1).await;
         assert_eq!(world.calls("Reset"), [""; 0]);

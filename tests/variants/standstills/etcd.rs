@@ -29,19 +29,17 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         env.patch(spare, approved).await;
         play.ended(spare, pending).await;
         let learner = Why::Removal(Removal::LearnerPresent);
-        let yielded = Why::Removal(Removal::Yielded);
+        let transition = Why::Removal(Removal::ClusterTransitioning);
         env.machine_of(spare).hold_learner(true);
         tokio::join!(play.fix(spare, Why::Machine(Machine::Maintenance)), async {
             // A joining control plane takes priority over the worker's blocked drain.
-            play.told("worker-1", yielded).await;
+            play.told("worker-1", transition).await;
             play.told(going, learner).await;
             env.machine_of(spare).hold_learner(false);
         });
         play.ended(going, count).await;
         play.ended(going, learner).await;
 
-        play.ended("worker-1", yielded).await;
-        let transition = Why::Removal(Removal::ClusterTransitioning);
         play.told("worker-1", transition).await;
         env.stands(going, "DrainFailed").await;
 
