@@ -29,7 +29,7 @@ macro_rules! invariants {
 invariants! {
     NoCallWhileObserving, no_call_while_observing_fires: "a machine was changed while Observing is True";
     NoNodeChangeWhileObserving, no_node_change_while_observing_fires: "a Node was changed while Observing is True";
-    NoCordonWhenObserving, no_cordon_when_observing_fires: "Observing became True while a Node is cordoned";
+    NoCordonWhenObserving, no_cordon_when_observing_fires: "Observing became True while a Node is cordoned without a completed shutdown";
     NoOpenStepWhenObserving, no_open_step_when_observing_fires: "Observing became True during a trial or an installation";
     ObservingBegins, observing_begins_fires: "Observing never becomes True";
     NoNewWorkInObserveMode, no_new_work_in_observe_mode_fires: "new work begins in Observe mode";

@@ -31,7 +31,15 @@ impl World {
             && old.condition("Observing")["status"] != "True"
             && self.is_observing()
         {
-            let nodes = self.api.list(NODE);
+            // The manual promises that a machine that was shut down keeps its cordon.
+            let mut nodes = self.api.list(NODE);
+            nodes.retain(|node| {
+                !self
+                    .monitor()
+                    .disrupted
+                    .get(node.name())
+                    .is_some_and(|disruption| disruption.is_shut_down)
+            });
             if nodes
                 .iter()
                 .any(|node| node["spec"]["unschedulable"] == true)
