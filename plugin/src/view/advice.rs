@@ -11,7 +11,7 @@ mod restore;
 mod rollout;
 mod upgrade;
 
-use ichor_api::conditions::{BlockedReason, ObservingReason};
+use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason, READY};
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_text::printable;
@@ -167,6 +167,17 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
     }
 }
 
+fn is_unreachable(machine: &TalosMachine) -> bool {
+    use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
+    let reason = machine
+        .condition(READY)
+        .and_then(|ready| MachineReadyReason::parse(&ready.reason));
+    matches!(
+        reason,
+        Some(CredentialsInvalid | Maintenance | NodeUnreachable)
+    )
+}
+
 fn for_subject(advisor: &Advisor<'_>, matter: &Trouble<'_>) -> Advice {
     let group = advisor.group;
     match matter.subject {
@@ -186,6 +197,8 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Trouble<'_>) -> Advice {
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),
         Subject::Configuration(machine) => advisor.configuration(machine, &matter.on.reason),
         Subject::Operation(operation) => advisor.operation(operation, matter),
+        // A reboot would be refused.
+        Subject::Unbooted(machine) if is_unreachable(machine) => advisor.unready(machine),
         Subject::Unbooted(machine) => advisor.boot_image(name_of(&machine.metadata)),
         Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
