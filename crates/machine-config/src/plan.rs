@@ -218,9 +218,15 @@ pub fn plan(
         ..Plan::recording(Vec::with_capacity(steps.len()))
     };
     let mut changes = Vec::new();
+    let keeps_failures = effect == Effect::Live && postpones_retry(&steps, &record, wanted);
     for (entry, mut step) in steps {
         plan.arrived &= !step.is_missing;
+        let failure = unsent_failure(&record, entry, &step);
         plan.node.add(step.node);
+        if keeps_failures && let Some(old) = failure {
+            plan.entries.push(old.clone());
+            continue;
+        }
         match (step.change, &mut step.record) {
             (Some((batch, value)), Some(new)) if Some(batch) == first => {
                 if effect == Effect::Tried {
@@ -262,6 +268,31 @@ pub fn plan(
         plan.text = Some(write(&config, text, changes)?);
     }
     Ok(plan)
+}
+
+/// The record of an entry whose trial failed, unless a live change replaces it.
+fn unsent_failure<'r>(
+    record: &Record<'r>,
+    entry: &Entry,
+    step: &Step,
+) -> Option<&'r ConfigurationEntry> {
+    let is_live = matches!(&step.change, Some((batch, _)) if batch.effect == Effect::Live);
+    record
+        .get(entry)
+        .copied()
+        .filter(|old| old.state == EntryState::Failed && !is_live)
+}
+
+/// Whether a corrected trial is repeated after the live changes. Its record must stay until then,
+/// because only the difference from that record makes the next plan repeat the whole trial.
+fn postpones_retry(steps: &Steps<'_>, record: &Record<'_>, wanted: &Wanted) -> bool {
+    let mut failed = steps
+        .iter()
+        .filter_map(|(entry, step)| Some((unsent_failure(record, entry, step)?, step)));
+    crate::wanted::retries(wanted, failed.clone().map(|(old, _)| old))
+        && failed.any(
+            |(_, step)| matches!(&step.change, Some((batch, _)) if batch.effect == Effect::Tried),
+        )
 }
 
 /// Applies changes of every class at once, for the first configuration of a joining machine.

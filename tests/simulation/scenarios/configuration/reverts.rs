@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::{SYSCTL, create, document, replace, until};
 use crate::api::text;
 use crate::scenarios::scenario;
 use crate::world::Topology;
@@ -44,4 +45,33 @@ fn a_trial_follows_a_change_that_is_still_being_monitored() {
         world.until(2, "worker-1 is on trial", has_followed).await;
         world.settle().await;
     });
+}
+
+#[test]
+fn a_correction_repeats_the_whole_trial_although_a_live_change_goes_first() {
+    let vlan = document("VLANConfig", "name: net0\nvlanID: 1");
+    let resolver = document("ResolverConfig", "nameservers: [{address: 203.0.113.1}]");
+    for bad in [
+        format!("{vlan}routes: [{{gateway: 203.0.113.1}}]"),
+        resolver,
+    ] {
+        scenario(Topology::Dedicated, async |world| {
+            create(
+                world,
+                "net",
+                "worker-1",
+                &document("LinkConfig", "name: net0\nmtu: 1400"),
+            );
+            until(world, "net", "Applied").await;
+            replace(world, "net", &bad);
+            until(world, "net", "Refused").await;
+
+            // Talos rejects the VLAN unless the link with the same name is removed together with it.
+            replace(world, "net", &vlan);
+            create(world, "sysctl", "worker-1", SYSCTL);
+            until(world, "sysctl", "Applied").await;
+            until(world, "net", "Applied").await;
+            assert!(!world.machine("worker-1").config().contains("mtu: 1400"));
+        });
+    }
 }
