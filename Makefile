@@ -16,8 +16,10 @@ SHARDS ?=
 
 help:
 	@echo "make demo          Replace a control plane, override Git and upgrade, in a local test cluster"
-	@echo "make test          Run formatting checks, lints, unit tests and the main end-to-end tests"
+	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, simulation and e2e"
+	@echo "make TIER          Run one of those tiers, or variants or real. FILTER=TEXT selects tests by name"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
+	@echo "                   SHARDS='NAME...' selects shards"
 	@echo "make proof-status  List the shards of make proof, and which have passed on this tree"
 	@echo "make deny          Check security advisories and licenses (requires cargo-deny)"
 	@echo "make cluster-test  Test Ichor as pods in a real Talos cluster (as root)"

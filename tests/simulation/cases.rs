@@ -36,6 +36,12 @@ struct Outcome {
     journal: String,
 }
 
+fn choose<T: Copy>(wanted: &str, all: &[T], name: impl Fn(T) -> String) -> T {
+    let names: Vec<_> = all.iter().copied().map(name).collect();
+    let position = names.iter().position(|name| name == wanted);
+    all[position.unwrap_or_else(|| panic!("{wanted} is not one of: {}", names.join(", ")))]
+}
+
 impl Case {
     fn name(&self) -> String {
         let disturbance = self
@@ -54,22 +60,14 @@ impl Case {
         else {
             panic!("{name:?} is not TOPOLOGY/PROCEDURE/PHASE/DISTURBANCE");
         };
-        let case = Self {
-            topology: *Topology::ALL
-                .iter()
-                .find(|t| t.name() == topology)
-                .expect(topology),
-            procedure: *Request::ALL
-                .iter()
-                .find(|r| format!("{r:?}") == procedure)
-                .expect(procedure),
+        let disturbances = Disturbance::all();
+        Self {
+            topology: choose(topology, &Topology::ALL, |t| t.name().to_owned()),
+            procedure: choose(procedure, &Request::ALL, |r| format!("{r:?}")),
             phase: phase.to_owned(),
-            disturbance: Disturbance::all()
-                .into_iter()
-                .find(|d| d.name() == disturbance),
-        };
-        assert_eq!(case.name(), name);
-        case
+            disturbance: (disturbance != "None")
+                .then(|| choose(disturbance, &disturbances, Disturbance::name)),
+        }
     }
 
     fn run(&self) -> Outcome {
@@ -90,17 +88,23 @@ impl Case {
             };
             let mut subject = self.topology.first_target().to_owned();
             if self.phase != START {
+                let mut others = std::collections::BTreeSet::new();
                 let reached = async {
                     loop {
                         let phase = phases.recv().await.unwrap();
                         if phase.name == self.phase {
                             return phase.machine;
                         }
+                        others.insert(phase.name);
                     }
                 };
                 let reached = tokio::time::timeout(Duration::from_mins(20), reached).await;
                 subject = reached.unwrap_or_else(|_| {
-                    panic!("{}the procedure never reached the phase", world.journal())
+                    panic!(
+                        "{}the procedure never reached {}. Its phases were {others:?}",
+                        world.journal(),
+                        self.phase
+                    )
                 });
             }
             disturbance.cause(&world, &subject).await;

@@ -146,7 +146,7 @@ status() {
     # shellcheck disable=SC2059
     printf "$format" "$shard" "$state" "$last"
   done
-  [ $left = 0 ] || { echo "$left of $(names | wc -l) shards have not passed on this tree. To run them: make proof"; exit 1; }
+  [ $left = 0 ] || { echo "$left of $(names | wc -l) shards have not passed on this tree. Logs are in $results. To run them: make proof"; exit 1; }
 }
 
 case ${1:-} in
