@@ -120,6 +120,9 @@ impl Case {
             }
         };
         tokio::join!(request, disturb);
+        if self.procedure == Request::Shutdown && self.topology.has_workers() {
+            procedures::remove_if_it_stays_off(&world, "first").await;
+        }
         let commands = world.converge().await;
         let may_need_person = self.procedure.needs_person()
             || self.disturbance.is_some_and(Disturbance::needs_person);

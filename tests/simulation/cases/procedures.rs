@@ -188,6 +188,21 @@ fn shut_down(world: &World, name: &str) {
     });
 }
 
+/// After a completed shutdown, only the user who presses the power button can tell that a worker is dead.
+pub async fn remove_if_it_stays_off(world: &World, shutdown: &str) {
+    let name = world.topology.first_target();
+    let is_complete = || {
+        world
+            .object(OPERATION, shutdown)
+            .is_some_and(|o| o["status"]["phase"] == "Complete")
+    };
+    if world.machine(name).disk_is_broken() && world.within(5, is_complete).await {
+        world
+            .types(&format!("kubectl ichor remove {name} --queue"))
+            .await;
+    }
+}
+
 /// Approves a spare machine, as `kubectl ichor approve` does once the agent has seen it.
 pub async fn join(world: &World, name: &str) {
     world.declare(name, false);
