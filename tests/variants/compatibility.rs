@@ -4,6 +4,7 @@
 //! `tests/releases`, and starts a new agent on them.
 
 pub mod previous;
+mod schemas;
 mod stored_files;
 mod stored_work;
 mod version_skew;
