@@ -370,6 +370,8 @@ pub fn ichor_env(vars: &[(&str, &str)], words: &str, answer: Option<&str>) -> Ra
 
 /// A kubeconfig with a single context, `one`, for `url`. `extra` is added to the cluster entry.
 pub fn kubeconfig(url: &str, extra: &str) -> String {
+    // Without a CA bundle, even an empty one, each run would parse the host's certificates.
+    let extra = format!("    certificate-authority-data: Cg==\n{extra}");
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: one\nclusters:\n- name: c-one\n  cluster:\n    server: {url}\n{extra}users:\n- name: u-one\n  user:\n    token: token-one\ncontexts:\n- name: one\n  context:\n    cluster: c-one\n    user: u-one\n    namespace: default\n"
     )
