@@ -326,7 +326,9 @@ fn every_field_is_accepted_unless_it_is_documented_as_refused() {
 
 #[tokio::test]
 async fn random_patches_merge_as_in_talos_and_are_undone() {
-    compare_with_talos(7, 2_000).await;
+    // Each stack focuses on the next field.
+    let (accepted, _) = fields(schema::newest());
+    compare_with_talos(7, accepted.len()).await;
 }
 
 #[test]

@@ -311,5 +311,9 @@ async fn many(seeds: std::ops::Range<u64>) {
 #[tokio::test]
 async fn proposals_to_random_repositories_change_only_the_target_field() {
     let is_long = std::env::var_os("ICHOR_LONG").is_some();
-    many(if is_long { 25..2100 } else { 0..25 }).await;
+    if is_long {
+        tokio::join!(many(12..700), many(700..1400), many(1400..2100));
+    } else {
+        many(0..12).await;
+    }
 }
