@@ -10,13 +10,13 @@ TEST_FLAGS ?=
 # The shards to run, instead of all: make proof SHARDS='backups manual'
 SHARDS ?=
 
-.PHONY: help test fmt lint deny programs build unit talos-api sim simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
 help:
 	@echo "make demo          Replace a control plane, override Git and upgrade, in a local test cluster"
-	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, simulation and e2e"
+	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, contract, simulation and e2e"
 	@echo "make TIER          Run one of those tiers, or variants or real. FILTER=TEXT selects tests by name"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
 	@echo "                   SHARDS='NAME...' selects shards"
@@ -43,7 +43,7 @@ gitops:
 
 # The simulation runs in virtual time, so it can use the CPU while the other tiers wait.
 test:
-	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build unit +simulation talos-api e2e
+	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build +simulation unit talos-api contract e2e
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -91,8 +91,12 @@ talos-api: control-plane
 	$(TESTS) --test talos-api -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
 # The agent in virtual time. To run one case: make simulation CASE=NAME
-simulation: control-plane
-	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+simulation:
+	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- --skip api::contract:: $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+
+# The only test of that binary that starts a real API server, and so cannot run at a low priority.
+contract: control-plane
+	$(TESTS) --test simulation -- api::contract:: $(TEST_FLAGS) $(REPORT)
 
 # These settings trade memory for less garbage collection in the API servers and kubectl.
 e2e variants proof: export GOGC := 400

@@ -18,7 +18,7 @@ run() {
 for tier; do
   if [[ $tier == +* ]]; then
     # A background job would otherwise ignore Ctrl-C.
-    (trap - INT; run "${tier#+}" 10 'in the background') >>"$work/output" 2>&1 &
+    (trap - INT; run "${tier#+}" 19 'in the background') >>"$work/output" 2>&1 &
     background+=($!)
   else
     run "$tier" 0 || { code=$?; break; }
