@@ -9,7 +9,7 @@ use serde_json::json;
 use super::closed_window;
 use super::configuration::fixture::{on_cluster, until_current};
 use super::operations::rebooted;
-use super::steps::{changes, prints, voters};
+use super::steps::{changes, free, is_cordoned, on_workers, prints, protect, voters};
 use crate::api::resources::{BUDGET, CLUSTER, OPERATION, PATCH};
 use crate::api::{items, text};
 use crate::clock;
@@ -165,5 +165,38 @@ fn blockers_the_window_staged_changes_and_the_backup_all_come_before_the_first_i
         );
         world.edit_cluster(json!({"rollout": {"windows": null}}));
         stops("VersionsMatch", 3).await;
+    });
+}
+
+#[test]
+fn why_advises_the_reboot_for_a_patch_only_after_a_running_upgrade() {
+    on_workers(2, async |world| {
+        protect(world, "worker-2").await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.create_patch(
+            "boot",
+            "worker-1",
+            &json!({"machine": {"env": {"BOOT_a": "1"}}}),
+        );
+        world
+            .until(30, "worker-2 drains", || is_cordoned(world, "worker-2"))
+            .await;
+        world
+            .machine_with("worker-1", "ConfigApplied", "RebootPending")
+            .await;
+        let why = world.run_command("kubectl ichor why worker-1").await.stdout;
+        assert!(
+            why.contains("RebootPending") && !why.contains("ichor reboot"),
+            "{why}"
+        );
+
+        free(world, "worker-2");
+        let commands: Vec<_> = world
+            .converge()
+            .await
+            .into_iter()
+            .map(|step| step.command)
+            .collect();
+        assert_eq!(commands, ["kubectl ichor reboot --pending --queue"]);
     });
 }

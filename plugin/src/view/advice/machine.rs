@@ -3,6 +3,7 @@
 use ichor_api::conditions::{
     BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
 };
+use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
 use ichor_text::shell::Command;
@@ -190,9 +191,16 @@ impl Advisor<'_> {
     }
 
     pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
+        // An upgrade that is not running may itself be waiting for the reboot.
+        let is_upgrading = self.group.operations.iter().any(|operation| {
+            operation.upgrade_request().is_some() && operation.phase() == OperationPhase::Running
+        });
         match ConfigurationReason::parse(reason) {
             Some(ConfigurationReason::RebootPending) if self.group.operations.iter().any(|o| o.spec.reboot.is_some() && !o.phase().is_over()) => {
                 Advice::note("A rolling reboot is under way. Any machine that still needs a reboot is reported when it ends.")
+            }
+            Some(ConfigurationReason::RebootPending) if is_upgrading => {
+                Advice::note("An upgrade is in progress. Any machine that still needs a reboot is reported when the upgrade ends.")
             }
             Some(ConfigurationReason::RebootPending) => self.run(
                 "To reboot the machines that require it:",
