@@ -137,6 +137,12 @@ async fn play() {
     env.declare_real(5, false).await;
     env.until_condition("cp-3", READY, ConditionStatus::False, "NodeUnreachable")
         .await;
+    let seen = |machine: &TalosMachine| {
+        let maintenance = machine.status.as_ref().and_then(|s| s.maintenance.clone());
+        maintenance.ok_or_else(|| format!("{:?}", machine.status))
+    };
+    env.until_machine("cp-5", "be seen in maintenance mode", seen)
+        .await;
     let replace = ["ichor", "replace", "cp-3", "--with=cp-5", "--yes"];
     let ran = env.kubectl(&replace).await;
     println!("{}", ran.stdout);
