@@ -15,7 +15,7 @@ if ! hash mformat objcopy || [ ! -d $efi ] || [ ! -d /usr/share/OVMF ]; then
 fi
 
 metal=$("$here/build-talos-metal.sh")
-out=$metal/installers-$(cat "$here/build-talos-installers.sh" "$here/talos/fake-installer/main.go" | sha256sum | cut -c1-16)
+out=$metal/installers-$(cat "$here"/{build-talos-installers.sh,kernel-arguments.txt,talos/fake-installer/main.go} | sha256sum | cut -c1-16)
 mkdir -p "$out"
 exec 9>"$out/.lock"; flock 9
 if [ -e "$out/complete" ]; then printf '%s\n' "$out"; exit 0; fi
@@ -40,8 +40,7 @@ layers:
   - image: 0.sqsh
     metadata: {name: schematic, version: $(printf 'ab%.0s' {1..32}), author: "Image Factory (https://factory.test/)"}
 END
-printf %s "talos.platform=metal console=ttyS0 lpj=10000000 slab_nomerge pti=on net.ifnames=0 talos.dashboard.disabled=1" \
-  " ip=10.77.0.14::10.77.0.1:255.255.255.0:cp-4:eth0:off" >cmdline
+printf '%s ip=10.77.0.14::10.77.0.1:255.255.255.0:cp-4:eth0:off' "$(grep -v '^#' "$here/kernel-arguments.txt" | xargs)" >cmdline
 
 # uki FILE: appends the kernel and its inputs to systemd's stub.
 uki() {

@@ -6,6 +6,8 @@ use std::process::Command;
 use super::{REGISTRY, RealTalos, address, lock, name, run, shell, uuid, variable};
 use crate::error::{BedError, Result};
 
+const KERNEL_ARGUMENTS: &str = include_str!("../../../go/kernel-arguments.txt");
+
 impl RealTalos {
     /// Starts a node from the kernel that `tests/support/go/build-talos-metal.sh` has built.
     pub async fn power_on_machine(&self, node: usize) -> Result<()> {
@@ -16,8 +18,12 @@ impl RealTalos {
         let mut qemu = Command::new("qemu-system-x86_64");
         qemu.arg("-kernel").arg(image.join("vmlinuz"));
         qemu.arg("-initrd").arg(image.join("initrd.img"));
-        // Without `lpj`, the kernel sometimes calibrates the second processor forever.
-        qemu.arg("-append").arg(format!("talos.platform=metal console=ttyS0 lpj=10000000 slab_nomerge pti=on net.ifnames=0 talos.dashboard.disabled=1 ip={ip}::10.77.0.1:255.255.255.0:{name}:eth0:off"));
+        let network = format!("ip={ip}::10.77.0.1:255.255.255.0:{name}:eth0:off");
+        let common = KERNEL_ARGUMENTS
+            .lines()
+            .filter(|line| !line.starts_with('#'));
+        let arguments: Vec<_> = common.chain([network.as_str()]).collect();
+        qemu.arg("-append").arg(arguments.join(" "));
         self.emulate(node, prepare, qemu).await
     }
 
@@ -59,8 +65,10 @@ impl RealTalos {
             ip link show t{node} >/dev/null 2>&1 || {{ ip tuntap add t{node} mode tap; ip link set t{node} master br0 up; }}"
         ))
         .await?;
+        // Newer CPU features, such as five-level paging and fast string copies, are slow to emulate.
         qemu.args(
-            "-machine q35 -accel tcg,thread=multi,tb-size=1024 -cpu max -smp 2 -m 3072".split(' '),
+            "-machine q35 -accel tcg,thread=multi,tb-size=1024 -cpu Westmere -smp 2 -m 3072"
+                .split(' '),
         )
         .args(
             "-nographic -no-user-config -nodefaults -serial stdio -device virtio-rng-pci"
