@@ -7,10 +7,14 @@ work=$(mktemp -d) code=0 background=()
 trap 'rm -rf "$work"' EXIT
 row() { printf '%-11s %3d:%02d%s\n' "$1" $(($2 / 60)) $(($2 % 60)) "${3:+  $3}"; }
 
-# run TARGET NICENESS [REMARK]
+# Linux preempts an idle-class process immediately, whereas a niced one finishes its time slice.
+low_priority=(chrt --idle 0)
+"${low_priority[@]}" true 2>/dev/null || low_priority=(nice -n 19)
+
+# run TARGET [REMARK WRAPPER...]
 run() {
-  local started=$SECONDS remark=${3:-} status=0
-  nice -n "$2" "${MAKE:-make}" --no-print-directory "$1" || status=$? remark=FAILED
+  local started=$SECONDS remark=${2:-} status=0
+  "${@:3}" "${MAKE:-make}" --no-print-directory "$1" || status=$? remark=FAILED
   row "$1" $((SECONDS - started)) "$remark" | tee -a "$work/summary"
   return $status
 }
@@ -18,10 +22,10 @@ run() {
 for tier; do
   if [[ $tier == +* ]]; then
     # A background job would otherwise ignore Ctrl-C.
-    (trap - INT; run "${tier#+}" 19 'in the background') >>"$work/output" 2>&1 &
+    (trap - INT; run "${tier#+}" 'in the background' "${low_priority[@]}") >>"$work/output" 2>&1 &
     background+=($!)
   else
-    run "$tier" 0 || { code=$?; break; }
+    run "$tier" || { code=$?; break; }
   fi
 done
 if [ ${#background[@]} -gt 0 ]; then
