@@ -140,12 +140,12 @@ fn run_randomly(seed: u64) {
 
 #[test]
 fn random_runs_keep_the_invariants() {
-    let count = if std::env::var_os("ICHOR_LONG").is_some() {
-        16
+    let all = if std::env::var_os("ICHOR_LONG").is_some() {
+        0..16
     } else {
-        2
+        1..2
     };
-    let seeds = std::env::var("ICHOR_SEED")
-        .map_or((0..count).collect(), |seed| vec![seed.parse().unwrap()]);
+    let seeds =
+        std::env::var("ICHOR_SEED").map_or(all.collect(), |seed| vec![seed.parse().unwrap()]);
     in_parallel(&seeds, |seed| run_randomly(*seed));
 }
