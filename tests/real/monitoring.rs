@@ -12,9 +12,14 @@ use serde_json::Value;
 
 use ichor_test_env::with_env;
 
-static BED: SharedBed = SharedBed::own(|| BedOptions {
-    workers: 3,
-    ..ichor_test_env::options()
+static BED: SharedBed = SharedBed::own(|| {
+    let mut options = BedOptions {
+        workers: 3,
+        ..ichor_test_env::options()
+    };
+    // After four retry intervals, the blocked drain would yield the lock to the second removal.
+    options.agent_args.push("--drain-retry=5m".to_owned());
+    options
 });
 
 /// Parses a YAML or JSON file in `deploy/monitoring`.
