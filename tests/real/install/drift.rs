@@ -52,7 +52,11 @@ fn with_installation(
                 "patchFrom": {"secretKeyRef": {"name": "registry", "key": "patch"}}},
         });
         person.writes("patch.json", patch.to_string());
-        person.types("kubectl create -f patch.json");
+        person.types(
+            "kubectl create -n ichor-clusters secret generic registry --from-literal='patch=machine: {env: {TOKEN: secret}}'
+             kubectl label -n ichor-clusters secret registry ichor.maesh.dev/credentials=configuration
+             kubectl create -f patch.json",
+        );
         let agent = [
             "run",
             "--pod-uid=1",
