@@ -122,6 +122,23 @@ fn a_join_waits_for_the_api_server_until_its_deadline() {
 }
 
 #[test]
+fn a_control_plane_that_joins_after_an_upgrade_does_not_restart_its_api_server() {
+    without_workers(async |world| {
+        discover_spare(world).await;
+        world
+            .types("kubectl ichor upgrade --kubernetes v1.36.4 -w")
+            .await;
+        let machine = world.machine("cp-4");
+        tokio::join!(world.types("kubectl ichor approve cp-4"), async {
+            world
+                .until(10, "cp-4 serves", || machine.serves_api())
+                .await;
+            assert!(!world.within(1, || !machine.serves_api()).await);
+        });
+    });
+}
+
+#[test]
 fn a_machine_whose_talos_api_is_unreachable_still_reports_its_ready_node() {
     on_workers(1, async |world| {
         world.machine("worker-1").slow(Duration::from_mins(5));

@@ -45,6 +45,10 @@ impl Node {
             .collect()
     }
 
+    pub(super) fn forget_images(&self) {
+        lock(&self.kubernetes).components.clear();
+    }
+
     /// Restarts the components whose images have changed.
     pub(super) fn sync_kubernetes(&self) {
         let images = self.kubernetes_images();

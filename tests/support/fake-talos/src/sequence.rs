@@ -231,7 +231,10 @@ impl Node {
             }
             inner.life.clone()
         });
+        // No pod runs in maintenance mode, so none stays ready while its replacement starts.
+        self.forget_images();
         self.rewire();
+        self.stop_replaced_pods();
         let node = Arc::clone(self);
         tokio::spawn(async move {
             tokio::select! {

@@ -94,6 +94,14 @@ impl Node {
         }
     }
 
+    pub(super) fn stop_replaced_pods(&self) {
+        for pod in &mut lock(&self.static_pods).pods {
+            if let Some((stops, _)) = &mut pod.restart {
+                *stops = Instant::now();
+            }
+        }
+    }
+
     /// The programs whose pods are not ready.
     pub(super) fn unready_pods(&self) -> Vec<&'static str> {
         let (state, now) = (lock(&self.static_pods), Instant::now());
