@@ -1,6 +1,7 @@
 //! Looks up the caller's identity and permissions, and suggests how to grant a missing permission.
 
 use ichor_api::names;
+use ichor_diagnosis::Given;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
@@ -12,7 +13,6 @@ use k8s_openapi::api::rbac::v1::ClusterRole;
 use kube::api::{Api, PostParams};
 
 use crate::error::{Error, Request};
-use crate::format::Given;
 use crate::session::Session;
 use crate::write::plan::AccessReview;
 
@@ -260,7 +260,7 @@ mod tests {
             namespace: namespace.into(),
             name: "m1".into(),
         };
-        let text = grant(&review, actor, &Given::new(&flags, "default"));
+        let text = grant(&review, actor, &crate::format::given(&flags, "default"));
         text.lines().last().unwrap_or_default().trim().to_owned()
     }
 
@@ -292,7 +292,7 @@ mod tests {
             ..ConnectionFlags::default()
         };
         assert_eq!(
-            Given::new(&flags, "default").by_others("shop"),
+            crate::format::given(&flags, "default").by_others("shop"),
             " -n shop --context ADMIN_CONTEXT"
         );
     }

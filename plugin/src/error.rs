@@ -1,13 +1,11 @@
 //! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
 use ichor_api::reason::Reason;
+use ichor_diagnosis::advice::EDIT_THE_PATCH;
 use ichor_k8s::connect::ConnectError;
 use ichor_k8s::reader::ReadError;
 use ichor_text::printable;
 use kube::core::Status;
-
-/// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 /// Exit codes.
 pub mod exit {

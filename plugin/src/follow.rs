@@ -2,12 +2,12 @@
 //! `-o json` or `-o yaml` gets a new document for each change.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
-use std::fmt::Write as _;
+use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use ichor_diagnosis::age::seconds_between;
 use ichor_text::printable;
 use ichor_text::wrap::columns;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -20,7 +20,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::age::seconds_between;
 use crate::cli::Output;
 use crate::error::{Error, Request, chain};
 use crate::format::Format;
@@ -68,14 +67,14 @@ pub enum Change<K> {
     /// An object was deleted.
     Gone(K),
     /// The watch was interrupted for this reason, and is reconnecting.
-    Trouble(String),
+    Finding(String),
 }
 
 impl<K> Change<K> {
     /// Returns the reason if this event is an interruption.
     pub fn trouble(&self) -> Option<&str> {
         match self {
-            Self::Trouble(why) => Some(why),
+            Self::Finding(why) => Some(why),
             _ => None,
         }
     }
@@ -119,7 +118,7 @@ where
                         Ok(transient)
                     }
                     Err(error) if outage.is_some_and(|at| at.elapsed() < RESTART) => {
-                        Ok(Change::Trouble(error.to_string()))
+                        Ok(Change::Finding(error.to_string()))
                     }
                     Err(error) => Err(error),
                 }),
@@ -136,13 +135,13 @@ fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<
         watcher::Error::WatchStartFailed(source) | watcher::Error::WatchFailed(source) => {
             (watch, source)
         }
-        _ => return Ok(Change::Trouble(told)),
+        _ => return Ok(Change::Finding(told)),
     };
     let error = Error::api(request.clone(), source);
     if error.is_forbidden() || error.is_not_found() {
         Err(error)
     } else {
-        Ok(Change::Trouble(told))
+        Ok(Change::Finding(told))
     }
 }
 
@@ -357,7 +356,7 @@ fn take<C>(
     frame: &mut impl FnMut(Option<Change<C>>, &Format) -> Frame,
     format: &Format,
 ) -> Frame {
-    if let Change::Trouble(why) = &change {
+    if let Change::Finding(why) = &change {
         // Warn once, not on every retry, and keep showing the last known state.
         if screen.troubles.insert(why.clone()) {
             io.note(&format!(

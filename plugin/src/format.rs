@@ -4,127 +4,62 @@
 use std::path::Path;
 
 use anstyle::AnsiColor;
+use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::{Given, Reader};
 use ichor_gitops::forecast::Forecast;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
-use crate::age::Clock;
 use crate::cli::ConnectionFlags;
 
-/// The connection flags of this run. Suggested commands repeat them, so that a pasted command
-/// cannot reach a different cluster.
-#[derive(Clone, Debug, Default)]
-pub struct Given {
-    /// The flags that select the cluster and the credentials.
-    place: String,
-    /// The impersonation flags.
-    impersonation: String,
-    namespace: String,
-    has_namespace: bool,
-}
-
-impl Given {
-    /// `namespace` is the default for commands that do not specify one.
-    pub fn new(flags: &ConnectionFlags, namespace: &str) -> Self {
-        let path = |path: &Option<std::path::PathBuf>| {
-            path.as_deref().map(Path::to_string_lossy).map(String::from)
-        };
-        // Omit the token, which must not be printed.
-        let single = [
-            ("--kubeconfig", path(&flags.kubeconfig)),
-            ("--context", flags.context.clone()),
-            ("--cluster", flags.cluster.clone()),
-            ("--user", flags.user.clone()),
-            ("--server", flags.server.clone()),
-            ("--tls-server-name", flags.tls_server_name.clone()),
-            (
-                "--certificate-authority",
-                path(&flags.certificate_authority),
-            ),
-            ("--client-certificate", path(&flags.client_certificate)),
-            ("--client-key", path(&flags.client_key)),
-        ];
-        let written = |flags: &mut dyn Iterator<Item = (&'static str, &String)>| {
-            let append = |suffix: Command, (flag, value)| suffix.flag(flag, value);
-            flags.fold(Command::new(""), append).to_string()
-        };
-        let single = single.iter().map(|(flag, value)| (*flag, value.as_ref()));
-        let mut place = written(&mut single.filter_map(|(flag, value)| Some((flag, value?))));
-        if flags.insecure_skip_tls_verify {
-            place.push_str(" --insecure-skip-tls-verify");
-        }
-        let user = flags.as_user.iter().map(|user| ("--as", user));
-        let uid = flags.as_uid.iter().map(|uid| ("--as-uid", uid));
-        let groups = flags.as_group.iter().map(|group| ("--as-group", group));
-        let extra = flags.as_user_extra.iter();
-        let extra = extra.map(|extra| ("--as-user-extra", extra));
-        Self {
-            place,
-            impersonation: written(&mut user.chain(uid).chain(groups).chain(extra)),
-            namespace: namespace.to_owned(),
-            has_namespace: flags.namespace.is_some(),
-        }
+/// The flags that suggested commands repeat. `namespace` is the default namespace.
+pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
+    let path = |path: &Option<std::path::PathBuf>| {
+        path.as_deref().map(Path::to_string_lossy).map(String::from)
+    };
+    // Omit the token, which must not be printed.
+    let single = [
+        ("--kubeconfig", path(&flags.kubeconfig)),
+        ("--context", flags.context.clone()),
+        ("--cluster", flags.cluster.clone()),
+        ("--user", flags.user.clone()),
+        ("--server", flags.server.clone()),
+        ("--tls-server-name", flags.tls_server_name.clone()),
+        (
+            "--certificate-authority",
+            path(&flags.certificate_authority),
+        ),
+        ("--client-certificate", path(&flags.client_certificate)),
+        ("--client-key", path(&flags.client_key)),
+    ];
+    let written = |flags: &mut dyn Iterator<Item = (&'static str, &String)>| {
+        let append = |suffix: Command, (flag, value)| suffix.flag(flag, value);
+        flags.fold(Command::new(""), append).to_string()
+    };
+    let single = single.iter().map(|(flag, value)| (*flag, value.as_ref()));
+    let mut place = written(&mut single.filter_map(|(flag, value)| Some((flag, value?))));
+    if flags.insecure_skip_tls_verify {
+        place.push_str(" --insecure-skip-tls-verify");
     }
-
-    /// The flags to append to a command for an object in `namespace`.
-    pub fn at(&self, namespace: &str) -> String {
-        if self.has_namespace || namespace != self.namespace {
-            self.named(namespace)
-        } else {
-            self.flags()
-        }
-    }
-
-    /// Like [`at`](Self::at), but always includes the namespace.
-    pub fn named(&self, namespace: &str) -> String {
-        Command::new("").namespace(namespace).to_string() + &self.flags()
-    }
-
-    /// The flags for a command that another user runs as themselves. Omits an empty `namespace`.
-    pub fn by_others(&self, namespace: &str) -> String {
-        // The caller's flags select the credentials that were denied, unless `--as` replaced them.
-        // A placeholder keeps the command from reaching whichever cluster is the default.
-        let place = if self.place.is_empty() || self.impersonates() {
-            &self.place
-        } else {
-            " --context ADMIN_CONTEXT"
-        };
-        match namespace {
-            "" => place.to_owned(),
-            namespace => Command::new("").namespace(namespace).to_string() + place,
-        }
-    }
-
-    /// Formats a forecast's notice. If it ends with a command, appends the connection flags.
-    pub fn notice(&self, forecast: Forecast) -> String {
-        if forecast.ends_with_command {
-            forecast.notice + &self.flags()
-        } else {
-            forecast.notice
-        }
-    }
-
-    /// Whether the user passed `--as` or a related flag.
-    pub fn impersonates(&self) -> bool {
-        !self.impersonation.is_empty()
-    }
-
-    /// Whether `namespace` is the default for commands that do not specify one.
-    pub fn is_default(&self, namespace: &str) -> bool {
-        self.namespace == namespace
-    }
-
-    /// The flags to append to a command that has its own namespace flag or needs none.
-    pub fn flags(&self) -> String {
-        format!("{}{}", self.place, self.impersonation)
+    let user = flags.as_user.iter().map(|user| ("--as", user));
+    let uid = flags.as_uid.iter().map(|uid| ("--as-uid", uid));
+    let groups = flags.as_group.iter().map(|group| ("--as-group", group));
+    let extra = flags.as_user_extra.iter();
+    let extra = extra.map(|extra| ("--as-user-extra", extra));
+    Given {
+        place,
+        impersonation: written(&mut user.chain(uid).chain(groups).chain(extra)),
+        namespace: namespace.to_owned(),
+        has_namespace: flags.namespace.is_some(),
     }
 }
 
-/// Lists the first `shown` names and counts the rest: "a, b and 3 more".
-pub fn abridged(names: &[impl std::borrow::Borrow<str>], shown: usize) -> String {
-    match names.split_at_checked(shown) {
-        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => names.join(", "),
+/// Formats a forecast's notice. If it ends with a command, appends the connection flags.
+pub fn notice(given: &Given, forecast: Forecast) -> String {
+    if forecast.ends_with_command {
+        forecast.notice + &given.flags()
+    } else {
+        forecast.notice
     }
 }
 
@@ -181,13 +116,22 @@ impl Format {
     }
 }
 
+impl<'a> From<&'a Format> for Reader<'a> {
+    fn from(format: &'a Format) -> Self {
+        Self {
+            clock: format.clock,
+            given: &format.given,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn suggested_commands_repeat_the_connection_flags() {
-        let plain = Given::new(&ConnectionFlags::default(), "default");
+        let plain = given(&ConnectionFlags::default(), "default");
         assert_eq!(plain.at("default"), "");
         assert_eq!(plain.at("other"), " -n other");
         let flags = ConnectionFlags {
@@ -198,7 +142,7 @@ mod tests {
             ..ConnectionFlags::default()
         };
         assert_eq!(
-            Given::new(&flags, "default").at("default"),
+            given(&flags, "default").at("default"),
             " -n default --context 'my prod' --as-group a --as-group b"
         );
     }

@@ -1,6 +1,7 @@
 //! Determines why a PodDisruptionBudget allows no eviction, so that a fix can be suggested.
 
 use ichor_api::machine::DrainPodStatus;
+use ichor_diagnosis::advice::Hold;
 use ichor_rules::drain::Operator;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize as _;
@@ -9,7 +10,6 @@ use serde_json::Value;
 use crate::error::Request;
 use crate::percent::encode;
 use crate::session::Session;
-use crate::view::advice::Hold;
 
 /// Determines why `pod` cannot be evicted, as far as the caller can read the objects involved.
 pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {

@@ -5,7 +5,6 @@
 //! arguments, environment and streams, and returns the exit code.
 
 pub mod access;
-pub mod age;
 pub mod cli;
 pub mod commands;
 pub mod error;
@@ -44,7 +43,6 @@ use crate::commands::{
     status, update_patch, version, where_, why,
 };
 use crate::error::{Error, exit};
-use crate::format::Given;
 use crate::io::{Env, Io};
 use crate::session::Session;
 use crate::write::plan::Action;
@@ -171,7 +169,7 @@ pub async fn dispatch(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let output = cli.output.output;
-    session.given = Given::new(&cli.connection, &session.namespace);
+    session.given = crate::format::given(&cli.connection, &session.namespace);
     let outcome = match &cli.command {
         Command::Init(args) => {
             let namespace = cli.connection.namespace.as_deref();

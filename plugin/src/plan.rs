@@ -14,11 +14,11 @@ mod tests;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::NodeAction;
+use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Check, Verdict};
 use serde::Serialize;
 
 use crate::error::exit;
-use crate::view::advice::Advice;
 
 /// The name of the check of the Node's pods, which only the plan runs.
 pub const DRAIN: &str = "drain";

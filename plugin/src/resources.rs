@@ -6,6 +6,7 @@ use ichor_api::{
     TalosCluster, TalosClusterSpec, TalosClusterStatus, TalosMachine, TalosMachineSpec,
     TalosMachineStatus, TalosOperation, names,
 };
+pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
 use ichor_text::shell::Command;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -378,31 +379,6 @@ pub async fn agent(session: &Session) -> Result<Deployment, Error> {
 pub fn agent_container(agent: &Deployment) -> Option<&Container> {
     let pod = agent.spec.as_ref()?.template.spec.as_ref()?;
     pod.containers.first()
-}
-
-/// Whether the operation is a rollout that has neither ended nor been canceled.
-pub fn is_active_rollout(operation: &TalosOperation) -> bool {
-    operation.is_rollout() && !operation.phase().is_over() && !operation.is_being_deleted()
-}
-
-/// The machine's Node name, from the status or else from the spec.
-pub fn node_of(machine: &TalosMachine) -> Option<String> {
-    machine
-        .status
-        .as_ref()
-        .and_then(|s| s.identity.as_ref())
-        .and_then(|i| i.node_name.clone())
-        .or_else(|| machine.spec.node_name.clone())
-}
-
-/// The object's name, or an empty string.
-pub fn name_of(meta: &ObjectMeta) -> &str {
-    meta.name.as_deref().unwrap_or_default()
-}
-
-/// The object's namespace, or an empty string.
-pub fn namespace_of(meta: &ObjectMeta) -> &str {
-    meta.namespace.as_deref().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use ichor_api::TalosCluster;
 use ichor_api::names::OVERRIDE_RECEIPT;
+use ichor_diagnosis::Given;
+use ichor_diagnosis::age::Clock;
 use ichor_k8s::DirectReader;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -21,10 +23,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tower::{BoxError, Service};
 
-use crate::age::Clock;
 use crate::cli::{ConnectionFlags, Timeout};
 use crate::error::{Error, Request};
-use crate::format::{Format, Given};
+use crate::format::Format;
 use crate::io::Io;
 use crate::kubeconfig::Resolved;
 use crate::percent::encode;
@@ -114,7 +115,7 @@ impl Session {
         };
         Self {
             client: Client::new(observer, namespace.clone()),
-            given: Given::new(&ConnectionFlags::default(), &namespace),
+            given: crate::format::given(&ConnectionFlags::default(), &namespace),
             place,
             namespace,
             limit: timeout.0,

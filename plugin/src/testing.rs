@@ -5,12 +5,12 @@ use ichor_api::common::set_condition;
 use ichor_api::conditions::{READY, REMOVAL, SCHEDULABLE};
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, names};
+use ichor_diagnosis::age::Clock;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use crate::age::Clock;
 use crate::cli::ConnectionFlags;
-use crate::format::{Format, Given};
+use crate::format::Format;
 
 /// The time that every test runs at.
 pub(crate) fn now() -> Timestamp {
@@ -28,7 +28,10 @@ pub(crate) fn clock() -> Clock {
 
 /// The format for piped output, without connection flags.
 pub(crate) fn format() -> Format {
-    Format::plain(clock(), Given::new(&ConnectionFlags::default(), "default"))
+    Format::plain(
+        clock(),
+        crate::format::given(&ConnectionFlags::default(), "default"),
+    )
 }
 
 fn machine(name: &str, role: MachineRole, node: &str) -> TalosMachine {

@@ -1,21 +1,16 @@
 //! Renders objects as text and reports. These modules do no I/O.
 
-pub mod advice;
 pub mod backup;
 pub mod config;
 pub mod doctor;
 pub mod drain;
 pub mod history;
 pub mod init;
-pub mod mode;
-pub mod operation;
-pub mod reachability;
 pub mod removal;
 pub mod rollout;
 pub mod status;
 pub mod talos_account;
 #[cfg(test)]
 mod tests;
-pub mod trouble;
 pub mod upgrade;
 pub mod why;

@@ -189,6 +189,8 @@ fn crate_dependencies_follow_the_layering() {
         ("ichor-machine-config", "ichor-import"),
         ("ichor-yaml-edit", "ichor-api"),
         ("ichor-yaml-edit", "ichor-rules"),
+        ("ichor-diagnosis", "kubectl-ichor"),
+        ("ichor-diagnosis", "ichor-talos"),
         ("ichor-lock", "kube"),
         ("ichor-lock", "ichor-talos"),
         ("ichor-webhook", "ichor-lock"),

@@ -78,3 +78,11 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
         .map(Result::ok)
         .collect()
 }
+
+/// Lists the first `shown` names and counts the rest: "a, b and 3 more".
+pub fn abridged(names: &[impl std::borrow::Borrow<str>], shown: usize) -> String {
+    match names.split_at_checked(shown) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

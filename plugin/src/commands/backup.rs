@@ -4,6 +4,7 @@ use ichor_api::backup::{BackupRecord, LISTED};
 use ichor_api::machine::ClusterReference;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
+use ichor_diagnosis::{advice, findings};
 use ichor_text::printable;
 use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
@@ -17,7 +18,7 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, OPERATIONS, name_of};
 use crate::session::Session;
-use crate::view::{advice, backup};
+use crate::view::backup;
 use crate::write::audit::AuditRecord;
 
 /// The output of `backup create -o json`.
@@ -106,7 +107,7 @@ async fn list(
         name_of(&cluster.metadata),
         cluster.backup_status().cloned().unwrap_or_default(),
     );
-    let (clock, problem) = (session.clock(), backup::problem(cluster));
+    let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
     if let Some(form @ (Output::Json | Output::Yaml)) = output {
         let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
         output::document(io, form, &report)?;

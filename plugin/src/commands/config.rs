@@ -5,6 +5,7 @@ pub(crate) mod plan;
 mod proposed;
 
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::{ParsedPatch, differences};
 use ichor_text::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
@@ -17,9 +18,7 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, MACHINES, PATCHES, name_of};
 use crate::session::Session;
-use crate::view::advice::Advice;
 use crate::view::config::{Machine, Report, Setting, Unchecked};
-use crate::view::status;
 
 /// The parsed patches of the session's namespace.
 pub(super) async fn patches(session: &Session) -> Result<Vec<ParsedPatch>, Error> {
@@ -64,7 +63,7 @@ async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io
         .await
         .unwrap_or_default();
     let mut is_stale = false;
-    for group in status::group(&clusters, machines, None) {
+    for group in ichor_diagnosis::group(&clusters, machines, None) {
         if let Some(lasting) = group.agents_silence(session.clock())
             && !group.machines.is_empty()
         {

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_diagnosis::age::seconds_between;
+use ichor_diagnosis::findings;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
 use tokio::time::Instant;
 
-use crate::age::seconds_between;
 use crate::cli::{DryRun, GatedWriteArgs};
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::resources;
 use crate::session::Session;
-use crate::view::trouble;
 
 /// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
 /// mode.
@@ -82,7 +82,7 @@ pub async fn confirmed(
     if args.yes || args.dry_run != DryRun::None {
         return fingerprint;
     }
-    for warning in trouble::obstacles(&cluster, session.clock()) {
+    for warning in findings::obstacles(&cluster, session.clock()) {
         io.note(&warning);
     }
     if io.confirm("Is this the fingerprint on the machine's console?") {

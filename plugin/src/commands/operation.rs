@@ -2,6 +2,8 @@
 
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
+use ichor_diagnosis::objects;
+use ichor_diagnosis::operation::{action, single_machine};
 use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
 
@@ -17,8 +19,6 @@ use crate::output;
 use crate::resources::{self, OPERATIONS, name_of};
 use crate::session::Session;
 use crate::table::Table;
-use crate::view::operation::{action, single_machine};
-use crate::view::rollout;
 
 /// An operation to request.
 pub(super) struct Submission<'a> {
@@ -215,7 +215,7 @@ pub async fn status(
 
 fn lines(operation: &TalosOperation, machines: &[TalosMachine], format: &Format) -> Vec<String> {
     let mut lines = operate::lines(operation, machines, None, format);
-    let entries = rollout::entries(operation);
+    let entries = objects::entries(operation);
     if entries.len() > 1 {
         let mut table = Table::new(["MACHINE", "PHASE", "REASON"]);
         for entry in entries {

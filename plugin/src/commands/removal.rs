@@ -3,6 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::select;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::{Given, Group};
 use ichor_text::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
@@ -12,12 +13,10 @@ use super::status::{Either, Known, operations};
 use crate::cli::{Output, RemovalAction};
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
-use crate::format::Given;
 use crate::io::Io;
 use crate::output;
 use crate::resources::{self, MACHINES, name_of, namespace_of};
 use crate::session::Session;
-use crate::view::status::{self, Group};
 use crate::view::{history, removal};
 
 /// Runs `removal status`.
@@ -115,7 +114,7 @@ impl Around {
             .filter(|m| m.metadata.uid != machine.metadata.uid);
         let machines = others.chain([machine]);
         let clusters = self.clusters.iter().flatten();
-        let mut groups = status::group_all(clusters, machines, &self.operations, None);
+        let mut groups = ichor_diagnosis::group_all(clusters, machines, &self.operations, None);
         Group {
             is_cluster_unknown: self.clusters.is_none(),
             ..groups.swap_remove(0)

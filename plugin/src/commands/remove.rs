@@ -23,10 +23,11 @@ use crate::output;
 use crate::plan::{self, gather, render};
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::advice::{self, Advice};
 use crate::view::removal;
 use crate::write::gather::ARGOCD_VARIABLE;
 use crate::write::plan::Action;
+use ichor_diagnosis::advice;
+use ichor_diagnosis::advice::Advice;
 
 /// The audit action of a cancellation.
 const CANCEL: &str = "cancel-removal";

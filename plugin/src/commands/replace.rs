@@ -10,11 +10,12 @@ use std::time::Duration;
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_diagnosis::age::seconds_between;
+use ichor_diagnosis::reachability;
 use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::age::seconds_between;
 use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, Output, RemoveWriteArgs, ReplaceArgs};
 use crate::commands::removal::{Around, became, find};
 use crate::commands::{add, approve, remove};
@@ -24,7 +25,7 @@ use crate::output;
 use crate::plan::render::warnings;
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::{reachability, removal};
+use crate::view::removal;
 
 /// Replaces the machine and watches each step.
 pub async fn run(

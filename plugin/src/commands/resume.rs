@@ -1,8 +1,11 @@
 //! `kubectl ichor resume MACHINE|OPERATION`: resumes a paused TalosOperation, or retries a
 //! configuration change that was reverted after a failed boot.
 
+use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
+use ichor_diagnosis::objects;
+use ichor_diagnosis::operation::reset_machine;
 use serde_json::{Value, json};
 
 use super::{resume_cluster, skip};
@@ -12,9 +15,6 @@ use crate::io::{Env, Io};
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::operation::reset_machine;
-use crate::view::rollout;
-use ichor_api::machine::EntryState;
 
 /// Resumes the cluster, operation or machine that `args` names.
 pub async fn run(
@@ -114,7 +114,7 @@ async fn work(
         return Ok(exit::DONE);
     }
     if let Some(operation) = paused_at_machine.or(named)
-        && (hold(operation).is_some() || rollout::is_paused_by_user(operation))
+        && (hold(operation).is_some() || objects::is_paused_by_user(operation))
     {
         resources::patch(session, operation, resume_patch(operation)).await?;
         let line = format!(
@@ -170,7 +170,7 @@ fn hold(operation: &TalosOperation) -> Option<&str> {
 /// Ends a user's pause, and acknowledges a failure. Its token cannot release a later failure.
 pub(super) fn resume_patch(operation: &TalosOperation) -> Value {
     let mut annotations = json!({});
-    if rollout::is_paused_by_user(operation) {
+    if objects::is_paused_by_user(operation) {
         annotations[names::PAUSE] = Value::Null;
     }
     if let Some(token) = hold(operation) {

@@ -5,6 +5,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, names};
+use ichor_diagnosis::{findings, objects};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
@@ -16,7 +17,6 @@ use crate::io::{Env, Io};
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::{rollout, trouble};
 use crate::write::plan::Action;
 
 /// Acknowledging a restore does not also resume rollouts that a user has stopped.
@@ -30,7 +30,7 @@ pub async fn run(
 ) -> Result<u8, Error> {
     let cluster = resources::cluster(session, name).await?;
     session.tell(io);
-    let hold = rollout::hold(&cluster);
+    let hold = objects::hold(&cluster);
     let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
     if let Some(token) = cluster.restore_hold() {
         let code = Box::pin(release(session, &cluster, token, args.yes, format, io)).await?;
@@ -67,7 +67,7 @@ pub async fn run(
             .map(|hold| (names::RESUME_UPGRADE, &hold.token)),
     ];
     if tokens.iter().any(Option::is_some) && !args.yes && io.is_interactive() {
-        for warning in trouble::obstacles(&cluster, session.clock()) {
+        for warning in findings::obstacles(&cluster, session.clock()) {
             io.note(&warning);
         }
         if !io.confirm("Continue?") {

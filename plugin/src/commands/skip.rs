@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_diagnosis::objects;
 use ichor_text::shell::Command;
 
 use super::pause::require_rollout;
@@ -14,7 +15,6 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
-use crate::view::rollout;
 
 /// How often the patch is attempted while the agent keeps updating the status.
 const ATTEMPTS: usize = 10;
@@ -83,7 +83,7 @@ fn affects(machine: &TalosMachine, operation: &TalosOperation) -> bool {
         .reboot
         .as_ref()
         .is_some_and(|r| r.target.includes(machine))
-        || rollout::entry(operation, name_of(&machine.metadata)).is_some();
+        || objects::entry(operation, name_of(&machine.metadata)).is_some();
     machine.spec.cluster_ref == operation.spec.cluster_ref
         && (is_target || !machine.is_control_plane())
 }

@@ -66,7 +66,7 @@ pub async fn run(
     session.tell(io);
     // If operations cannot be listed, show the rest.
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
-    let groups = status::group_all(&clusters, &machines, &operations, only);
+    let groups = ichor_diagnosis::group_all(&clusters, &machines, &operations, only);
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &status::report(&groups))?;
@@ -132,7 +132,7 @@ impl<K: Resource> Known<K> {
             Change::Gone(object) => {
                 self.0.get_or_insert_default().remove(&key(&object));
             }
-            Change::Trouble(_) => {}
+            Change::Finding(_) => {}
         }
     }
 }
@@ -153,7 +153,7 @@ impl Either {
             Self::Operations(_) => None,
         };
         match trouble {
-            Some(why) => Change::Trouble(why.to_owned()),
+            Some(why) => Change::Finding(why.to_owned()),
             None => Change::Applied(self),
         }
     }
@@ -225,7 +225,8 @@ async fn watch(
             return Frame::NotYet;
         };
         let operations = known_operations.0.iter().flat_map(BTreeMap::values);
-        let groups = status::group_all(clusters.values(), machines.values(), operations, only);
+        let groups =
+            ichor_diagnosis::group_all(clusters.values(), machines.values(), operations, only);
         if let Some(form @ (Output::Json | Output::Yaml)) = output {
             return Frame::document(form, &status::report(&groups));
         }

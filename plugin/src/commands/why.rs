@@ -3,6 +3,8 @@
 use ichor_api::conditions::{BlockedReason, ConfigurationReason};
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::{Finding, Group, Subject, findings, group_all, operation};
 use kube::api::{Api, ListParams};
 
 use crate::cli::{Kind, Named, Output};
@@ -15,11 +17,8 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, PATCHES, name_of};
 use crate::session::Session;
-use crate::view::advice::{self, Advice};
 use crate::view::config::patch::unusable;
-use crate::view::status::{Group, group_all};
-use crate::view::trouble::{self, Subject, Trouble};
-use crate::view::{operation, why};
+use crate::view::why;
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
 pub(crate) fn suggest_restore(error: Error) -> Error {
@@ -96,7 +95,7 @@ pub async fn run(
     for group in group_all(&clusters, &machines, &operations, None) {
         let mut matters = select(&group, name, machine, &format);
         if output.is_none() {
-            matters = trouble::merged(&matters, &group);
+            matters = findings::merged(&matters, &group);
         }
         let mut explained = Vec::new();
         for matter in matters {
@@ -164,9 +163,9 @@ fn select<'a>(
     name: Option<&str>,
     machine: Option<&'a TalosMachine>,
     format: &Format,
-) -> Vec<Trouble<'a>> {
-    let mut matters = trouble::matters(group);
-    let agent = trouble::agent(group, format.clock);
+) -> Vec<Finding<'a>> {
+    let mut matters = findings::matters(group);
+    let agent = findings::agent(group, format.clock);
     let Some(name) = name else {
         return agent.into_iter().chain(matters).collect();
     };
@@ -176,18 +175,18 @@ fn select<'a>(
     };
     // A machine that is waiting for approval is reported only on request.
     if matters.is_empty() {
-        matters.extend(trouble::unready(machine));
+        matters.extend(findings::unready(machine));
     }
     let is_held = matters.iter().any(|matter| matter.is_held(group))
         || group.held().iter().any(|work| work.name == name);
-    matters.extend(trouble::restore_hold(group).filter(|_| is_held));
+    matters.extend(findings::restore_hold(group).filter(|_| is_held));
     matters.extend(agent);
     matters
 }
 
 async fn advise(
     session: &Session,
-    matter: &Trouble<'_>,
+    matter: &Finding<'_>,
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
@@ -219,7 +218,7 @@ async fn advise(
 }
 
 /// The first pod that blocks a drain.
-fn blocking_pod<'a>(matter: &Trouble<'a>) -> Option<&'a DrainPodStatus> {
+fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
     let machine = match matter.subject {
         Subject::Machine(machine) => machine,
         Subject::Operation(operation) => {

@@ -8,6 +8,8 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::{Group, findings};
 use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
@@ -32,9 +34,6 @@ use crate::plan::reset::Reset;
 use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod, RESTORED};
 use crate::resources::{name_of, node_of};
 use crate::session::Session;
-use crate::view::advice::{self, Advice};
-use crate::view::status::{self, Group};
-use crate::view::trouble;
 
 /// How many machines are planned at a time.
 const CONCURRENCY: usize = 8;
@@ -210,7 +209,7 @@ pub async fn plan_in(
     } else {
         unseen.clear();
     }
-    let groups = status::group(cluster.as_ref(), machines.iter(), None);
+    let groups = ichor_diagnosis::group(cluster.as_ref(), machines.iter(), None);
     if let Some(lasting) = groups.first().and_then(|g| g.agents_silence(facts.clock))
         && governed
         && touched
@@ -219,7 +218,7 @@ pub async fn plan_in(
             "the current health of the machines: the agent has not reported{lasting}"
         ));
     }
-    let restored = groups.first().and_then(trouble::restore_hold);
+    let restored = groups.first().and_then(findings::restore_hold);
     let restored = restored.map(|hold| (BlockedReason::Restored, hold.on.message));
     let untrusted = cluster
         .as_ref()

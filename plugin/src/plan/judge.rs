@@ -5,29 +5,28 @@ use std::collections::BTreeSet;
 use ichor_api::cluster::{EtcdStatus, LockStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BlockedReason, CONTROL_PLANE_READY, HEALTHY, MachineReadyReason, READY,
+    BlockedReason, CONTROL_PLANE_READY, HEALTHY, MachineReadyReason, NODE_READY, READY,
     REMOVAL as REMOVAL_CONDITION,
 };
 use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::ETCD_STALE_AFTER;
+use ichor_diagnosis::age::{Clock, human, seconds_between};
+use ichor_diagnosis::reachability::is_cut_off;
+use ichor_machine_config::disruption::disrupted;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::deletion::{self, TargetHealth};
+use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate_cluster};
 use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
+use ichor_rules::membership::is_member;
 use ichor_rules::owners::{member_id_of, owners_on_record};
 use ichor_rules::verdict::Rule;
 use ichor_rules::{ApprovedControlPlanes, Verdict, count, transition, workers};
-use ichor_storage as local_data;
-use ichor_text as text;
 use k8s_openapi::api::coordination::v1::Lease;
+use {ichor_storage as local_data, ichor_text as text};
 
-use crate::age::{Clock, human, seconds_between};
 use crate::plan::{CLUSTER, CONTROL_PLANE, PlanCheck, REMOVAL};
 use crate::resources::name_of;
-use crate::view::reachability::is_cut_off;
-use crate::view::status::{ETCD_STALE_AFTER, lock_line};
-use ichor_api::conditions::NODE_READY;
-use ichor_machine_config::disruption::disrupted;
-use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate_cluster};
-use ichor_rules::membership::is_member;
+use crate::view::status::lock_line;
 
 /// Seconds after which an unhealthy voter may be removed first, and after which a missing leader
 /// counts as lost quorum.

@@ -3,9 +3,10 @@
 use anstyle::AnsiColor;
 use ichor_api::operation::NodeAction;
 use ichor_rules::{Rule, Verdict};
+use ichor_text::abridged;
 
 use crate::error::Error;
-use crate::format::{Format, abridged, escaped};
+use crate::format::{Format, escaped};
 use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod};
 use crate::table::Table;
 
@@ -34,7 +35,7 @@ pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
         plan.next
             .clone()
             .into_iter()
-            .flat_map(crate::view::advice::Advice::lines),
+            .flat_map(ichor_diagnosis::advice::Advice::lines),
     );
     lines
 }

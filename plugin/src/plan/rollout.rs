@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use anstyle::AnsiColor;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_diagnosis::advice::Advice;
+use ichor_diagnosis::reachability::is_cut_off;
 use ichor_rules::Verdict;
-use ichor_text::count;
+use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
+use ichor_text::{abridged, count};
 use serde::Serialize;
 
 use super::gather::Snapshot;
 use super::{Plan, PlanCheck, exit_code, render};
-use crate::format::{Format, abridged, escaped};
+use crate::format::{Format, escaped};
 use crate::resources::name_of;
 use crate::table::Table;
-use crate::view::advice::Advice;
-use crate::view::reachability::is_cut_off;
-use ichor_rules::membership::is_member;
 
 /// The result of `plan reboot` for several machines.
 #[derive(Debug, Serialize)]

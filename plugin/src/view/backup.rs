@@ -1,26 +1,12 @@
 //! Renders the state of a cluster's backups.
 
 use ichor_api::backup::BackupRecord;
-use ichor_api::common::find_condition;
-use ichor_api::conditions::{BACKED_UP, BackupReason};
 use ichor_api::operation::OperationPhase;
-use ichor_api::{Condition, TalosCluster, TalosOperation};
+use ichor_api::{TalosCluster, TalosOperation};
+use ichor_diagnosis::age::Clock;
 use ichor_text::printable;
 
-use crate::age::Clock;
 use crate::table::Table;
-
-/// The `BackedUp` condition, if it reports a failure.
-pub fn problem(cluster: &TalosCluster) -> Option<&Condition> {
-    cluster.spec.backup.as_ref()?;
-    let condition = find_condition(&cluster.status.as_ref()?.conditions, BACKED_UP)?;
-    let reason = BackupReason::parse(&condition.reason);
-    (!matches!(
-        reason,
-        Some(BackupReason::Verified | BackupReason::NoBackup)
-    ))
-    .then_some(condition)
-}
 
 /// The age of the last verified backup and the time of the next, if backups are configured.
 pub fn summary(cluster: &TalosCluster, clock: Clock) -> Option<String> {

@@ -6,11 +6,11 @@ pub(crate) mod plan;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::machine::EntryState;
+use ichor_diagnosis::age::Clock;
 use ichor_machine_config::{Difference, is_sealed};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use crate::age::Clock;
 use crate::format::escaped;
 use crate::resources::name_of;
 

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use ichor_api::rollout::HealthCheck;
 use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_diagnosis::Given;
+use ichor_diagnosis::age::{Clock, human, seconds_between};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
@@ -37,8 +39,6 @@ pub use self::health_checks::{Access, Matches};
 pub use self::installation::shipped;
 use self::installation::{agent, in_step};
 use self::machines::machines;
-use crate::age::{Clock, human, seconds_between};
-use crate::format::Given;
 
 const OWN: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 const INSTALL: &str = concat!(

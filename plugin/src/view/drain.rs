@@ -2,7 +2,9 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, RemovalStep};
-use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
+use ichor_api::machine::{DrainPodStatus, DrainStatus};
+use ichor_diagnosis::operation::of_an_operation;
+use ichor_diagnosis::{Finding, Group, Subject, advice};
 use ichor_text::count;
 use ichor_text::shell::Command;
 use serde::Serialize;
@@ -10,21 +12,6 @@ use serde::Serialize;
 use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
-use crate::view::advice;
-use crate::view::operation::of_an_operation;
-use crate::view::status::Group;
-use crate::view::trouble::{Subject, Trouble};
-
-/// Formats a PodDisruptionBudget with its counts.
-pub fn budget(budget: &BudgetStatus) -> String {
-    format!(
-        "{} ({} allowed; {} healthy, {} required)",
-        budget.name,
-        count(budget.allowed, "disruption"),
-        budget.current,
-        budget.desired
-    )
-}
 
 /// Summarizes the drain's progress in one line.
 pub fn totals(drain: &DrainStatus) -> String {
@@ -48,7 +35,7 @@ fn urgency(pod: &DrainPodStatus) -> u8 {
 }
 
 /// The reboot or shutdown that is draining `machine`.
-pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
     let reasons = [
         RemovalStep::Drain.as_str(),
         BlockedReason::DrainFailed.as_str(),
@@ -63,7 +50,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     let Some(matter) = by_operation(machine, group) else {
         return escaped(for_removal(machine, format));
     };
-    let mut lines = vec![matter.headline(format), matter.cause()];
+    let mut lines = vec![matter.headline(format.clock), matter.cause()];
     lines.extend(advice::of(&matter, group, format).lines());
     lines
 }
@@ -107,7 +94,10 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
             pod.namespace.clone(),
             pod.name.clone(),
             pod.reason.clone(),
-            pod.budget.as_ref().map(budget).unwrap_or_default(),
+            pod.budget
+                .as_ref()
+                .map(ichor_diagnosis::describe_budget)
+                .unwrap_or_default(),
             clock.age(pod.since.as_ref()),
             pod.message.clone(),
         ]);

@@ -7,15 +7,15 @@ use ichor_api::names::AUTOMATIC_USER;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::{UpgradeOutcome, UpgradeRecord};
 use ichor_api::{TalosCluster, TalosOperation};
-use ichor_text::printable;
+use ichor_diagnosis::age::{Clock, human, seconds_between};
+use ichor_diagnosis::operation::single_machine;
+use ichor_text::{abridged, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use crate::age::{Clock, human, seconds_between};
-use crate::format::{Format, abridged};
+use crate::format::Format;
 use crate::resources::{name_of, namespace_of};
 use crate::table::Table;
-use crate::view::operation::single_machine;
 use crate::view::rollout::Machines;
 
 /// A removal record and the cluster that it belongs to.

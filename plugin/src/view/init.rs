@@ -2,15 +2,14 @@
 
 use ichor_api::cluster::Mode;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
+use ichor_diagnosis::{Given, advice};
 use ichor_rules::roles::needed_for;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use crate::error::Error;
-use crate::format::Given;
 use crate::resources::{name_of, namespace_of, node_of};
-use crate::view::advice;
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const ACCESS: &str = include_str!("../../../deploy/components/credentials/role.yaml");

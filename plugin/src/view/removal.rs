@@ -4,19 +4,19 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::age::{Clock, human, point, seconds_between};
+use ichor_diagnosis::operation::of_an_operation;
+use ichor_diagnosis::{Group, findings};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
-use crate::age::{Clock, human, point, seconds_between};
 use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
-use crate::view::advice::{self, Advice};
 use crate::view::drain;
-use crate::view::operation::of_an_operation;
-use crate::view::status::{Group, etcd_word, is_cordoned};
-use crate::view::trouble;
+use crate::view::status::{etcd_word, is_cordoned};
 
 /// Returns the suggested next step, if there is one.
 fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Option<Advice> {
@@ -34,10 +34,10 @@ fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Opti
     if machine.is_being_deleted() {
         return Some(advice::removal(machine, group, format));
     }
-    let trouble = trouble::awaiting_power_on(machine, group)
-        .or_else(|| trouble::unready(machine))
-        .or_else(|| trouble::control_plane(machine))
-        .or_else(|| trouble::configuration(machine))?;
+    let trouble = findings::awaiting_power_on(machine, group)
+        .or_else(|| findings::unready(machine))
+        .or_else(|| findings::control_plane(machine))
+        .or_else(|| findings::configuration(machine))?;
     Some(advice::of(&trouble, group, format))
 }
 
@@ -68,7 +68,7 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
     };
     let lasting = format
         .clock
-        .lasting(Some(trouble::since(machine, condition)));
+        .lasting(Some(findings::since(machine, condition)));
     let rest = format!(": {}{lasting}", condition.reason);
     format.headline(colour, &format!("{name} {told}"), &rest)
 }
@@ -123,10 +123,10 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) =
-            of_an_operation(machine, group).or_else(|| trouble::awaiting_power_on(machine, group))
+            of_an_operation(machine, group).or_else(|| findings::awaiting_power_on(machine, group))
     {
         let advice = advice::of(&matter, group, format);
-        let mut told = vec![matter.headline(format), matter.cause()];
+        let mut told = vec![matter.headline(format.clock), matter.cause()];
         if format.is_log() {
             told = vec![told.join(": ")];
         }
@@ -154,8 +154,8 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     {
         lines.push(format!("Control plane not ready: {}", pods.message));
     }
-    if trouble::unready(machine).is_none()
-        && let Some(matter) = trouble::configuration(machine)
+    if findings::unready(machine).is_none()
+        && let Some(matter) = findings::configuration(machine)
     {
         lines.push(format!("Configuration: {}", matter.on.message));
     }

@@ -2,47 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::cluster::RolloutHold;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_text::printable;
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_diagnosis::age::{Clock, human, seconds_between};
+use ichor_diagnosis::objects::entries;
+use ichor_diagnosis::operation::{is_between_machines, is_starting};
+use ichor_text::{abridged, printable};
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
-use crate::age::{Clock, human, seconds_between};
-use crate::format::{Format, abridged, escaped};
-use crate::resources::{is_active_rollout, name_of};
-use crate::view::operation::{is_between_machines, is_starting};
+use crate::format::{Format, escaped};
+use crate::resources::name_of;
 
 const BAR_WIDTH: usize = 20;
-
-/// Whether `kubectl ichor pause` has paused the rollout.
-pub fn is_paused_by_user(operation: &TalosOperation) -> bool {
-    is_active_rollout(operation) && operation.annotation(names::PAUSE) == Some("true")
-}
-
-/// The hold after an automatic rollout was canceled.
-pub fn hold(cluster: &TalosCluster) -> Option<&RolloutHold> {
-    cluster.status.as_ref()?.rollout_hold.as_ref()
-}
-
-/// The machines in the operation's status.
-pub fn entries(operation: &TalosOperation) -> &[OperationMachine] {
-    operation
-        .status
-        .as_ref()
-        .map_or(&[], |status| &status.machines)
-}
-
-/// The status of one machine in the operation.
-pub fn entry<'a>(operation: &'a TalosOperation, machine: &str) -> Option<&'a OperationMachine> {
-    entries(operation)
-        .iter()
-        .find(|entry| entry.name == machine)
-}
 
 /// How many machines have finished or were skipped.
 pub fn finished(operation: &TalosOperation) -> usize {

@@ -1,185 +1,37 @@
 //! Renders `status`: a summary of each cluster and its machines.
 
-use std::collections::BTreeMap;
-
 use anstyle::AnsiColor;
-use ichor_api::cluster::{
-    AbandonedRemoval, EtcdMemberStatus, EtcdStatus, LockStatus, NotWiped, RoleCounts,
-};
+use ichor_api::cluster::{AbandonedRemoval, EtcdStatus, LockStatus, NotWiped, RoleCounts};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     ClusterReason, READY, REMOVAL, SCHEDULABLE, SchedulableReason, TRANSITIONING,
 };
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::restore::HeldWork;
-use ichor_api::rollout::natural_order;
 use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
+};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::age::{Clock, seconds_between};
+use ichor_diagnosis::objects::{self, member_of};
+use ichor_diagnosis::operation::{action, is_between_machines, running_operation, single_machine};
+use ichor_diagnosis::{
+    Activity, ETCD_STALE_AFTER, Finding, Group, Subject, findings, reachability,
 };
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
-use ichor_text::{count, lock_holder, printable};
+use ichor_text::{abridged, count, lock_holder, printable};
 use serde::Serialize;
 
-use crate::age::{Clock, seconds_between};
-use crate::format::{Format, Given, abridged, escaped};
-use crate::resources::{is_active_rollout, name_of, namespace_of, node_of};
+use crate::format::{Format, escaped};
+use crate::resources::{is_active_rollout, name_of, node_of};
 use crate::table::Table;
-use crate::view::advice::Advice;
 use crate::view::backup::size;
-use crate::view::operation::{action, is_between_machines, running_operation, single_machine};
-use crate::view::trouble::{self, Activity, Subject, Trouble};
-use crate::view::{advice, reachability, rollout};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-
-/// The age in seconds after which the reported etcd status is stale.
-pub const ETCD_STALE_AFTER: i64 = 120;
+use crate::view::rollout;
 
 /// The maximum number of issues to show for each cluster.
 const MATTERS: usize = 10;
-
-/// A TalosCluster, which may no longer exist, and its machines.
-#[derive(Debug)]
-pub struct Group<'a> {
-    /// The cluster's namespace.
-    pub namespace: &'a str,
-    /// The cluster's name.
-    pub name: &'a str,
-    /// The TalosCluster, or `None` if the machines refer to one that does not exist.
-    pub cluster: Option<&'a TalosCluster>,
-    /// Whether the TalosCluster could not be read, and so may exist.
-    pub is_cluster_unknown: bool,
-    /// Its machines: control planes first, then by name.
-    pub machines: Vec<&'a TalosMachine>,
-    /// The cluster's operations, including finished ones.
-    pub operations: Vec<&'a TalosOperation>,
-}
-
-impl<'a> Group<'a> {
-    /// The time from `since` until the agent's last report, so that the local clock does not matter.
-    pub fn age(&self, since: Option<&Time>) -> std::time::Duration {
-        let etcd = self.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
-        let times = since.zip(etcd.and_then(|etcd| etcd.observed_at.as_ref()));
-        let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
-        age.unwrap_or_default()
-    }
-
-    /// Whether the machines refer to a TalosCluster that does not exist.
-    pub fn is_orphaned(&self) -> bool {
-        self.cluster.is_none() && !self.is_cluster_unknown
-    }
-
-    /// The work that is held after a possible etcd restore.
-    pub fn held(&self) -> &'a [HeldWork] {
-        let record = self.cluster.and_then(TalosCluster::restore_detection);
-        record
-            .filter(|record| record.hold.is_some())
-            .map_or(&[], |record| &record.held)
-    }
-
-    /// The cluster's name, prefixed with its namespace unless that is the current one.
-    pub fn title(&self, given: &Given) -> String {
-        if given.is_default(self.namespace) {
-            self.name.to_owned()
-        } else {
-            format!("{}/{}", self.namespace, self.name)
-        }
-    }
-
-    /// Describes how long the agent has not reported on the cluster, if the status is stale.
-    pub fn agents_silence(&self, clock: Clock) -> Option<String> {
-        let cluster = self.cluster?;
-        let status = cluster.status.as_ref();
-        let ready = status.and_then(|s| find_condition(&s.conditions, READY));
-        let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
-        // In these states the agent does not probe etcd.
-        if let Some(ClusterReason::CredentialsInvalid | ClusterReason::NoMachines) = ready {
-            return None;
-        }
-        let etcd = status.and_then(|s| s.etcd.as_ref());
-        let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
-        // The agent probes a new cluster within seconds.
-        let last = seen.or(cluster.metadata.creation_timestamp.as_ref())?;
-        let too_old = seconds_between(last, clock.now) > ETCD_STALE_AFTER;
-        too_old.then(|| clock.lasting(Some(last)))
-    }
-}
-
-/// Groups machines by the namespace and name of their cluster. Machines whose cluster does not
-/// exist get their own group, unless `only` selects one cluster.
-pub fn group<'a>(
-    clusters: impl IntoIterator<Item = &'a TalosCluster>,
-    machines: impl IntoIterator<Item = &'a TalosMachine>,
-    only: Option<&str>,
-) -> Vec<Group<'a>> {
-    let mut groups: BTreeMap<(&str, &str), Group<'a>> = clusters
-        .into_iter()
-        .map(|cluster| {
-            let key = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
-            let group = Group {
-                namespace: key.0,
-                name: key.1,
-                cluster: Some(cluster),
-                is_cluster_unknown: false,
-                machines: Vec::new(),
-                operations: Vec::new(),
-            };
-            (key, group)
-        })
-        .filter(|(key, _)| only.is_none_or(|only| only == key.1))
-        .collect();
-    for machine in machines {
-        let key = (
-            namespace_of(&machine.metadata),
-            machine.spec.cluster_ref.name.as_str(),
-        );
-        if only.is_some_and(|only| only != key.1) {
-            continue;
-        }
-        groups
-            .entry(key)
-            .or_insert_with(|| Group {
-                namespace: key.0,
-                name: key.1,
-                cluster: None,
-                is_cluster_unknown: false,
-                machines: Vec::new(),
-                operations: Vec::new(),
-            })
-            .machines
-            .push(machine);
-    }
-    let mut groups: Vec<Group<'a>> = groups.into_values().collect();
-    for group in &mut groups {
-        group
-            .machines
-            .sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
-        group.machines.sort_by_key(|m| !m.is_control_plane());
-    }
-    groups
-}
-
-/// Like [`group`], but also adds each cluster's operations.
-pub fn group_all<'a>(
-    clusters: impl IntoIterator<Item = &'a TalosCluster>,
-    machines: impl IntoIterator<Item = &'a TalosMachine>,
-    operations: impl IntoIterator<Item = &'a TalosOperation>,
-    only: Option<&str>,
-) -> Vec<Group<'a>> {
-    let mut groups = group(clusters, machines, only);
-    for operation in operations {
-        let (namespace, cluster) = (
-            namespace_of(&operation.metadata),
-            &operation.spec.cluster_ref.name,
-        );
-        let is_its = |g: &&mut Group<'_>| g.namespace == namespace && g.name == cluster;
-        if let Some(its) = groups.iter_mut().find(is_its) {
-            its.operations.push(operation);
-        }
-    }
-    groups
-}
 
 /// The state of a machine's etcd member, in one word.
 pub fn etcd_word(machine: &TalosMachine, etcd: Option<&EtcdStatus>) -> &'static str {
@@ -200,20 +52,6 @@ pub fn etcd_word(machine: &TalosMachine, etcd: Option<&EtcdStatus>) -> &'static 
         (true, false, true) => "voter",
         (true, false, false) => "unhealthy",
     }
-}
-
-/// Returns the etcd member that the agent has matched to this machine.
-pub fn member_of<'e>(machine: &TalosMachine, etcd: &'e EtcdStatus) -> Option<&'e EtcdMemberStatus> {
-    let name = name_of(&machine.metadata);
-    let id = machine.identity().etcd_member_id;
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
-    // The cluster's status can briefly list a member that has already left.
-    let left = removal.and_then(|removal| removal.left_member_id.as_ref());
-    etcd.members.iter().find(|m| {
-        left != Some(&m.id)
-            && (m.machine.as_deref() == Some(name)
-                || (m.machine.is_none() && id.as_ref() == Some(&m.id)))
-    })
 }
 
 fn ready_word(machine: &TalosMachine) -> String {
@@ -479,7 +317,7 @@ fn machine_table(
 }
 
 /// Summarizes the cluster's state in one line.
-fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> String {
+fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> String {
     let name = group.title(&format.given);
     let told =
         |colour, word: &str, rest: &str| format.headline(colour, &format!("{name}: {word}"), rest);
@@ -578,7 +416,7 @@ fn activity(group: &Group<'_>) -> Option<String> {
         None => rollout::Machines::of(operation).in_flight,
     };
     let activity = format!("{} {}", operation_words(operation).1, abridged(&names, 3));
-    Some(match rollout::entries(operation).len() {
+    Some(match objects::entries(operation).len() {
         0 | 1 => activity,
         all => format!(
             "{activity} ({}/{all} machines done)",
@@ -602,7 +440,7 @@ fn still_has_quorum(cluster: &TalosCluster) -> String {
 }
 
 /// Reports lost etcd quorum, and how to restore it.
-fn without_quorum(group: &Group<'_>, matters: &[Trouble<'_>]) -> Option<String> {
+fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> {
     if reachability::cut_off_control_plane(group).is_some() {
         return None;
     }
@@ -641,8 +479,8 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if !lines.is_empty() {
             lines.push(String::new());
         }
-        let all = trouble::matters(group);
-        let mut matters = trouble::merged(&all, group);
+        let all = findings::matters(group);
+        let mut matters = findings::merged(&all, group);
         // The progress bar already shows the rollout.
         matters.retain(|m| !matches!(m.subject, Subject::Operation(o) if is_between_machines(o)));
         // A log would call the cluster healthy again after each machine of a rollout.
@@ -670,7 +508,10 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 matter.cause()
             };
             let colon = if message.is_empty() { "" } else { ": " };
-            lines.push(format!("  {}{colon}{message}", matter.headline(format)));
+            lines.push(format!(
+                "  {}{colon}{message}",
+                matter.headline(format.clock)
+            ));
         }
         if let more @ 1.. = matters.len().saturating_sub(shown) {
             lines.push(format!("  and {more} more"));
@@ -683,7 +524,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if !held.is_empty() {
             lines.push(format!("  Held: {}", printable(&abridged(&held, MATTERS))));
         }
-        if trouble::restore_hold(group).is_some() {
+        if findings::restore_hold(group).is_some() {
             let resume =
                 Command::new("kubectl ichor resume").arg(format_args!("tcl/{}", group.name));
             let here = format.given.at(group.namespace);
@@ -855,7 +696,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
                 cordoned: is_cordoned(machine),
             })
             .collect(),
-        activities: trouble::activities(group)
+        activities: findings::activities(group)
             .into_iter()
             .map(|matter| matter.on)
             .collect(),

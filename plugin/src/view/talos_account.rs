@@ -1,12 +1,11 @@
 //! Talos ServiceAccounts, for which Talos issues and renews a talosconfig.
 
 use ichor_api::cluster::Mode;
+use ichor_diagnosis::advice::talosctl;
 use ichor_rules::roles::needed_for;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::{Value, json};
-
-use crate::view::advice::talosctl;
 
 /// Why Talos does not issue a talosconfig, and how to fix that.
 #[derive(Debug)]

@@ -1,5 +1,7 @@
 //! Tests the views with fixed objects at a fixed time.
 
+mod suggestions;
+
 use ichor_api::cluster::{
     AbandonedRemoval, AlarmKind, EtcdAlarm, LockStatus, NotWiped, RemovalOutcome, RemovalRecord,
     RoleCounts,
@@ -8,9 +10,10 @@ use ichor_api::common::set_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, READY, TRANSITIONING};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus, RemovalStepStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
+use ichor_diagnosis::{advice, findings};
 use serde_json::json;
 
-use super::{advice, drain, history, removal, status, trouble, why};
+use super::{drain, history, removal, status, why};
 use crate::format::Format;
 use crate::testing::{
     ago, clock, cluster, control_plane, deleted, format, removal_condition, worker,
@@ -22,12 +25,12 @@ fn joined(lines: &[String]) -> String {
 
 /// Renders a machine's status when no other objects can be read.
 fn story(machine: &TalosMachine) -> Vec<String> {
-    let groups = status::group(None, [machine], None);
+    let groups = ichor_diagnosis::group(None, [machine], None);
     removal::lines(machine, &groups[0], &format())
 }
 
 fn drain_text(machine: &TalosMachine) -> String {
-    let groups = status::group(None, [machine], None);
+    let groups = ichor_diagnosis::group(None, [machine], None);
     joined(&drain::lines(machine, &groups[0], &format()))
 }
 
@@ -104,7 +107,7 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
 fn busy_cluster_status_fits_each_width() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
-    let groups = status::group(&clusters, &machines, None);
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
     let at = |width, colour| Format {
         width: Some(width),
         colour,
@@ -133,7 +136,7 @@ fn healthy_workers_take_one_line_however_many_there_are() {
         let clusters = [cluster(&names)];
         let mut machines = names.map(control_plane).to_vec();
         machines.extend((1..=workers).map(|n| worker(&format!("worker-{n}"))));
-        let groups = status::group(&clusters, &machines, None);
+        let groups = ichor_diagnosis::group(&clusters, &machines, None);
         let lines = status::lines(&groups, &format(), false);
         assert_eq!(lines.len(), 7, "{lines:#?}");
         assert!(
@@ -177,7 +180,7 @@ fn first_line_reports_the_most_severe_problem() {
         let (mut cluster, mut machines) = (cluster(&names), names.map(control_plane).to_vec());
         change(&mut cluster, &mut machines);
         let clusters = [cluster];
-        let groups = status::group(&clusters, &machines, None);
+        let groups = ichor_diagnosis::group(&clusters, &machines, None);
         status::lines(&groups, &format(), false).swap_remove(0)
     };
     let one_down = first(&|_, machines| silent(&mut machines[0]));
@@ -207,7 +210,7 @@ fn problem_shared_by_all_machines_is_reported_once() {
         set_condition(conditions, READY, status, reason, why, None, ago(60).0);
     }
     let clusters = [cluster];
-    let groups = status::group(&clusters, &machines, None);
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
     let said = joined(&status::lines(&groups, &format(), false));
     assert_eq!(said.matches("has expired").count(), 1, "{said}");
     assert!(
@@ -220,8 +223,8 @@ fn problem_shared_by_all_machines_is_reported_once() {
 fn why_shows_a_cause_and_a_command_for_each_issue() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
-    let groups = status::group(&clusters, &machines, None);
-    let explained = trouble::matters(&groups[0]).into_iter().map(|matter| {
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
+    let explained = findings::matters(&groups[0]).into_iter().map(|matter| {
         let advice = advice::of(&matter, &groups[0], &format());
         (matter, advice)
     });
@@ -245,8 +248,8 @@ fn a_control_plane_that_etcd_no_longer_lists_must_be_wiped_before_it_returns() {
     );
     for (members, warns) in [(&["cp-1", "cp-2", "cp-3"][..], false), (&["cp-1"], true)] {
         let clusters = [cluster(members)];
-        let groups = status::group(&clusters, [&machine], None);
-        let explained = trouble::matters(&groups[0]).into_iter().map(|matter| {
+        let groups = ichor_diagnosis::group(&clusters, [&machine], None);
+        let explained = findings::matters(&groups[0]).into_iter().map(|matter| {
             let advice = advice::of(&matter, &groups[0], &format());
             (matter, advice)
         });
@@ -259,8 +262,8 @@ fn a_control_plane_that_etcd_no_longer_lists_must_be_wiped_before_it_returns() {
 fn foreign_finalizer_is_named() {
     let mut machine = deleted(control_plane("cp-1"));
     machine.metadata.finalizers = Some(vec!["example.com/never".into()]);
-    let groups = status::group(None, [&machine], None);
-    let found = trouble::matters(&groups[0]);
+    let groups = ichor_diagnosis::group(None, [&machine], None);
+    let found = findings::matters(&groups[0]);
     assert!(found[0].cause().contains("example.com/never"));
     let command = advice::of(&found[0], &groups[0], &format()).command;
     let expected = r#"kubectl patch tm cp-1 --type merge -p '{"metadata":{"finalizers":null}}'"#;
@@ -272,7 +275,7 @@ fn wide_status_of_a_healthy_cluster() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let clusters = [cluster(&names)];
     let machines = names.map(control_plane);
-    let groups = status::group(&clusters, &machines, Some("demo"));
+    let groups = ichor_diagnosis::group(&clusters, &machines, Some("demo"));
     insta::assert_snapshot!(joined(&status::lines(&groups, &format(), true)));
 }
 
@@ -280,7 +283,7 @@ fn wide_status_of_a_healthy_cluster() {
 fn wide_status_moves_columns_below_their_row_on_a_narrow_terminal() {
     let clusters = [cluster(&["cp-1"])];
     let machines = [control_plane("cp-1")];
-    let groups = status::group(&clusters, &machines, Some("demo"));
+    let groups = ichor_diagnosis::group(&clusters, &machines, Some("demo"));
     let narrow = Format {
         width: Some(30),
         ..format()
@@ -310,7 +313,7 @@ fn status_reports_unhealthy_etcd() {
     etcd.members[2].started = false;
     let clusters = [cluster];
     let machines = names.map(control_plane);
-    let groups = status::group(&clusters, &machines, None);
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
     insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
 }
 
@@ -324,7 +327,7 @@ fn status_shows_the_size_of_etcd_when_it_nears_the_quota() {
             size_in_use: 100 << 20,
             quota: Some(1000 << 20),
         });
-        let groups = status::group([&cluster], [], None);
+        let groups = ichor_diagnosis::group([&cluster], [], None);
         let text = joined(&status::lines(&groups, format, wide));
         let sizes = format!("cp-1: {mebibytes}Mi (100Mi in use), {}%", mebibytes / 10);
         (text.contains(&sizes), text.contains("close to its quota"))
@@ -358,7 +361,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
         clock: clock().for_lines(),
         ..format()
     };
-    let groups = status::group_all([&cluster], &machines, [&operation], None);
+    let groups = ichor_diagnosis::group_all([&cluster], &machines, [&operation], None);
     let text = joined(&status::lines(&groups, &log, false));
     assert!(
         text.starts_with("  rolling: [") && !text.contains(filler),
@@ -377,7 +380,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
 #[test]
 fn machines_of_a_missing_cluster_are_shown() {
     let machines = [control_plane("cp-1")];
-    let groups = status::group(&[], &machines, None);
+    let groups = ichor_diagnosis::group(&[], &machines, None);
     insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
 }
 
@@ -386,7 +389,7 @@ fn control_planes_sort_first_and_names_sort_numerically() {
     let machines = ["cp-10", "cp-9", "cp-1"].map(control_plane);
     let mut all = vec![worker("a-1")];
     all.extend(machines);
-    let groups = status::group(&[], &all, None);
+    let groups = ichor_diagnosis::group(&[], &all, None);
     let names: Vec<_> = groups[0]
         .machines
         .iter()
@@ -399,10 +402,10 @@ fn control_planes_sort_first_and_names_sort_numerically() {
 fn piped_output_does_not_change_as_time_passes() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
-    let groups = status::group(&clusters, &machines, None);
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
     let at = |seconds| {
         let later = crate::testing::now() + k8s_openapi::jiff::SignedDuration::from_secs(seconds);
-        let clock = crate::age::Clock::relative(later).for_lines();
+        let clock = ichor_diagnosis::age::Clock::relative(later).for_lines();
         status::lines(&groups, &Format { clock, ..format() }, false)
     };
     assert_eq!(at(0), at(60));
@@ -412,7 +415,7 @@ fn piped_output_does_not_change_as_time_passes() {
 fn status_serializes_to_json() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
-    let groups = status::group(&clusters, &machines, None);
+    let groups = ichor_diagnosis::group(&clusters, &machines, None);
     let text = serde_json::to_string_pretty(&status::report(&groups)).unwrap();
     insta::assert_snapshot!(text);
 }
@@ -567,7 +570,7 @@ fn counts_of_a_finished_drain_are_hidden() {
     assert!(!all.contains("28"), "{all}");
     let report = serde_json::to_value(drain::report(
         &machine,
-        &status::group(None, [&machine], None)[0],
+        &ichor_diagnosis::group(None, [&machine], None)[0],
     ))
     .unwrap();
     assert_eq!(report["draining"], false);
@@ -675,7 +678,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
         set_condition(all, CONFIG_APPLIED, no, reason, "a word", None, ago(50).0);
         let machines = names.map(control_plane).into_iter().chain([machine]);
         let machines: Vec<TalosMachine> = machines.collect();
-        let groups = status::group(&clusters, &machines, None);
+        let groups = ichor_diagnosis::group(&clusters, &machines, None);
         let lines = status::lines(&groups, &format(), false);
         assert!(lines[0].starts_with(says), "{lines:#?}");
         let story = joined(&removal::lines(&machines[3], &groups[0], &format()));
@@ -715,7 +718,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
     ] {
         let mut machines = names.map(control_plane).to_vec();
         machines.push(machine.clone());
-        let groups = status::group_all(&clusters, &machines, [&operation], None);
+        let groups = ichor_diagnosis::group_all(&clusters, &machines, [&operation], None);
         let lines = status::lines(&groups, &format(), false);
         assert!(lines[0].starts_with(says), "{lines:#?}");
         let story = joined(&removal::lines(&machines[3], &groups[0], &format()));

@@ -1,20 +1,16 @@
 //! Renders upgrade plans, and the upgrade state of a cluster.
 
-use ichor_api::conditions::{READY, UpgradeReason as Reason};
-use ichor_api::installation::InstallReason;
+use ichor_api::conditions::READY;
 use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::membership::may_be_member;
 use ichor_text::shell::Command;
-use ichor_text::{count, printable};
+use ichor_text::{abridged, count, printable};
 use ichor_upgrade::{Hop, Plan};
 use serde::Serialize;
 
-use crate::format::{abridged, escaped};
+use crate::format::escaped;
 use crate::resources::name_of;
-use crate::view::operation::of_an_operation;
-use crate::view::status::Group;
-use crate::view::trouble::{Activity, Subject, Trouble};
-use ichor_rules::membership::may_be_member;
 
 /// How many machines and blockers are listed without `-o wide`.
 const SHOWN: usize = 8;
@@ -278,49 +274,4 @@ pub fn versions(cluster: &TalosCluster) -> Option<String> {
         "  {}",
         printable(&parts.collect::<Vec<_>>().join(", "))
     ))
-}
-
-/// An upgrade that is blocked, held or about to start. Operations and restore holds report themselves.
-pub fn pending<'a>(group: &Group<'a>) -> Option<Trouble<'a>> {
-    let condition = group.cluster?.up_to_date()?;
-    let operation = &group.cluster?.upgrade_status()?.operation;
-    let reason = Reason::parse(&condition.reason);
-    if matches!(reason, Some(Reason::VersionsMatch | Reason::Restored))
-        || group
-            .operations
-            .iter()
-            .any(|o| o.metadata.name == *operation)
-    {
-        return None;
-    }
-    Some(Trouble {
-        on: Activity {
-            kind: "TalosCluster",
-            name: group.name.to_owned(),
-            reason: condition.reason.clone(),
-            moving: reason.is_some_and(|reason| !reason.needs_action()),
-            since: Some(condition.last_transition_time.clone()),
-            message: condition.message.clone(),
-        },
-        subject: Subject::Cluster,
-    })
-}
-
-/// Machines that were left with an installed image, which any reboot activates.
-pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Trouble<'a>> {
-    group.machines.iter().filter_map(|machine| {
-        let installation = machine.pending_installation().filter(|_| !machine.is_being_deleted() && of_an_operation(machine, group).is_none())?;
-        let name = name_of(&machine.metadata);
-        Some(Trouble {
-            on: Activity {
-                kind: "TalosMachine",
-                name: name.to_owned(),
-                reason: InstallReason::UpgradePending.to_string(),
-                moving: false,
-                since: None,
-                message: format!("an unfinished upgrade ran the installer, so the next boot of {name} may run {}", installation.image),
-            },
-            subject: Subject::Unbooted(machine),
-        })
-    })
 }

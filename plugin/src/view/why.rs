@@ -1,20 +1,20 @@
 //! Renders `why`: the cause of each problem and the command that fixes it.
 
 use ichor_api::restore::HeldWork;
+use ichor_diagnosis::advice::Advice;
+use ichor_diagnosis::{Activity, Finding, Group, Subject};
+use ichor_text::abridged;
 use serde::Serialize;
 
-use crate::format::{Format, abridged, escaped};
+use crate::format::{Format, escaped};
 use crate::resources::name_of;
-use crate::view::advice::Advice;
-use crate::view::status::Group;
-use crate::view::trouble::{Activity, Subject, Trouble};
 
 /// How many causes are shown in full when they share their advice.
 const CAUSES: usize = 5;
 
 /// One paragraph for each distinct piece of advice, after the causes that it addresses.
-pub fn paragraphs(explained: &[(Trouble<'_>, Advice)], format: &Format) -> Vec<Vec<String>> {
-    let mut grouped: Vec<(&Advice, Vec<&Trouble<'_>>)> = Vec::new();
+pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<Vec<String>> {
+    let mut grouped: Vec<(&Advice, Vec<&Finding<'_>>)> = Vec::new();
     for (matter, advice) in explained {
         let is_same = |other: &Advice| {
             other == advice || (advice.command.is_some() && other.command == advice.command)
@@ -28,7 +28,7 @@ pub fn paragraphs(explained: &[(Trouble<'_>, Advice)], format: &Format) -> Vec<V
         let causes = matters
             .iter()
             .take(CAUSES)
-            .flat_map(|m| [m.headline(format), m.cause()]);
+            .flat_map(|m| [m.headline(format.clock), m.cause()]);
         let mut lines: Vec<_> = causes.filter(|line| !line.is_empty()).collect();
         let others: Vec<_> = matters
             .iter()
@@ -70,7 +70,7 @@ struct Item<'a> {
 
 impl<'a> Report<'a> {
     /// Adds one item.
-    pub fn add(&mut self, group: &Group<'a>, matter: Trouble<'a>, advice: Advice) {
+    pub fn add(&mut self, group: &Group<'a>, matter: Finding<'a>, advice: Advice) {
         let is_hold = matches!(matter.subject, Subject::Cluster) && matter.is_held(group);
         self.needs_attention |= matter.needs_action(group);
         self.items.push(Item {

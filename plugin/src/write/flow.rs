@@ -316,11 +316,10 @@ impl<'a> Run<'a> {
     fn offer(&self, proposes: bool) -> Offer {
         Offer {
             proposes,
-            forecast: self
-                .call
-                .session
-                .given
-                .notice(self.forecast(InGit::Unknown)),
+            forecast: crate::format::notice(
+                &self.call.session.given,
+                self.forecast(InGit::Unknown),
+            ),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_diagnosis::reachability::is_cut_off;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ObjectMeta};
@@ -12,7 +13,6 @@ use crate::error::Request;
 use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
 use crate::session::Session;
 use crate::view::doctor::{Evidence, Seen, needs_credentials};
-use crate::view::reachability::is_cut_off;
 
 #[derive(Deserialize)]
 struct Object {

@@ -3,12 +3,12 @@
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
+use ichor_text::abridged;
 use ichor_text::shell::Command;
 use ichor_upgrade::extensions::{contains, reported, selecting};
 use ichor_upgrade::{Blocker, FactoryRepository, Installer, Plan, Version};
 
 use crate::factory::{Error, Factories};
-use crate::format::abridged;
 use crate::resources::name_of;
 
 /// An image that the plan installs.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use ichor_api::TalosMachine;
 use ichor_api::upgrade::{Component, InstallerChoice, InstallerFacts};
-use ichor_text::printable;
 use ichor_text::shell::Command;
+use ichor_text::{abridged, printable};
 use ichor_upgrade::FactoryRepository;
 use ichor_upgrade::extensions::contains;
 use serde_json::json;
@@ -13,18 +13,17 @@ use serde_json::json;
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
 use super::{Selection, from_factory};
-use crate::access;
 use crate::cli::{DryRun, ExtensionsArgs, Output};
 use crate::commands::upgrade::{Request, preview};
 use crate::error::{Error, exit};
 use crate::factory::{Factories, Factory, Schematic};
-use crate::format::{abridged, escaped};
+use crate::format::escaped;
 use crate::io::{Env, Io};
-use crate::output;
 use crate::propose::Change;
 use crate::resources::name_of;
 use crate::session::Session;
 use crate::write::plan::Action;
+use crate::{access, output};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {

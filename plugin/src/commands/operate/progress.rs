@@ -5,6 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation};
+use ichor_diagnosis::operation::{action, is_starting, single_machine};
 use ichor_text::printable;
 use kube::api::Api;
 use kube::runtime::watcher;
@@ -16,7 +17,6 @@ use crate::format::Format;
 use crate::io::Io;
 use crate::resources::{OPERATIONS, name_of};
 use crate::session::Session;
-use crate::view::operation::{action, is_starting, single_machine};
 use crate::view::rollout;
 
 /// How long a command without `--watch` waits for the agent's first report. The agent needs

@@ -143,7 +143,7 @@ async fn check(
                 matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
             }),
             tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-forecast: revert.clone().map(|forecast| session.given.notice(forecast)),
+forecast: revert.clone().map(|forecast| crate::format::notice(&session.given, forecast)),
 revert,
         },
         review,

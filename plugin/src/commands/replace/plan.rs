@@ -2,6 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, JOINING};
+use ichor_diagnosis::advice::Advice;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::shell::Command;
@@ -17,7 +18,6 @@ use crate::plan::gather::{Snapshot, plan_in};
 use crate::plan::{Plan, PlanCheck, render};
 use crate::resources::name_of;
 use crate::session::Session;
-use crate::view::advice::Advice;
 
 /// The name of the checks of the machine that joins.
 const REPLACEMENT: &str = "replacement";

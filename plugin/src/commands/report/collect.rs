@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use ichor_api::names::{self, AGENT_APP, AGENT_NAMESPACE};
+use ichor_diagnosis::Given;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, LogParams};
 use serde_json::{Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Value, json};
 use crate::cli::Output;
 use crate::commands::{version, why};
 use crate::error::{Error, Request};
-use crate::format::Given;
 use crate::io::Io;
 use crate::percent::encode;
 use crate::resources;

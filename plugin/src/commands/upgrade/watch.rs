@@ -4,6 +4,7 @@ use futures::{TryStreamExt as _, stream};
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::operation::is_starting;
 use ichor_text::printable;
 use kube::runtime::watcher::Config;
 use kube::{Api, Resource};
@@ -15,7 +16,6 @@ use crate::format::Format;
 use crate::io::Io;
 use crate::resources::{self, CLUSTERS, OPERATIONS, name_of};
 use crate::session::Session;
-use crate::view::operation::is_starting;
 use crate::view::rollout;
 
 enum Update {
@@ -26,7 +26,7 @@ enum Update {
 /// Wraps a change of one watch for the merged stream.
 fn wrap<K>(change: Change<K>, variant: fn(Box<Change<K>>) -> Update) -> Change<Update> {
     match change {
-        Change::Trouble(why) => Change::Trouble(why),
+        Change::Finding(why) => Change::Finding(why),
         change => Change::Applied(variant(Box::new(change))),
     }
 }
@@ -38,7 +38,7 @@ fn store<K: Resource>(objects: &mut Option<Vec<K>>, change: Change<K>) {
     match change {
         Change::All(all) => *objects = Some(all),
         Change::Applied(one) => objects.get_or_insert_default().push(one),
-        Change::Gone(_) | Change::Trouble(_) => {}
+        Change::Gone(_) | Change::Finding(_) => {}
     }
 }
 

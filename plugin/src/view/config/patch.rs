@@ -4,6 +4,8 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_diagnosis::advice::Advice;
+use ichor_diagnosis::{Activity, Finding, Group, Subject};
 use ichor_machine_config::boot::reboot_command;
 use ichor_text::shell::Command;
 use serde::Serialize;
@@ -11,9 +13,6 @@ use serde::Serialize;
 use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of};
 use crate::table::Table;
-use crate::view::advice::Advice;
-use crate::view::status::Group;
-use crate::view::trouble::{Activity, Subject, Trouble};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,7 +34,7 @@ pub fn unusable<'a>(
     patch: &TalosConfigPatch,
     group: &Group<'a>,
     format: &Format,
-) -> Option<(Trouble<'a>, Advice)> {
+) -> Option<(Finding<'a>, Advice)> {
     let report = Report::new(patch, &[], &format.given.at(group.namespace));
     if (report.namespace, report.cluster) != (group.namespace, group.name)
         || report.reason != PatchReason::Unusable.as_str()
@@ -54,7 +53,7 @@ pub fn unusable<'a>(
         ),
     };
     let subject = Subject::Cluster;
-    Some((Trouble { on, subject }, report.advice?))
+    Some((Finding { on, subject }, report.advice?))
 }
 
 impl<'a> Report<'a> {

@@ -1,10 +1,10 @@
 //! Renders `config plan`: the machines that each patch reaches, and how each path is applied.
 
 use ichor_machine_config::{Class, Entry, Risk};
-use ichor_text::count;
+use ichor_text::{abridged, count};
 use serde::Serialize;
 
-use crate::format::{abridged, escaped};
+use crate::format::escaped;
 use crate::table::Table;
 
 #[derive(Default, Serialize)]

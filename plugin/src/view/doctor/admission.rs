@@ -1,10 +1,10 @@
 //! Checks the admission webhook, its CA and its exemptions for Argo CD and Flux.
 
+use ichor_diagnosis::age::Clock;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use x509_parser::pem::Pem;
 
 use super::{Check, EXEMPT, Found, INSTALL, RESTART, State, check, lasts, starting, wrong};
-use crate::age::Clock;
 use crate::resources::{agent_container, name_of, namespace_of};
 
 /// The command that shows why the webhook's CA is not issued.

@@ -1,10 +1,11 @@
 //! Checks that each cluster has a recent verified backup.
 
 use ichor_api::TalosCluster;
+use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::findings;
 use ichor_text::shell::Command;
 
 use super::{Check, Found, State, check, wrong};
-use crate::age::Clock;
 use crate::resources::{name_of, namespace_of};
 use crate::view::backup;
 
@@ -32,7 +33,7 @@ fn of_cluster(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
             .words("-w")
             .namespace(namespace),
     );
-    if let Some(problem) = backup::problem(cluster) {
+    if let Some(problem) = findings::backup_problem(cluster) {
         return wrong(title, summary, create).with_hint(&problem.message);
     }
     if cluster

@@ -6,6 +6,8 @@ use ichor_api::TalosCluster;
 use ichor_api::cluster::Mode;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY};
+use ichor_diagnosis::age::{Clock, seconds_between};
+use ichor_diagnosis::{ETCD_STALE_AFTER, advice};
 use ichor_rules::roles::{Ability, needed_for};
 use ichor_text::shell::Command;
 use serde_json::{Value, json};
@@ -13,10 +15,8 @@ use serde_json::{Value, json};
 use super::{
     Check, Found, RELOAD, RESTART, Seen, State, check, election, is_recent, lasts, starting, wrong,
 };
-use crate::age::{Clock, seconds_between};
 use crate::resources::{name_of, namespace_of};
-use crate::view::status::ETCD_STALE_AFTER;
-use crate::view::{advice, talos_account};
+use crate::view::talos_account;
 
 /// How long Talos may keep a ServiceAccount's failure after its configuration was patched.
 const TALOS_RESYNC: Duration = Duration::from_secs(10);

@@ -1,10 +1,10 @@
 //! Checks that an agent leads. A pod that cannot reach the API server can still be Ready.
 
 use ichor_api::names;
+use ichor_diagnosis::age::{Clock, seconds_between};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Check, Found, pods, starting, wrong};
-use crate::age::{Clock, seconds_between};
 
 /// Seconds after the Lease has expired in which another replica is expected to take over.
 const TAKEOVER: i64 = 30;

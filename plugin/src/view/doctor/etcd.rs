@@ -2,6 +2,9 @@
 
 use ichor_api::TalosCluster;
 use ichor_api::cluster::{AlarmKind, EtcdDatabase, EtcdMemberStatus, EtcdStatus};
+use ichor_diagnosis::ETCD_STALE_AFTER;
+use ichor_diagnosis::advice::talosctl;
+use ichor_diagnosis::age::{Clock, seconds_between};
 use ichor_rules::etcd::database::{Fullness, Quota, percent};
 use ichor_rules::owners::host;
 use ichor_text::printable;
@@ -9,11 +12,8 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{Check, Found, State, check, wrong};
-use crate::age::{Clock, seconds_between};
 use crate::resources::{name_of, namespace_of};
-use crate::view::advice::talosctl;
 use crate::view::backup::size;
-use crate::view::status::ETCD_STALE_AFTER;
 
 const RAISED: &str = "etcd has raised NOSPACE and rejects writes";
 /// The largest quota that etcd recommends.

@@ -1,12 +1,12 @@
 //! Checks that the agent, the CRDs and the roles are installed and match the plugin's version.
 
 use ichor_api::names;
+use ichor_diagnosis::age::Clock;
 use ichor_text::printable;
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::Value;
 
 use super::{Check, Found, INSTALL, OWN, State, check, election, is_recent, pods, starting, wrong};
-use crate::age::Clock;
 use crate::resources::agent_container;
 
 /// Returns this release's CRDs and roles, which may be outdated in a cluster.

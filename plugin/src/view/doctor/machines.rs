@@ -3,12 +3,12 @@
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::{advice, reachability};
 use ichor_text::shell::Command;
 
 use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
-use crate::age::Clock;
 use crate::resources::{name_of, namespace_of};
-use crate::view::{advice, reachability};
 
 /// Whether the machine's cluster became Ready so recently that the machine's status may be older.
 fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {

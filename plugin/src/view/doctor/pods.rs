@@ -1,13 +1,13 @@
 //! Explains why Ichor's own pods are not ready.
 
+use ichor_diagnosis::advice::{EDIT_THE_PATCH, talosctl};
+use ichor_diagnosis::age::Clock;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Check, Found, is_recent, starting, wrong};
-use crate::age::Clock;
 use crate::resources::name_of;
-use crate::view::advice::{EDIT_THE_PATCH, talosctl};
 
 /// Seconds that a new pod may take to become ready.
 pub(super) const STARTUP: i64 = 120;

@@ -2,9 +2,9 @@
 //! and updates the objects that it already knows, so only new work reveals it.
 
 use ichor_api::conditions::{JOINING, READY, REMOVAL};
+use ichor_diagnosis::age::Clock;
 
 use super::{Check, Found, RESTART, is_recent, starting, wrong};
-use crate::age::Clock;
 use crate::resources::{name_of, namespace_of};
 
 /// Seconds within which a working agent reports on a new object or a deletion.

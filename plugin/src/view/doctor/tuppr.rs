@@ -1,7 +1,8 @@
 //! Warns when tuppr upgrades the machines that Ichor manages.
 
+use ichor_text::abridged;
+
 use super::{Check, Found, State, wrong};
-use crate::format::abridged;
 
 pub(super) fn conflict(found: &Found) -> Option<Check> {
     let objects = &found.evidence.tuppr;

@@ -131,7 +131,10 @@ impl Run<'_> {
     }
 
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
-        finished.note(&self.call.session.given.notice(forecast.clone()));
+        finished.note(&crate::format::notice(
+            &self.call.session.given,
+            forecast.clone(),
+        ));
         finished.report.revert = Some(forecast);
     }
 }

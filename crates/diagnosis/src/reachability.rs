@@ -4,9 +4,9 @@ use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_text::shell::Command;
 
-use crate::resources::name_of;
-use crate::view::advice::Advice;
-use crate::view::status::Group;
+use crate::Group;
+use crate::advice::Advice;
+use crate::objects::name_of;
 
 /// Whether the Talos API is unreachable while the Node is Ready. Such a machine is not down.
 pub fn is_cut_off(machine: &TalosMachine) -> bool {

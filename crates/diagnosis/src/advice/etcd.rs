@@ -13,9 +13,9 @@ use ichor_text::shell::Command;
 
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, pending, talosctl};
-use crate::resources::name_of;
-use crate::view::reachability::{self, cut_off_control_plane};
-use crate::view::status::{Group, member_of};
+use crate::Group;
+use crate::objects::{member_of, name_of};
+use crate::reachability::{self, cut_off_control_plane};
 
 /// The control planes whose Talos API is unreachable.
 pub fn silent<'a>(group: &Group<'a>) -> Vec<&'a str> {

@@ -11,7 +11,7 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, pending, talosctl, wipe};
-use crate::view::trouble::MISSING;
+use crate::findings::MISSING;
 
 /// Whether the cluster is Ready, which shows that its machines accept its talosconfig.
 pub fn is_ready(cluster: &TalosCluster) -> bool {

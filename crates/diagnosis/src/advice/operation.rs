@@ -1,25 +1,23 @@
 //! Advice for reboots, shutdowns and resets.
 
-use ichor_api::TalosOperation;
-use ichor_api::conditions::{BlockedReason as Reason, RolloutReason};
+use std::time::Duration;
+
+use ichor_api::conditions::{BlockedReason as Reason, MachineReadyReason, RolloutReason};
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::{Reason as Cause, Remedy};
+use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
+use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
+use serde_json::json;
 
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor};
-use crate::resources::name_of;
-use crate::view::operation::{action, reset_machine};
-use crate::view::rollout;
-use crate::view::trouble::Trouble;
-use ichor_api::conditions::MachineReadyReason;
-use ichor_api::reason::{Reason as Cause, Remedy};
-use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::membership::is_member;
-use serde_json::json;
-use std::time::Duration;
+use crate::Finding;
+use crate::objects::{self, name_of};
+use crate::operation::{action, reset_machine};
 
 impl Advisor<'_> {
-    pub(super) fn operation(&self, operation: &TalosOperation, matter: &Trouble<'_>) -> Advice {
+    pub(super) fn operation(&self, operation: &TalosOperation, matter: &Finding<'_>) -> Advice {
         let (name, machine) = (name_of(&operation.metadata), &matter.on.name);
         let action = action(operation);
         if operation.phase() == OperationPhase::Failed {
@@ -104,7 +102,7 @@ impl Advisor<'_> {
         &self,
         remedy: Remedy,
         operation: &TalosOperation,
-        matter: &Trouble<'_>,
+        matter: &Finding<'_>,
     ) -> Option<Advice> {
         let name = &matter.on.name;
         let machines = || self.group.machines.iter().copied();
@@ -117,7 +115,7 @@ impl Advisor<'_> {
                 .filter(|m| name_of(&m.metadata) != name)
                 .find(is_broken)
         };
-        let can_skip = operation.is_rollout() && rollout::entry(operation, name).is_some();
+        let can_skip = operation.is_rollout() && objects::entry(operation, name).is_some();
         let skip = || can_skip.then(|| self.skip(operation, name));
         match remedy {
             Remedy::RepairMachine => {
@@ -208,7 +206,7 @@ impl Advisor<'_> {
         Some(Advice::run(
             text,
             delete,
-            &self.format.given.named(&sender.namespace),
+            &self.reader.given.named(&sender.namespace),
         ))
     }
 

@@ -9,10 +9,10 @@ use serde_json::json;
 use super::etcd::has_left_etcd;
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, silent, wipe};
-use crate::resources::name_of;
-use crate::view::reachability::{self, cut_off_control_plane};
-use crate::view::status::Group;
-use crate::view::trouble::awaiting_power_on;
+use crate::Group;
+use crate::findings::awaiting_power_on;
+use crate::objects::name_of;
+use crate::reachability::{self, cut_off_control_plane};
 
 /// The first machine of `role` that is waiting for approval.
 pub fn pending<'a>(role: MachineRole, group: &Group<'a>) -> Option<&'a TalosMachine> {

@@ -2,8 +2,7 @@
 
 use ichor_api::conditions::{ObservingReason, READY};
 
-use crate::view::status::Group;
-use crate::view::trouble::Activity;
+use crate::{Activity, Group};
 
 /// The mode, and the work that still has to reach a safe state.
 pub fn activity(group: &Group<'_>) -> Option<Activity> {

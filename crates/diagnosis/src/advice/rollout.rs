@@ -1,23 +1,20 @@
 //! Advice for a rollout that is waiting, paused or canceled.
 
-use ichor_api::conditions::RolloutReason as Reason;
+use ichor_api::conditions::{NODE_READY, RolloutReason as Reason};
 use ichor_api::operation::OperationPhase;
-use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
-use crate::resources::name_of;
-use crate::view::operation::CANCELED;
-use crate::view::rollout;
-use ichor_api::conditions::NODE_READY;
-use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::membership::is_member;
+use crate::objects::{self, name_of};
+use crate::operation::CANCELED;
 
 impl Advisor<'_> {
     pub(super) fn gate(&self, reason: Reason, operation: &TalosOperation) -> Advice {
         let name = name_of(&operation.metadata);
         match reason {
-            Reason::RolloutPaused if operation.is_automatic() && !rollout::is_paused_by_user(operation) => self.stopped_rollouts(reason.as_str()),
+            Reason::RolloutPaused if operation.is_automatic() && !objects::is_paused_by_user(operation) => self.stopped_rollouts(reason.as_str()),
             Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
             Reason::WindowClosed if operation.planned_for().is_some() => Advice::note("The upgrade continues when the maintenance window opens."),
             Reason::BackupUnavailable => self.doctor("Fix the backup, or set spec.upgrades.backup to Skip. To check the backup:"),
@@ -78,7 +75,7 @@ impl Advisor<'_> {
             "If you fix the pod, resume:",
             ichor("resume", name_of(&operation.metadata)),
         );
-        let mut entries = rollout::entries(operation).iter();
+        let mut entries = objects::entries(operation).iter();
         let failed = entries.find(|entry| entry.phase == OperationPhase::Paused);
         let Some(machine) = failed.map(|entry| &entry.name) else {
             return resume;
@@ -98,7 +95,7 @@ impl Advisor<'_> {
 
     pub(super) fn skip(&self, operation: &TalosOperation, machine: &str) -> Advice {
         let was_rebooted =
-            rollout::entry(operation, machine).is_some_and(|entry| entry.boot_id.is_some());
+            objects::entry(operation, machine).is_some_and(|entry| entry.boot_id.is_some());
         let condition = if was_rebooted {
             ", which requires the RBAC verb override"
         } else {

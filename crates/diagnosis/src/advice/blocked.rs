@@ -6,8 +6,8 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{Advice, Advisor, annotate, ichor, pending};
-use crate::resources::name_of;
-use crate::view::reachability::{self, is_cut_off};
+use crate::objects::name_of;
+use crate::reachability::{self, is_cut_off};
 
 impl Advisor<'_> {
     pub(super) fn removal(&self, machine: &TalosMachine) -> Advice {
@@ -166,7 +166,7 @@ impl Advisor<'_> {
 
     fn dead_countdown(&self, machine: &TalosMachine) -> Option<Advice> {
         let removal = machine.status.as_ref()?.removal.as_ref()?;
-        let when = self.format.clock.until(removal.dead_at.as_ref()?);
+        let when = self.reader.clock.until(removal.dead_at.as_ref()?);
         let name = name_of(&machine.metadata);
         Some(Advice::note(format!(
             "{name} will be treated as permanently failed {when}. The removal then continues automatically."

@@ -8,7 +8,7 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{Advice, Advisor, ichor, talosctl, wipe};
-use crate::resources::name_of;
+use crate::objects::name_of;
 
 impl Advisor<'_> {
     pub(super) fn has_multiple_clusters(&self) -> bool {

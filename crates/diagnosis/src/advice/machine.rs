@@ -3,6 +3,7 @@
 use ichor_api::conditions::{
     BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
 };
+use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
@@ -10,9 +11,8 @@ use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
 use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
-use crate::resources::{name_of, node_of};
-use crate::view::reachability::{self, is_cut_off};
-use ichor_api::machine::EntryState;
+use crate::objects::{name_of, node_of};
+use crate::reachability::{self, is_cut_off};
 
 pub(super) fn ready_reason(machine: &TalosMachine) -> Option<Ready> {
     Ready::parse(&machine.condition(READY)?.reason)
@@ -186,7 +186,7 @@ impl Advisor<'_> {
             "Control plane pods can take two minutes to start. To see their state:",
             Command::new("kubectl get pods -n kube-system -l tier=control-plane")
                 .flag("--field-selector", selector),
-            &self.format.given.flags(),
+            &self.reader.given.flags(),
         )
     }
 

@@ -6,7 +6,7 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::Advice;
-use crate::format::Format;
+use crate::Reader;
 
 /// Why a PodDisruptionBudget allows no eviction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub enum Hold {
 }
 
 /// How to unblock the eviction of `pod`.
-pub fn drain(pod: &DrainPodStatus, hold: &Hold, format: &Format) -> Advice {
-    let here = format.given.named(&pod.namespace);
+pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>>) -> Advice {
+    let here = reader.into().given.named(&pod.namespace);
     let run = |text: &str, command| Advice::run(text, command, &here);
     let Some(budget) = &pod.budget else {
         return match pod.reason.as_str() {

@@ -12,6 +12,7 @@ mod rollout;
 mod upgrade;
 
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason, READY};
+use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_text::printable;
@@ -22,14 +23,14 @@ pub use self::cluster::{is_ready, new_talosconfig};
 pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
-pub use crate::error::EDIT_THE_PATCH;
-use crate::format::Format;
-use crate::resources::name_of;
-use crate::view::status::Group;
-use crate::view::trouble::{Subject, Trouble};
-use ichor_api::operation::OperationPhase;
+use crate::objects::name_of;
+use crate::{Finding, Group, Reader, Subject};
 
-pub(super) const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
+/// How to undo a patch while the webhook is unavailable.
+pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+
+/// The advice for work that needs no person.
+pub const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
 
 /// A suggested next step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -70,10 +71,15 @@ impl Advice {
 
     /// Adds the resume that a paused operation needs after this advice has fixed its cause.
     #[must_use]
-    pub fn then_resume(self, matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Self {
+    pub fn then_resume<'r>(
+        self,
+        matter: &Finding<'_>,
+        group: &Group<'_>,
+        reader: impl Into<Reader<'r>>,
+    ) -> Self {
         match matter.subject {
             Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
-                Advisor::new(group, format).resume(operation, Some(self))
+                Advisor::new(group, reader.into()).resume(operation, Some(self))
             }
             _ => self,
         }
@@ -103,16 +109,16 @@ impl std::fmt::Display for Advice {
 /// The cluster that advice is given for. Each submodule adds one topic.
 struct Advisor<'a> {
     group: &'a Group<'a>,
-    format: &'a Format,
+    reader: Reader<'a>,
     here: String,
 }
 
 impl<'a> Advisor<'a> {
-    fn new(group: &'a Group<'a>, format: &'a Format) -> Self {
+    fn new(group: &'a Group<'a>, reader: Reader<'a>) -> Self {
         Self {
             group,
-            format,
-            here: format.given.at(group.namespace),
+            reader,
+            here: reader.given.at(group.namespace),
         }
     }
 
@@ -149,8 +155,8 @@ fn wipe(text: impl Into<String>, address: &str) -> Advice {
 }
 
 /// The next step for `matter`.
-pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
-    let advisor = Advisor::new(group, format);
+pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<'r>>) -> Advice {
+    let advisor = Advisor::new(group, reader.into());
     if matter.is_held(group) {
         return advisor.restored();
     }
@@ -178,7 +184,7 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
     )
 }
 
-fn for_subject(advisor: &Advisor<'_>, matter: &Trouble<'_>) -> Advice {
+fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
     let group = advisor.group;
     match matter.subject {
         Subject::Agent => advisor.doctor("Check whether the agent is running:"),
@@ -207,90 +213,48 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Trouble<'_>) -> Advice {
 }
 
 /// The next step for a removal in progress.
-pub fn removal(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Advice {
-    Advisor::new(group, format).removal(machine)
+pub fn removal<'r>(
+    machine: &TalosMachine,
+    group: &Group<'_>,
+    reader: impl Into<Reader<'r>>,
+) -> Advice {
+    Advisor::new(group, reader.into()).removal(machine)
 }
 
 /// The next step if `reason` blocks, or would block, an operation on `machine`.
-pub fn blocked(
+pub fn blocked<'r>(
     reason: BlockedReason,
     machine: &TalosMachine,
     group: &Group<'_>,
-    format: &Format,
+    reader: impl Into<Reader<'r>>,
 ) -> Advice {
-    Advisor::new(group, format).blocked(reason, machine)
+    Advisor::new(group, reader.into()).blocked(reason, machine)
 }
 
 /// The next step after a failed boot. Names those of `patches` that were reverted.
-pub fn reverted(
+pub fn reverted<'r>(
     machine: &TalosMachine,
     patches: &[TalosConfigPatch],
     group: &Group<'_>,
-    format: &Format,
+    reader: impl Into<Reader<'r>>,
 ) -> Advice {
-    Advisor::new(group, format).reverted(machine, patches)
+    Advisor::new(group, reader.into()).reverted(machine, patches)
 }
 
 /// How to approve `machine`.
-pub fn approve(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Advice {
-    Advisor::new(group, format).approve(machine)
+pub fn approve<'r>(
+    machine: &TalosMachine,
+    group: &Group<'_>,
+    reader: impl Into<Reader<'r>>,
+) -> Advice {
+    Advisor::new(group, reader.into()).approve(machine)
 }
 
 /// How to cancel work that is held after an etcd restore.
-pub fn cancel_held(work: &HeldWork, group: &Group<'_>, format: &Format) -> Advice {
-    Advisor::new(group, format).cancel_held(work)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{ago, cluster, control_plane, deleted, format, removal_condition, worker};
-    use crate::view::status::group;
-
-    fn said(reason: BlockedReason, machine: &TalosMachine) -> Advice {
-        let groups = group(None, [machine], None);
-        blocked(reason, machine, &groups[0], &format())
-    }
-
-    #[test]
-    fn advice_has_a_command_exactly_when_its_text_introduces_one() {
-        let machine = control_plane("cp-1");
-        for reason in BlockedReason::ALL {
-            let advice = said(*reason, &machine);
-            let told = advice.command.is_some() == advice.text.ends_with(':');
-            assert!(told, "{reason}: {advice:?}");
-        }
-    }
-
-    #[test]
-    fn surplus_control_plane_suggests_a_removal() {
-        let names = ["cp-1", "cp-2", "cp-3", "cp-4"];
-        let (cluster, worker) = (cluster(&names), worker("worker-1"));
-        let mut machines = names.map(control_plane);
-        let told = |machines: &[TalosMachine]| {
-            let groups = group([&cluster], machines.iter().chain([&worker]), None);
-            blocked(
-                BlockedReason::ClusterTransitioning,
-                &worker,
-                &groups[0],
-                &format(),
-            )
-        };
-        let command = "kubectl ichor remove MACHINE".to_owned();
-        assert_eq!(told(&machines).command, Some(command));
-        machines[1] = deleted(machines[1].clone());
-        let advice = told(&machines);
-        assert!(advice.command.is_none() && advice.text.contains("cp-2"));
-    }
-
-    #[test]
-    fn unreachable_machine_shows_a_countdown() {
-        let mut machine = control_plane("cp-1");
-        let status = ichor_api::ConditionStatus::False;
-        removal_condition(&mut machine, status, "NodeUnreachable", "");
-        let removal = &mut machine.status.get_or_insert_default().removal;
-        removal.get_or_insert_default().dead_at = Some(ago(-130));
-        let text = said(BlockedReason::NodeUnreachable, &machine).text;
-        assert!(text.contains("2m10s"), "{text}");
-    }
+pub fn cancel_held<'r>(
+    work: &HeldWork,
+    group: &Group<'_>,
+    reader: impl Into<Reader<'r>>,
+) -> Advice {
+    Advisor::new(group, reader.into()).cancel_held(work)
 }

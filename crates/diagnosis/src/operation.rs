@@ -1,19 +1,18 @@
 //! Collects what `status` and `why` report about TalosOperations and their machines.
 
+use std::time::Duration;
+
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, PROGRESSING, READY, RolloutReason};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
+use ichor_api::reason::{Class, Reason, is_obstacle};
 use ichor_api::{Condition, TalosMachine, TalosOperation};
 use ichor_text::count;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::seconds_between;
-use crate::resources::name_of;
-use crate::view::rollout;
-use crate::view::status::Group;
-use crate::view::trouble::{Activity, Subject, Trouble};
-use ichor_api::reason::{Class, Reason, is_obstacle};
-use std::time::Duration;
+use crate::objects::{self, name_of};
+use crate::{Activity, Finding, Group, Subject};
 
 /// The reason while a canceled automatic rollout is held.
 pub const HELD: &str = "RolloutHeld";
@@ -46,12 +45,12 @@ pub fn reset_machine(operation: &TalosOperation) -> Option<&str> {
 }
 
 /// Whether `matter` belongs to the operation `name`, or explains why the machine `name` is waiting.
-pub fn concerns(matter: &Trouble<'_>, name: &str, group: &Group<'_>) -> bool {
+pub fn concerns(matter: &Finding<'_>, name: &str, group: &Group<'_>) -> bool {
     let Subject::Operation(operation) = matter.subject else {
         return false;
     };
     let own = name_of(&operation.metadata);
-    let is_waiting = rollout::entry(operation, name)
+    let is_waiting = objects::entry(operation, name)
         .is_some_and(|entry| entry.phase != OperationPhase::Complete);
     own == name
         || single_machine(operation) == Some(name)
@@ -73,7 +72,7 @@ pub fn is_between_machines(operation: &TalosOperation) -> bool {
 }
 
 /// The state of the whole operation, reported under `name`.
-fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
+fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
     let (action, phase) = (action(operation), operation.phase());
     let (reason, moving, since, message) = match (&operation.status, progressing(operation)) {
         (Some(status), _) if phase == OperationPhase::Failed => (
@@ -95,7 +94,7 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
             format!("{action} requested; waiting for the agent"),
         ),
     };
-    Trouble {
+    Finding {
         on: Activity {
             kind: "TalosOperation",
             name: name.to_owned(),
@@ -125,11 +124,11 @@ fn stands_out(entry: &OperationMachine) -> bool {
     }
 }
 
-fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Trouble<'a>> {
+fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'a>> {
     if let Some(machine) = single_machine(operation) {
         return (machine == name).then(|| overall(operation, name));
     }
-    let entry = rollout::entry(operation, name).filter(|entry| stands_out(entry))?;
+    let entry = objects::entry(operation, name).filter(|entry| stands_out(entry))?;
     let mut matter = overall(operation, name);
     // Older agents report a reason only for the whole operation.
     if !entry.reason.is_empty() {
@@ -148,7 +147,7 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Trouble<'
 }
 
 /// The unfinished operation on `machine`, or the shutdown that powered it off.
-pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
     let name = name_of(&machine.metadata);
     let unfinished = group.operations.iter().filter(|o| !o.phase().is_over());
     unfinished
@@ -159,7 +158,7 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
 }
 
 /// A machine that became unreachable at about the time of its shutdown is off.
-fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
     let name = name_of(&machine.metadata);
     let ready = machine
         .condition(READY)
@@ -170,7 +169,7 @@ fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<
             && operation.spec.node.as_ref()?.action == NodeAction::Shutdown
             && operation.phase() == OperationPhase::Complete
             && seconds_between(at, ready.last_transition_time.0) < NOTICED;
-        is_off.then(|| Trouble {
+        is_off.then(|| Finding {
             on: Activity {
                 kind: "TalosOperation",
                 name: name.to_owned(),
@@ -204,9 +203,9 @@ pub fn running_operation<'a>(
 }
 
 /// What no single machine reports: waiting rollouts, failed operations, pauses and cancellations.
-pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
+pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let mut found = stopped_rollouts(group);
-    found.extend(crate::view::upgrade::pending(group));
+    found.extend(crate::findings::upgrade::pending(group));
     for operation in &group.operations {
         let name = paused_by(operation).unwrap_or(name_of(&operation.metadata));
         let mut matter = overall(operation, name);
@@ -237,7 +236,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                 ) && (matter.needs_action(group) || is_recent(group, matter.on.since.as_ref()))
             }
             _ => {
-                let mut machines = rollout::entries(operation)
+                let mut machines = objects::entries(operation)
                     .iter()
                     .filter(|entry| stands_out(entry));
                 operation.is_rollout()
@@ -255,7 +254,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
 
 /// The machine whose failure paused a rollout before the next machine started.
 fn paused_by(operation: &TalosOperation) -> Option<&str> {
-    let failed = rollout::entries(operation)
+    let failed = objects::entries(operation)
         .iter()
         .filter(|entry| entry.phase == OperationPhase::Failed);
     let last = failed.max_by_key(|entry| entry.finished_at.as_ref())?;
@@ -278,13 +277,13 @@ fn is_recent(group: &Group<'_>, at: Option<&Time>) -> bool {
     group.age(at) < RECENT
 }
 
-fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
+fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let mut found = Vec::new();
     let Some(cluster) = group.cluster else {
         return found;
     };
     let mut add = |reason: &str, message| {
-        found.push(Trouble {
+        found.push(Finding {
             on: Activity {
                 kind: "TalosCluster",
                 name: group.name.to_owned(),
@@ -302,7 +301,7 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
             "spec.rollout.paused stops automatic rollouts".to_owned(),
         );
     }
-    if let Some(hold) = rollout::hold(cluster) {
+    if let Some(hold) = objects::hold(cluster) {
         add(
             HELD,
             format!(

@@ -1,0 +1,167 @@
+//! One finding, and whether it needs a person.
+
+use ichor_api::cluster::{AbandonedRemoval, NotWiped};
+use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, RolloutReason};
+use ichor_api::machine::{BudgetStatus, DrainStatus};
+use ichor_api::operation::OperationPhase;
+use ichor_api::restore::HeldWorkKind;
+use ichor_api::{TalosMachine, TalosOperation, reason};
+use ichor_text::{count, printable};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde::Serialize;
+
+use crate::Group;
+use crate::age::Clock;
+use crate::objects::name_of;
+
+/// Work that is in progress, or that is blocked for a reported reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Activity {
+    /// Kind of the object.
+    pub kind: &'static str,
+    /// The object's name.
+    pub name: String,
+    /// The condition's reason.
+    pub reason: String,
+    /// Whether the work is progressing. Otherwise it is waiting or needs attention.
+    pub moving: bool,
+    /// When this state began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    /// The cause, or the current step.
+    pub message: String,
+}
+
+/// The subject of an issue.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// The agent, which has stopped updating the cluster's status.
+    Agent,
+    /// A machine that has not booted since its removal reset it.
+    PowerOn(&'a TalosMachine),
+    /// The cluster.
+    Cluster,
+    /// A machine.
+    Machine(&'a TalosMachine),
+    /// A machine whose running configuration does not match its TalosConfigPatches.
+    Configuration(&'a TalosMachine),
+    /// A control plane whose static pods are not ready.
+    ControlPlane(&'a TalosMachine),
+    /// A machine that an unfinished upgrade installed, and that has not booted since.
+    Unbooted(&'a TalosMachine),
+    /// Rollouts that a user has paused or canceled.
+    Rollouts,
+    /// An operation, or one of its machines.
+    Operation(&'a TalosOperation),
+    /// A machine that was removed without being wiped.
+    NotWiped(&'a NotWiped),
+    /// A machine whose removal was abandoned by force.
+    Abandoned(&'a AbandonedRemoval),
+}
+
+/// An activity and its subject.
+#[derive(Clone, Debug)]
+pub struct Finding<'a> {
+    /// The activity.
+    pub on: Activity,
+    /// The subject that the activity affects.
+    pub subject: Subject<'a>,
+}
+
+impl Finding<'_> {
+    /// Whether this is the hold after an etcd restore, or work that it holds.
+    pub fn is_held(&self, group: &Group<'_>) -> bool {
+        let holds = |kind, machine: &TalosMachine| {
+            let mut held = group.held().iter();
+            held.any(|work| work.kind == kind && work.name == name_of(&machine.metadata))
+        };
+        match self.subject {
+            _ if self.on.reason == Reason::Restored.as_str() => true,
+            Subject::Configuration(machine) => {
+                self.on.moving && holds(HeldWorkKind::Configuration, machine)
+            }
+            Subject::Machine(machine) => {
+                holds(HeldWorkKind::Join, machine) || holds(HeldWorkKind::Removal, machine)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a user needs to act.
+    pub fn needs_action(&self, group: &Group<'_>) -> bool {
+        let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()));
+        let Subject::Operation(operation) = self.subject else {
+            return !self.on.moving && needs_action;
+        };
+        let is_reason = |reason: RolloutReason| self.on.reason == reason.as_str();
+        !self.on.moving
+            && match operation.phase() {
+                // A single request that expired leaves nothing to repair.
+                OperationPhase::Failed => operation.is_rollout() || operation.is_automatic(),
+                OperationPhase::Paused => !is_reason(RolloutReason::RolloutPaused),
+                // A machine in flight will free a slot.
+                OperationPhase::Running if is_reason(RolloutReason::MaxUnavailable) => false,
+                _ => needs_action,
+            }
+    }
+
+    /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
+    pub fn cause(&self) -> String {
+        let blocked = self.on.reason == Reason::DrainFailed.as_str();
+        let drain = match self.subject {
+            Subject::Machine(machine) if blocked => machine.drain_under_way(),
+            _ => None,
+        };
+        let held = |drain: &DrainStatus| {
+            let budget = drain.pods.iter().find_map(|pod| pod.budget.as_ref())?;
+            let (budget, left) = (describe_budget(budget), drain.remaining);
+            Some(format!(
+                "PodDisruptionBudget {budget} blocks the drain, with {left} of {} left",
+                count(drain.total, "pod")
+            ))
+        };
+        printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
+    }
+
+    /// Whether the machine lacks a change only because another machine failed to boot with it.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.on.reason == ConfigurationReason::Reverted.as_str()
+            && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
+    }
+
+    /// Describes the activity and its duration, without the cause.
+    pub fn headline(&self, clock: Clock) -> String {
+        let lasting = clock.lasting(self.on.since.as_ref());
+        let is_paused =
+            matches!(self.subject, Subject::Operation(o) if o.phase() == OperationPhase::Paused);
+        let state = if is_paused
+            && !self.on.moving
+            && self.on.reason != RolloutReason::RolloutPaused.as_str()
+        {
+            " (paused)"
+        } else if self.on.reason == Reason::DrainFailed.as_str() {
+            " (retrying)"
+        } else {
+            ""
+        };
+        let reason = if self.is_withheld() {
+            "change withheld"
+        } else if is_paused && self.on.reason == OperationPhase::Complete.as_str() {
+            "recovered"
+        } else {
+            &self.on.reason
+        };
+        printable(&format!("{}: {reason}{lasting}{state}", self.on.name)).into_owned()
+    }
+}
+
+/// Formats a PodDisruptionBudget with its counts.
+pub fn describe_budget(budget: &BudgetStatus) -> String {
+    format!(
+        "{} ({} allowed; {} healthy, {} required)",
+        budget.name,
+        count(budget.allowed, "disruption"),
+        budget.current,
+        budget.desired
+    )
+}

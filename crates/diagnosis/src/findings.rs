@@ -1,0 +1,205 @@
+//! Collects what `status` and `why` report: work in progress, blocked work, unhealthy objects and
+//! machines that were left unwiped.
+
+mod cluster;
+mod machine;
+mod mode;
+pub(crate) mod upgrade;
+
+use ichor_api::conditions::{
+    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, REMOVAL,
+};
+use ichor_api::{Condition, ConditionStatus};
+use ichor_text::abridged;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use self::cluster::clusters_own;
+pub use self::cluster::{MISSING, agent, backup_problem, obstacles, restore_hold};
+pub use self::machine::{awaiting_power_on, configuration, control_plane, since, unready};
+use crate::objects::name_of;
+use crate::operation::{self, of_an_operation};
+use crate::{Activity, Finding, Group, Subject};
+
+fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving: bool) -> Activity {
+    Activity {
+        kind,
+        name: name.to_owned(),
+        reason: condition.reason.clone(),
+        moving,
+        since: Some(condition.last_transition_time.clone()),
+        message: condition.message.clone(),
+    }
+}
+
+/// Returns a group's current activities, starting with those of the cluster itself.
+pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
+    let mut found = clusters_own(group);
+    // Unusable credentials cause other findings, such as the hold for a possible restore.
+    found.sort_by_key(|trouble| trouble.on.reason != Reason::CredentialsInvalid.as_str());
+    found.extend(operation::matters(group));
+    found.extend(upgrade::unbooted(group));
+    for machine in &group.machines {
+        let name = name_of(&machine.metadata);
+        let on = if let Some(finalizers) = machine.kept_by_others() {
+            Activity {
+                kind: "TalosMachine",
+                name: name.to_owned(),
+                reason: "ForeignFinalizer".to_owned(),
+                moving: false,
+                since: machine.metadata.deletion_timestamp.clone(),
+                message: format!(
+                    "Ichor has finished with this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
+                    finalizers.join(", ")
+                ),
+            }
+        } else if machine.is_being_deleted() {
+            match machine.condition(REMOVAL) {
+                Some(removal) => {
+                    let moving = removal.status == ConditionStatus::True;
+                    let since = Some(since(machine, removal).clone());
+                    Activity {
+                        since,
+                        message: match machine.reset() {
+                            Some(reset) => format!(
+                                "reset by TalosOperation {}: {}",
+                                reset.operation, removal.message
+                            ),
+                            None => removal.message.clone(),
+                        },
+                        ..from_condition("TalosMachine", name, removal, moving)
+                    }
+                }
+                None => Activity {
+                    kind: "TalosMachine",
+                    name: name.to_owned(),
+                    reason: "Deleting".to_owned(),
+                    moving: false,
+                    since: machine.metadata.deletion_timestamp.clone(),
+                    message: format!("the agent has not started the removal of {name}"),
+                },
+            }
+        } else if group.is_orphaned() && !machine.spec.approved && !machine.spec.rejected {
+            // The agent reports this only after the approval.
+            Activity {
+                kind: "TalosMachine",
+                name: name.to_owned(),
+                reason: MachineReadyReason::ClusterMissing.as_str().to_owned(),
+                moving: false,
+                since: None,
+                message: format!(
+                    "TalosCluster {} does not exist in namespace {}",
+                    group.name, group.namespace
+                ),
+            }
+        } else if let Some(matter) =
+            of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
+        {
+            found.push(matter);
+            continue;
+        } else if let Some(trouble) = unready(machine)
+            && machine.spec.approved
+            && machine
+                .condition(READY)
+                .is_some_and(|c| c.status != ConditionStatus::True)
+        {
+            trouble.on
+        } else {
+            found.extend(control_plane(machine));
+            found.extend(configuration(machine));
+            continue;
+        };
+        let subject = Subject::Machine(machine);
+        found.push(Finding { on, subject });
+    }
+    found
+}
+
+/// Lists each cause once, starting with those that need attention. A cause that the cluster
+/// reports is not repeated, and machines with the same configuration state share one entry.
+pub fn merged<'a>(matters: &[Finding<'a>], group: &Group<'_>) -> Vec<Finding<'a>> {
+    let mut causes: Vec<(&Finding<'a>, Vec<&str>)> = Vec::new();
+    for matter in matters {
+        let same = causes.iter_mut().find(|(first, _)| {
+            first.on.message == matter.on.message
+                && !first.on.message.is_empty()
+                && first.is_withheld() == matter.is_withheld()
+        });
+        match same {
+            Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}
+            // Any other subject has its own command.
+            Some((first, names)) if matches!(first.subject, Subject::Configuration(_)) => {
+                names.push(&matter.on.name);
+            }
+            _ => causes.push((matter, vec![&matter.on.name])),
+        }
+    }
+    causes.sort_by_key(|(matter, _)| !matter.needs_action(group));
+    let named = causes.into_iter().map(|(matter, names)| {
+        let mut matter = matter.clone();
+        matter.on.name = abridged(&names, 5);
+        matter
+    });
+    named.collect()
+}
+
+/// Returns a group's current activities, and the leftovers of earlier removals.
+pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
+    let mut found = activities(group);
+    // Drop these summary conditions, because each entry is reported individually below.
+    let summed_up = [
+        ClusterReason::AbandonedRemoval,
+        ClusterReason::NotWipedSeenAgain,
+    ];
+    found.retain(|matter| {
+        let reason = ClusterReason::parse(&matter.on.reason);
+        !matches!(matter.subject, Subject::Cluster)
+            || reason.is_none_or(|reason| !summed_up.contains(&reason))
+    });
+    let Some(status) = group.cluster.and_then(|cluster| cluster.status.as_ref()) else {
+        return found;
+    };
+    let on = |name: &str, reason: &str, since: &Option<Time>, message| Activity {
+        kind: "TalosMachine",
+        name: name.to_owned(),
+        reason: reason.to_owned(),
+        moving: false,
+        since: since.clone(),
+        message,
+    };
+    for entry in &status.abandoned {
+        let node = entry.node.as_deref();
+        let node = node.map_or_else(String::new, |n| format!("; Node {n} is still cordoned"));
+        let at = match entry.step.as_str() {
+            "" => String::new(),
+            step => format!(" at step {step}"),
+        };
+        let message =
+            format!("the removal was abandoned{at} because its finalizer was removed{node}");
+        found.push(Finding {
+            on: on(&entry.machine, "Abandoned", &entry.since, message),
+            subject: Subject::Abandoned(entry),
+        });
+    }
+    for entry in &status.not_wiped {
+        let (reason, since, message) = match &entry.seen_again_at {
+            Some(_) => (
+                "SeenAgain",
+                &entry.seen_again_at,
+                format!(
+                    "the machine was removed without being wiped, and is running again at {}",
+                    entry.address
+                ),
+            ),
+            None => (
+                "NotWiped",
+                &entry.since,
+                "the machine was removed without being wiped, so its disk still has cluster data and credentials".to_owned(),
+            ),
+        };
+        found.push(Finding {
+            on: on(&entry.machine, reason, since, message),
+            subject: Subject::NotWiped(entry),
+        });
+    }
+    found
+}

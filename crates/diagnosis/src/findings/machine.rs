@@ -1,0 +1,87 @@
+//! Findings about one machine.
+
+use ichor_api::cluster::RemovalOutcome;
+use ichor_api::conditions::{
+    CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY,
+};
+use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::from_condition;
+use crate::objects::name_of;
+use crate::{Activity, Finding, Group, Subject};
+
+/// When the removal's current step started or, if the removal is blocked, when it became blocked.
+pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time {
+    let status = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let mut steps = status.iter().flat_map(|status| &status.steps);
+    let step = steps.find(|step| step.name == removal.reason);
+    step.map_or(&removal.last_transition_time, |step| &step.started_at)
+}
+
+/// A machine that was declared again after its removal, and has not been seen since the reset.
+pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option<Finding<'a>> {
+    let name = name_of(&machine.metadata);
+    let removals = group.cluster?.status.as_ref()?.removals.iter();
+    let last = removals
+        .filter(|r| r.machine == name)
+        .max_by_key(|r| r.finished_at.0)?;
+    let reason = MachineReadyReason::parse(&machine.condition(READY)?.reason)?;
+    let is_unseen = matches!(
+        reason,
+        MachineReadyReason::NotApproved | MachineReadyReason::NodeUnreachable
+    ) && machine.status.as_ref()?.maintenance.is_none()
+        && machine.condition(JOINING).is_none()
+        && machine.identity().node_id.is_none();
+    (is_unseen && last.outcome == RemovalOutcome::NotSeenAgain).then(|| Finding {
+        on: Activity {
+            kind: "TalosMachine",
+            name: name.to_owned(),
+            reason: "AwaitingPowerOn".to_owned(),
+            moving: false,
+            since: Some(last.finished_at.clone()),
+            message: format!(
+                "{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off",
+                machine.spec.address
+            ),
+        },
+        subject: Subject::PowerOn(machine),
+    })
+}
+
+/// Control plane pods that are not ready. That is expected while the machine joins.
+pub fn control_plane(machine: &TalosMachine) -> Option<Finding<'_>> {
+    let condition = machine.unready_control_plane()?;
+    let joins = machine
+        .condition(JOINING)
+        .is_some_and(|c| c.status == ConditionStatus::True);
+    Some(Finding {
+        on: from_condition("TalosMachine", name_of(&machine.metadata), condition, joins),
+        subject: Subject::ControlPlane(machine),
+    })
+}
+
+/// Reports a machine whose TalosConfigPatches are not fully applied.
+pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
+    let condition = machine.condition(CONFIG_APPLIED)?;
+    let reason = ConfigurationReason::parse(&condition.reason)?;
+    let moving = matches!(
+        reason,
+        ConfigurationReason::Waiting | ConfigurationReason::Sending
+    );
+    let name = name_of(&machine.metadata);
+    (reason != ConfigurationReason::Applied).then(|| Finding {
+        on: from_condition("TalosMachine", name, condition, moving),
+        subject: Subject::Configuration(machine),
+    })
+}
+
+/// Reports a machine that is not healthy. For an unapproved machine, that is not a problem.
+pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
+    let ready = machine.condition(READY)?;
+    let is_healthy = ready.reason == MachineReadyReason::Healthy.as_str();
+    (!is_healthy).then(|| Finding {
+        on: from_condition("TalosMachine", name_of(&machine.metadata), ready, false),
+        subject: Subject::Machine(machine),
+    })
+}

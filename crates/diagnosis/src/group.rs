@@ -1,0 +1,159 @@
+//! Groups Ichor's objects by their cluster.
+
+use std::collections::BTreeMap;
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{ClusterReason, READY};
+use ichor_api::restore::HeldWork;
+use ichor_api::rollout::natural_order;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::Given;
+use crate::age::{Clock, seconds_between};
+use crate::objects::{name_of, namespace_of};
+
+/// The age in seconds after which the reported etcd status is stale.
+pub const ETCD_STALE_AFTER: i64 = 120;
+
+/// A TalosCluster, which may no longer exist, and its machines.
+#[derive(Debug)]
+pub struct Group<'a> {
+    /// The cluster's namespace.
+    pub namespace: &'a str,
+    /// The cluster's name.
+    pub name: &'a str,
+    /// The TalosCluster, or `None` if the machines refer to one that does not exist.
+    pub cluster: Option<&'a TalosCluster>,
+    /// Whether the TalosCluster could not be read, and so may exist.
+    pub is_cluster_unknown: bool,
+    /// Its machines: control planes first, then by name.
+    pub machines: Vec<&'a TalosMachine>,
+    /// The cluster's operations, including finished ones.
+    pub operations: Vec<&'a TalosOperation>,
+}
+
+impl<'a> Group<'a> {
+    /// The time from `since` until the agent's last report, so that the local clock does not matter.
+    pub fn age(&self, since: Option<&Time>) -> std::time::Duration {
+        let etcd = self.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
+        let times = since.zip(etcd.and_then(|etcd| etcd.observed_at.as_ref()));
+        let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
+        age.unwrap_or_default()
+    }
+
+    /// Whether the machines refer to a TalosCluster that does not exist.
+    pub fn is_orphaned(&self) -> bool {
+        self.cluster.is_none() && !self.is_cluster_unknown
+    }
+
+    /// The work that is held after a possible etcd restore.
+    pub fn held(&self) -> &'a [HeldWork] {
+        let record = self.cluster.and_then(TalosCluster::restore_detection);
+        record
+            .filter(|record| record.hold.is_some())
+            .map_or(&[], |record| &record.held)
+    }
+
+    /// The cluster's name, prefixed with its namespace unless that is the current one.
+    pub fn title(&self, given: &Given) -> String {
+        if given.is_default(self.namespace) {
+            self.name.to_owned()
+        } else {
+            format!("{}/{}", self.namespace, self.name)
+        }
+    }
+
+    /// Describes how long the agent has not reported on the cluster, if the status is stale.
+    pub fn agents_silence(&self, clock: Clock) -> Option<String> {
+        let cluster = self.cluster?;
+        let status = cluster.status.as_ref();
+        let ready = status.and_then(|s| find_condition(&s.conditions, READY));
+        let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
+        // In these states the agent does not probe etcd.
+        if let Some(ClusterReason::CredentialsInvalid | ClusterReason::NoMachines) = ready {
+            return None;
+        }
+        let etcd = status.and_then(|s| s.etcd.as_ref());
+        let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
+        // The agent probes a new cluster within seconds.
+        let last = seen.or(cluster.metadata.creation_timestamp.as_ref())?;
+        let too_old = seconds_between(last, clock.now) > ETCD_STALE_AFTER;
+        too_old.then(|| clock.lasting(Some(last)))
+    }
+}
+
+/// Groups machines by the namespace and name of their cluster. Machines whose cluster does not
+/// exist get their own group, unless `only` selects one cluster.
+pub fn group<'a>(
+    clusters: impl IntoIterator<Item = &'a TalosCluster>,
+    machines: impl IntoIterator<Item = &'a TalosMachine>,
+    only: Option<&str>,
+) -> Vec<Group<'a>> {
+    let mut groups: BTreeMap<(&str, &str), Group<'a>> = clusters
+        .into_iter()
+        .map(|cluster| {
+            let key = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
+            let group = Group {
+                namespace: key.0,
+                name: key.1,
+                cluster: Some(cluster),
+                is_cluster_unknown: false,
+                machines: Vec::new(),
+                operations: Vec::new(),
+            };
+            (key, group)
+        })
+        .filter(|(key, _)| only.is_none_or(|only| only == key.1))
+        .collect();
+    for machine in machines {
+        let key = (
+            namespace_of(&machine.metadata),
+            machine.spec.cluster_ref.name.as_str(),
+        );
+        if only.is_some_and(|only| only != key.1) {
+            continue;
+        }
+        groups
+            .entry(key)
+            .or_insert_with(|| Group {
+                namespace: key.0,
+                name: key.1,
+                cluster: None,
+                is_cluster_unknown: false,
+                machines: Vec::new(),
+                operations: Vec::new(),
+            })
+            .machines
+            .push(machine);
+    }
+    let mut groups: Vec<Group<'a>> = groups.into_values().collect();
+    for group in &mut groups {
+        group
+            .machines
+            .sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
+        group.machines.sort_by_key(|m| !m.is_control_plane());
+    }
+    groups
+}
+
+/// Like [`group`], but also adds each cluster's operations.
+pub fn group_all<'a>(
+    clusters: impl IntoIterator<Item = &'a TalosCluster>,
+    machines: impl IntoIterator<Item = &'a TalosMachine>,
+    operations: impl IntoIterator<Item = &'a TalosOperation>,
+    only: Option<&str>,
+) -> Vec<Group<'a>> {
+    let mut groups = group(clusters, machines, only);
+    for operation in operations {
+        let (namespace, cluster) = (
+            namespace_of(&operation.metadata),
+            &operation.spec.cluster_ref.name,
+        );
+        let is_its = |g: &&mut Group<'_>| g.namespace == namespace && g.name == cluster;
+        if let Some(its) = groups.iter_mut().find(is_its) {
+            its.operations.push(operation);
+        }
+    }
+    groups
+}

@@ -1,0 +1,18 @@
+//! Explains the state of a cluster from Ichor's own objects. This crate does no I/O.
+//!
+//! [`findings`] decides which work is blocked and whether a person must act. [`advice`] gives the
+//! command that resolves each finding.
+
+pub mod advice;
+pub mod age;
+mod finding;
+pub mod findings;
+mod group;
+pub mod objects;
+pub mod operation;
+pub mod reachability;
+mod reader;
+
+pub use finding::{Activity, Finding, Subject, describe_budget};
+pub use group::{ETCD_STALE_AFTER, Group, group, group_all};
+pub use reader::{Given, Reader};
