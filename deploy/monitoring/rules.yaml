@@ -93,6 +93,17 @@ spec:
             summary: 'The upgrade of TalosCluster {{ $labels.cluster }} needs attention: {{ $labels.reason }}'
             description: >-
               For the cause and the fix, run: kubectl ichor why -n {{ $labels.namespace }}
+        - alert: IchorTalosconfigRenewalDue
+          # IchorTalosconfigExpires covers the last week. A talosconfig that Talos renews lasts only hours.
+          expr: min by (namespace, cluster) (ichor_talosconfig_expiry_timestamp_seconds) - time() < 30 * 86400 > 6 * 86400
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The talosconfig of TalosCluster {{ $labels.cluster }} expires within 30 days'
+            description: >-
+              Backups and all changes to machines stop when the talosconfig expires. The renewal needs your own valid talosconfig.
+              For the commands to renew it, run: kubectl ichor doctor
         - alert: IchorTalosconfigExpires
           # If the expiry changed within the last day, Talos is renewing the certificate.
           expr: >-

@@ -87,6 +87,25 @@ tests:
               summary: 'The talosconfig of TalosCluster by-hand expires in 6d 0h 0m 0s'
               description: 'Ichor cannot manage the machines after the talosconfig expires. For the commands to renew it, run: kubectl ichor doctor'
 
+  - name: a talosconfig is due for renewal 30 days before it expires, unless Talos renews it
+    interval: 10m
+    input_series:
+      # Expires after 31 days.
+      - series: ichor_talosconfig_expiry_timestamp_seconds{namespace="default",cluster="by-hand"}
+        values: 2678400x200
+      - series: ichor_talosconfig_expiry_timestamp_seconds{namespace="default",cluster="by-talos"}
+        values: 21600+600x200
+    alert_rule_test:
+      - eval_time: 23h
+        alertname: IchorTalosconfigRenewalDue
+      - eval_time: 26h
+        alertname: IchorTalosconfigRenewalDue
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: by-hand}
+            exp_annotations:
+              summary: 'The talosconfig of TalosCluster by-hand expires within 30 days'
+              description: 'Backups and all changes to machines stop when the talosconfig expires. The renewal needs your own valid talosconfig. For the commands to renew it, run: kubectl ichor doctor'
+
   - name: the webhook's certificate is renewed by one replica and not by the other
     interval: 10m
     input_series:

@@ -10,6 +10,7 @@ use ichor_diagnosis::age::{Clock, seconds_between};
 use ichor_diagnosis::{ETCD_STALE_AFTER, advice};
 use ichor_rules::roles::{Ability, needed_for};
 use ichor_text::shell::Command;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use super::{
@@ -59,6 +60,12 @@ pub fn needs_credentials(cluster: &TalosCluster, clock: Clock) -> bool {
         find_condition(&status.conditions, READY).is_some_and(|c| c.reason == invalid)
             || expiry.is_some_and(|at| lasts(at.0.as_second(), clock).0 == State::Wrong)
     })
+}
+
+/// Whether a talosconfig that expires `at` should be renewed. `IchorTalosconfigRenewalDue` uses the
+/// same 30 days.
+fn is_due(at: &Time, clock: Clock) -> bool {
+    -seconds_between(at, clock.now) < 30 * super::DAY
 }
 
 /// Why the roles of the talosconfig are not enough for the cluster's spec, if they are not.
@@ -140,6 +147,7 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         (None, Some(at)) => match lasts(at.0.as_second(), clock) {
             // Talos renews the talosconfigs that it generates, which are valid for only hours.
             (_, message) if account.is_some() && at.0 > clock.now => (State::Ok, message),
+            (State::Ok, message) if is_due(at, clock) => (State::Warning, message),
             other => other,
         },
     };
@@ -189,6 +197,10 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
                 None => wrong(title, told, found.kubectl(RESTART)),
             }
         }
+        _ if state == State::Warning => Check {
+            commands: request_roles(cluster.spec.mode.unwrap_or_default()),
+            ..check(title, state, message).with_hint("Renew the talosconfig before it expires")
+        },
         _ if roles.is_empty() => check(title, state, message),
         _ => Check {
             commands: if Ability::Manage.is_granted_by(roles) {

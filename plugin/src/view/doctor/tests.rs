@@ -193,7 +193,13 @@ fn expiring_talosconfig_fails_unless_talos_renews_it() {
         let cluster = &mut found.clusters.as_mut().unwrap().as_mut().unwrap()[0];
         cluster.status.as_mut().unwrap().talosconfig_expires_at = Some(ago(-left));
     };
+    expire(&mut found, 31 * DAY);
+    assert_eq!(state(&found).state, State::Ok);
+    expire(&mut found, 29 * DAY);
+    let due = state(&found);
+    assert_eq!(due.state, State::Warning);
     expire(&mut found, 3600);
+    assert_eq!(due.commands, state(&found).commands);
     assert_eq!(state(&found).state, State::Wrong);
     let mut account = json!({"metadata": {"namespace": "default", "name": "talos"}});
     found.talos_accounts = Ok(Some(vec![account.clone()]));
