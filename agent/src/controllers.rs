@@ -260,7 +260,7 @@ pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
     let _ = ctx.cache.clusters.set(clusters.clone());
     let stopping = ctx.stopping.clone();
     let objects = &ctx.metrics.objects;
-    objects.watch(machines.clone(), clusters.clone(), stopping);
+    objects.watch(Arc::clone(&ctx.cache), stopping);
     let state = Arc::new(cluster::State::new(&ctx, holders.clone()));
     let cluster_passes = Controller::for_stream(stream, clusters.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))

@@ -17,6 +17,17 @@ spec:
             description: >-
               No agent is the leader, so removals, reboots, joins and configuration changes are stopped, and cluster alerts cannot fire.
               To find the cause, run: kubectl ichor doctor
+        - alert: IchorNeedsAction
+          # One alert for each cluster, so that a changing reason does not restart the 15 minutes.
+          expr: max by (namespace, cluster) (ichor_needs_action) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'TalosCluster {{ $labels.cluster }} needs action'
+            description: >-
+              Work is blocked or a machine is unhealthy, and Ichor cannot resolve the cause.
+              For the cause and the fix, run: kubectl ichor why -n {{ $labels.namespace }}
         - alert: IchorRemovalStandsStill
           # A removal that waits for the cluster lock, or has yielded it, is only queued behind other work.
           expr: >-

@@ -56,11 +56,16 @@ fn dashboard_shows_a_blocked_removal() {
         env.blocked_pod("worker-1").await;
         env.delete("worker-1").await;
         env.stands("worker-1", "DrainFailed").await;
-        prometheus.alert(env, "pending").await;
+        prometheus.alert(env, "IchorNeedsAction", "pending").await;
+        prometheus
+            .alert(env, "IchorRemovalStandsStill", "pending")
+            .await;
         env.delete("worker-2").await;
         env.stands("worker-2", "ClusterLockHeld").await;
 
-        let alert = prometheus.alert(env, "firing").await;
+        let alert = prometheus
+            .alert(env, "IchorRemovalStandsStill", "firing")
+            .await;
         assert_eq!(alert["labels"]["machine"], "worker-1", "{alert}");
         // The command in the alert names the blocking PodDisruptionBudget.
         let text = alert["annotations"]["description"].as_str().unwrap();

@@ -4,6 +4,7 @@
 mod admission;
 mod agent_nodes;
 mod agreement;
+mod alerts;
 mod backups;
 mod commands;
 mod configuration;

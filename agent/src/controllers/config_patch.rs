@@ -12,6 +12,7 @@ use std::sync::{Arc, PoisonError};
 
 use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
+use ichor_diagnosis::findings::patch::problem;
 use ichor_machine_config::{ParsedPatch, depends_on_status};
 use kube::api::Api;
 use kube::core::DeserializeGuard;
@@ -23,6 +24,12 @@ use self::reporter::Reporter;
 use super::readable;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
+
+fn keep_unusable<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
+    let unusable = all.filter(|p| problem(p).is_some()).cloned().collect();
+    let kept = &ctx.cache.unusable_patches;
+    *kept.write().unwrap_or_else(PoisonError::into_inner) = unusable;
+}
 
 /// Watches patches for one term of leadership.
 pub async fn run(ctx: &Context) {
@@ -45,6 +52,7 @@ pub async fn run(ctx: &Context) {
     let mut again = tokio::time::interval(ctx.settings.observe);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        keep_unusable(ctx, found.values());
         let events = tokio::select! {
             // Handle events first: a status write based on a stale object is rejected.
             biased;

@@ -16,7 +16,7 @@ use ichor_talos::{CallError, TalosClient};
 use tokio::sync::RwLock;
 use tokio_util::task::TaskTracker;
 
-use self::cache::Cache;
+pub use self::cache::Cache;
 use self::intents::OwnIntents;
 use self::wakers::Wakers;
 pub use self::wakers::Wakes;
@@ -47,7 +47,7 @@ pub struct Inner {
     pub own_intents: OwnIntents,
     /// Asks the agent to let another replica lead.
     pub step_down: Arc<tokio::sync::Notify>,
-    pub cache: Cache,
+    pub cache: Arc<Cache>,
     pub wakers: Wakers,
     pub observed: Observations,
     /// Encrypts the secret values that are recorded in status.
@@ -99,7 +99,7 @@ impl Context {
             calls: TaskTracker::new(),
             own_intents: OwnIntents::default(),
             step_down: Arc::default(),
-            cache: Cache::default(),
+            cache: Arc::default(),
             wakers,
             key: tokio::sync::OnceCell::new(),
             container_id: std::sync::OnceLock::new(),

@@ -1,5 +1,6 @@
 //! The agent's Prometheus metrics.
 
+mod diagnosis;
 mod objects;
 
 use std::sync::Arc;

@@ -206,9 +206,27 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         // A reboot would be refused.
         Subject::Unbooted(machine) if is_unreachable(machine) => advisor.unready(machine),
         Subject::Unbooted(machine) => advisor.boot_image(name_of(&machine.metadata)),
+        Subject::Patch(patch) => {
+            let (text, command) = correct_patch(patch);
+            advisor.run(text, command)
+        }
         Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),
+    }
+}
+
+/// How to correct a patch that is unusable or that a machine has refused.
+pub fn correct_patch(patch: &TalosConfigPatch) -> (&'static str, Command) {
+    match &patch.spec.patch_from {
+        Some(source) => (
+            "Correct the patch or its Secret. To check the Secret's labels and keys:",
+            Command::new("kubectl describe secret").arg(&source.secret_key_ref.name),
+        ),
+        None => (
+            "Correct or delete the patch. To edit its settings:",
+            ichor("update-patch", name_of(&patch.metadata)),
+        ),
     }
 }
 

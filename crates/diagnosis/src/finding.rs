@@ -5,7 +5,7 @@ use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, Rollou
 use ichor_api::machine::{BudgetStatus, DrainStatus};
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
-use ichor_api::{TalosMachine, TalosOperation, reason};
+use ichor_api::{TalosConfigPatch, TalosMachine, TalosOperation, reason};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
@@ -49,6 +49,8 @@ pub enum Subject<'a> {
     ControlPlane(&'a TalosMachine),
     /// A machine that an unfinished upgrade installed, and that has not booted since.
     Unbooted(&'a TalosMachine),
+    /// A patch that cannot be read.
+    Patch(&'a TalosConfigPatch),
     /// Rollouts that a user has paused or canceled.
     Rollouts,
     /// An operation, or one of its machines.

@@ -4,21 +4,36 @@
 mod cluster;
 mod machine;
 mod mode;
+pub mod patch;
 pub(crate) mod upgrade;
 
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, REMOVAL,
 };
-use ichor_api::{Condition, ConditionStatus};
+use ichor_api::{Condition, ConditionStatus, TalosConfigPatch};
 use ichor_text::abridged;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::cluster::clusters_own;
 pub use self::cluster::{MISSING, agent, backup_problem, obstacles, restore_hold};
 pub use self::machine::{awaiting_power_on, configuration, control_plane, since, unready};
+use crate::age::Clock;
 use crate::objects::name_of;
 use crate::operation::{self, of_an_operation};
 use crate::{Activity, Finding, Group, Subject};
+
+/// Every finding about one cluster. Both `kubectl ichor why` and the metric `ichor_needs_action`
+/// report this list.
+pub fn all<'a>(
+    group: &Group<'a>,
+    patches: &'a [TalosConfigPatch],
+    clock: Clock,
+) -> Vec<Finding<'a>> {
+    let mut found = Vec::from_iter(agent(group, clock));
+    found.extend(matters(group));
+    found.extend(patches.iter().filter_map(|p| patch::unusable(p, group)));
+    found
+}
 
 fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving: bool) -> Activity {
     Activity {

@@ -17,7 +17,6 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, PATCHES, name_of};
 use crate::session::Session;
-use crate::view::config::patch::unusable;
 use crate::view::why;
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
@@ -93,7 +92,10 @@ pub async fn run(
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
     for group in group_all(&clusters, &machines, &operations, None) {
-        let mut matters = select(&group, name, machine, &format);
+        let mut matters = match name {
+            Some(name) => select(&group, name, machine, &format),
+            None => findings::all(&group, &patches, format.clock),
+        };
         if output.is_none() {
             matters = findings::merged(&matters, &group);
         }
@@ -102,7 +104,6 @@ pub async fn run(
             let advice = advise(session, &matter, &group, &format).await;
             explained.push((matter, advice));
         }
-        explained.extend(patches.iter().filter_map(|p| unusable(p, &group, &format)));
         for (matter, advice) in &explained {
             report.add(&group, matter.clone(), advice.clone());
         }
@@ -157,18 +158,15 @@ async fn all_patches(
     listed.await.unwrap_or_default()
 }
 
-/// Everything to report about `group`, or about the machine `name`, which may no longer exist.
+/// Everything to report about the machine `name`, which may no longer exist.
 fn select<'a>(
     group: &Group<'a>,
-    name: Option<&str>,
+    name: &str,
     machine: Option<&'a TalosMachine>,
     format: &Format,
 ) -> Vec<Finding<'a>> {
     let mut matters = findings::matters(group);
     let agent = findings::agent(group, format.clock);
-    let Some(name) = name else {
-        return agent.into_iter().chain(matters).collect();
-    };
     matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name, group));
     let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
         return matters;

@@ -77,13 +77,14 @@ impl Prometheus {
         }
     }
 
-    /// Waits for an alert in `state` and returns it.
-    pub async fn alert(&self, env: &TestEnv, state: &str) -> Value {
-        let what = format!("an alert to be {state}");
+    /// Waits for the alert `name` in `state` and returns it.
+    pub async fn alert(&self, env: &TestEnv, name: &str, state: &str) -> Value {
+        let what = format!("{name} to be {state}");
         env.wait(&what, async || {
             let alerts = self.ask("alerts", &[]).await?;
             let mut all = alerts["alerts"].as_array().unwrap().iter();
-            let found = all.find(|alert| alert["state"] == state);
+            let found =
+                all.find(|alert| alert["labels"]["alertname"] == name && alert["state"] == state);
             found.cloned().ok_or(alerts.to_string())
         })
         .await

@@ -31,6 +31,28 @@ tests:
       - eval_time: 100m
         alertname: IchorNoLeader
 
+  - name: a lasting finding alerts across a new reason and leader, and a brief finding does not
+    interval: 1m
+    input_series:
+      - series: ichor_needs_action{namespace="default",cluster="demo",kind="TalosOperation",name="cp-1",reason="DrainFailed",pod="a"}
+        values: 1x14 stale
+      - series: ichor_needs_action{namespace="default",cluster="demo",kind="TalosOperation",name="cp-1",reason="Held",pod="b"}
+        values: _x15 1x10 stale
+      - series: ichor_needs_action{namespace="default",cluster="brief",kind="TalosMachine",name="w-1",reason="NodeNotReady",pod="a"}
+        values: _x9 1x13 stale
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: IchorNeedsAction
+      - eval_time: 20m
+        alertname: IchorNeedsAction
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo}
+            exp_annotations:
+              summary: 'TalosCluster demo needs action'
+              description: 'Work is blocked or a machine is unhealthy, and Ichor cannot resolve the cause. For the cause and the fix, run: kubectl ichor why -n default'
+      - eval_time: 30m
+        alertname: IchorNeedsAction
+
   - name: no agent leads
     interval: 1m
     input_series:

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ichor_agent::{Instance, Replica};
 use ichor_api::names::{AGENT_NAMESPACE, AGENT_SERVICE_ACCOUNT};
 use ichor_webhook::{Judge, Users, WebhookConfig};
+use prometheus_client::registry::Registry;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,6 +42,7 @@ struct Process {
     boot_id: String,
     /// Reads the metric `ichor_leader`.
     is_leader: Box<dyn Fn() -> bool + Send>,
+    metrics: Registry,
     webhook: Arc<Judge>,
     /// SIGTERM.
     stop: CancellationToken,
@@ -76,6 +78,15 @@ impl Agents {
             .iter()
             .filter(|(_, c)| c.process.as_ref().is_some_and(|p| (p.is_leader)()));
         leading.map(|(uid, _)| uid.clone()).collect()
+    }
+
+    /// The metrics of all running agents, in the text format of Prometheus.
+    pub fn scrape(&self) -> String {
+        let (containers, mut text) = (self.0.lock().unwrap(), String::new());
+        for process in containers.values().filter_map(|c| c.process.as_ref()) {
+            prometheus_client::encoding::text::encode(&mut text, &process.metrics).unwrap();
+        }
+        text
     }
 
     /// Kills the process in a pod. The kubelet starts it again.
@@ -240,6 +251,8 @@ impl World {
             started_at: clock::now(),
         };
         let (terminated, leader) = (stop.clone(), replica.metrics.leader.clone());
+        let mut metrics = Registry::default();
+        replica.metrics.register(&mut metrics);
         let elects = !self.faults().skips_election;
         let task = tokio::task::spawn_local(async move {
             if let Err(error) = ichor_agent::lead(&replica, elects, &terminated).await {
@@ -250,6 +263,7 @@ impl World {
             node,
             boot_id,
             is_leader: Box::new(move || leader.get() == 1),
+            metrics,
             webhook,
             stop,
             task: AbortOnDropHandle::new(task),

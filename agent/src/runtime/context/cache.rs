@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_machine_config::ParsedPatch;
 use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -20,6 +20,8 @@ pub struct Cache {
     pub operations: OnceLock<Store<TalosOperation>>,
     /// `None` until the patches have been listed.
     pub patches: RwLock<Option<Arc<Vec<ParsedPatch>>>>,
+    /// The patches that the diagnosis reports. Unlike `patches`, these always have their status.
+    pub unusable_patches: RwLock<Vec<TalosConfigPatch>>,
 }
 
 impl Context {

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::diagnosis;
+use crate::runtime::context::Cache;
 use crate::runtime::time;
 use ichor_api::cluster::{EtcdDatabase, OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
@@ -243,29 +245,24 @@ fn encode<K, R: IntoIterator<Item = Reading>>(
 }
 
 /// The leader's cached objects. Empty on other replicas.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Objects(Mutex<Option<Watched>>);
 
-#[derive(Debug)]
+impl fmt::Debug for Objects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Objects").finish_non_exhaustive()
+    }
+}
+
 struct Watched {
-    machines: Store<TalosMachine>,
-    clusters: Store<TalosCluster>,
+    cache: Arc<Cache>,
     stopping: CancellationToken,
 }
 
 impl Objects {
     /// Exports metrics for these objects until `stopping` is canceled.
-    pub fn watch(
-        &self,
-        machines: Store<TalosMachine>,
-        clusters: Store<TalosCluster>,
-        stopping: CancellationToken,
-    ) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watched {
-            machines,
-            clusters,
-            stopping,
-        });
+    pub fn watch(&self, cache: Arc<Cache>, stopping: CancellationToken) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watched { cache, stopping });
     }
 }
 
@@ -276,7 +273,11 @@ impl Collector for Objects {
         let Some(watched) = &*watched else {
             return Ok(());
         };
-        let machines = watched.machines.state();
+        let machines = watched
+            .cache
+            .machines
+            .get()
+            .map_or_else(Vec::new, Store::state);
         encode(&mut encoder, STANDING, &machines, of_machine, standing)?;
         encode(
             &mut encoder,
@@ -285,7 +286,11 @@ impl Collector for Objects {
             of_machine,
             unconfigured,
         )?;
-        let clusters = watched.clusters.state();
+        let clusters = watched
+            .cache
+            .clusters
+            .get()
+            .map_or_else(Vec::new, Store::state);
         for (name, help, read) in OF_CLUSTERS.into_iter().chain(OF_BACKUPS).chain(OF_UPGRADES) {
             let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
@@ -294,7 +299,7 @@ impl Collector for Objects {
             let read = |cluster: &TalosCluster| databases(cluster, read);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
         }
-        Ok(())
+        diagnosis::encode(&mut encoder, &watched.cache)
     }
 }
 
@@ -365,6 +370,14 @@ mod tests {
         .unwrap()
     }
 
+    fn cache(machines: Store<TalosMachine>, clusters: Store<TalosCluster>) -> Arc<Cache> {
+        Arc::new(Cache {
+            machines: machines.into(),
+            clusters: clusters.into(),
+            ..Cache::default()
+        })
+    }
+
     /// The per-object lines of a scrape.
     fn told(registry: &Registry) -> Vec<String> {
         let mut text = String::new();
@@ -383,14 +396,29 @@ mod tests {
         let (machines, mut machine_writer) = reflector::store();
         let (clusters, mut cluster_writer) = reflector::store();
         let term = CancellationToken::new();
-        metrics.objects.watch(machines, clusters, term.clone());
+        metrics
+            .objects
+            .watch(cache(machines, clusters), term.clone());
         for machine in [machine("w-1", "False"), machine("w-2", "True")] {
             machine_writer.apply_watcher_event(&Event::Apply(machine));
         }
         cluster_writer.apply_watcher_event(&Event::Apply(cluster()));
         let of = r#"{namespace="default",cluster="demo""#;
+        let (mut findings, others): (Vec<_>, Vec<_>) = told(&registry)
+            .into_iter()
+            .partition(|line| line.starts_with("ichor_needs_action"));
+        findings.sort();
+        let expected = [
+            r#"kind="TalosCluster",name="demo",reason="Downgrade""#,
+            r#"kind="TalosCluster",name="demo",reason="EtcdUnhealthy""#,
+            r#"kind="TalosMachine",name="w-1",reason="DrainFailed""#,
+        ];
         assert_eq!(
-            told(&registry),
+            findings,
+            expected.map(|labels| format!("ichor_needs_action{of},{labels}}} 1"))
+        );
+        assert_eq!(
+            others,
             [
                 format!(
                     r#"ichor_removal_standing_still_since_timestamp_seconds{of},machine="w-1",reason="DrainFailed"}} 100"#
@@ -459,7 +487,7 @@ mod tests {
         writer.apply_watcher_event(&Event::Apply(cluster()));
         metrics
             .objects
-            .watch(machines, clusters, CancellationToken::new());
+            .watch(cache(machines, clusters), CancellationToken::new());
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         text

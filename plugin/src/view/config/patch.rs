@@ -1,11 +1,10 @@
 //! Renders the rollout of one TalosConfigPatch for `status` and `why`.
 
-use ichor_api::common::find_condition;
-use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
+use ichor_api::conditions::{ConfigurationReason, PatchReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_diagnosis::advice::Advice;
-use ichor_diagnosis::{Activity, Finding, Group, Subject};
+use ichor_diagnosis::advice::{Advice, correct_patch};
+use ichor_diagnosis::findings::patch::readiness;
 use ichor_machine_config::boot::reboot_command;
 use ichor_text::shell::Command;
 use serde::Serialize;
@@ -29,42 +28,12 @@ pub struct Report<'a> {
     advice: Option<Advice>,
 }
 
-/// Explains `patch` if it belongs to `group` and is unusable, which no machine reports.
-pub fn unusable<'a>(
-    patch: &TalosConfigPatch,
-    group: &Group<'a>,
-    format: &Format,
-) -> Option<(Finding<'a>, Advice)> {
-    let report = Report::new(patch, &[], &format.given.at(group.namespace));
-    if (report.namespace, report.cluster) != (group.namespace, group.name)
-        || report.reason != PatchReason::Unusable.as_str()
-    {
-        return None;
-    }
-    let on = Activity {
-        kind: report.kind,
-        name: report.name.to_owned(),
-        reason: report.reason.to_owned(),
-        moving: false,
-        since: None,
-        message: format!(
-            "TalosConfigPatch {} is not applied: {}",
-            report.name, report.message
-        ),
-    };
-    let subject = Subject::Cluster;
-    Some((Finding { on, subject }, report.advice?))
-}
-
 impl<'a> Report<'a> {
     /// `all` are the cluster's machines, and `here` holds the flags for suggested commands.
     pub fn new(patch: &'a TalosConfigPatch, all: &[TalosMachine], here: &str) -> Self {
-        // The status of an earlier generation says nothing about the current spec.
         let current = patch.status.as_ref().and_then(|status| {
-            let ready = find_condition(&status.conditions, READY)?;
-            let is_current = ready.observed_generation.is_none()
-                || ready.observed_generation >= patch.metadata.generation;
-            is_current.then_some((
+            let ready = readiness(patch)?;
+            Some((
                 ready.reason.as_str(),
                 ready.message.as_str(),
                 status.machines.as_slice(),
@@ -78,34 +47,28 @@ impl<'a> Report<'a> {
         let name = name_of(&patch.metadata);
         let parsed = PatchReason::parse(reason);
         let edit = Command::new("kubectl ichor update-patch").arg(name);
-        let advice = match (parsed, &patch.spec.patch_from) {
-            (Some(PatchReason::Applied), _) => None,
+        let advice = match parsed {
+            Some(PatchReason::Applied) => None,
             _ if current.is_none() => Some((
                 "If this persists, check the agent:",
                 Command::new("kubectl ichor doctor"),
             )),
-            (Some(PatchReason::RebootPending), _) => Some((
+            Some(PatchReason::RebootPending) => Some((
                 "To reboot the machines that require it:",
                 reboot_command(&Vec::from_iter(all), |machine| {
                     let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
                     pending.any(|m| m.name == name_of(&machine.metadata))
                 }),
             )),
-            (Some(PatchReason::Conflict), _) => Some((
+            Some(PatchReason::Conflict) => Some((
                 "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
                 Command::new("kubectl ichor config diff"),
             )),
-            (Some(PatchReason::NotActedOn), _) => Some((
+            Some(PatchReason::NotActedOn) => Some((
                 "To activate the patch, change it. Adding a comment is enough:",
                 edit,
             )),
-            (Some(PatchReason::Unusable | PatchReason::Refused), Some(source)) => Some((
-                "Correct the patch or its Secret. To check the Secret's labels and keys:",
-                Command::new("kubectl describe secret").arg(&source.secret_key_ref.name),
-            )),
-            (Some(PatchReason::Unusable | PatchReason::Refused), None) => {
-                Some(("Correct or delete the patch. To edit its settings:", edit))
-            }
+            Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
             _ => Some((
                 "To check whether other work blocks the rollout:",
                 Command::new("kubectl ichor why"),
