@@ -53,7 +53,7 @@ fn a_blocked_automatic_reboot_alerts() {
         world.create_patch(
             "env",
             "worker",
-            &json!({"machine": {"env": {"EXAMPLE": "a"}}}),
+            &json!({"machine": {"env": {"BOOT_ID": "a"}}}),
         );
         alerts(world, "DrainFailed").await;
         free(world, "worker-1");
