@@ -136,13 +136,22 @@ fn images(config: &str, original: &str) -> Vec<(String, String)> {
 }
 
 /// Whether `patch` deletes a whole form of a component whose image Ichor keeps, unlike Talos.
-fn deletes_component(patch: &Value) -> bool {
+/// kube-proxy keeps its image only if the other form remains in `config`.
+fn deletes_component(patch: &Value, config: &str) -> bool {
     let sections =
         "/machine/kubelet /cluster/apiServer /cluster/controllerManager /cluster/scheduler";
     let kinds = "KubeletConfig KubeAPIServerConfig KubeControllerManagerConfig KubeSchedulerConfig";
     let is_document = kinds.split(' ').any(|kind| patch["kind"] == kind);
     let mut places = sections.split(' ').chain(is_document.then_some(""));
-    places.any(|at| patch.pointer(&format!("{at}/$patch")).is_some())
+    let deletes = |at: &str| patch.pointer(&format!("{at}/$patch")).is_some();
+    let has_both_proxies = || {
+        let all = documents(config).unwrap();
+        all.iter().any(|(_, d)| d["kind"] == "KubeProxyConfig")
+            && all.iter().any(|(_, d)| d["cluster"]["proxy"].is_object())
+    };
+    let deletes_proxy =
+        deletes("/cluster/proxy") || (patch["kind"] == "KubeProxyConfig" && deletes(""));
+    places.any(deletes) || (deletes_proxy && has_both_proxies())
 }
 
 /// Two cases for Talos: a stack of patches around `focus`, and their deletion, which keeps each
@@ -174,7 +183,7 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
                 );
                 // Deleting an ancestor of a refused path is refused.
                 patch = Some(said(index, &text(&document)))
-                    .filter(|said| said.entries.is_ok() && !deletes_component(&document))
+                    .filter(|said| said.entries.is_ok() && !deletes_component(&document, &config))
                     .unwrap_or(patch);
             }
         }
@@ -214,8 +223,8 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
     let refused: Vec<_> = refused.iter().filter_map(outermost).collect();
     let mut focuses = (seed << 32..).zip(accepted.iter().cycle());
     let (mut compared, mut rejected) = (0, 0);
-    let mut causes = BTreeSet::new();
-    while compared < stacks {
+    let (mut causes, mut different) = (BTreeSet::new(), Vec::new());
+    while compared < stacks && different.len() < 20 {
         let batch = focuses.by_ref().take((stacks - compared).min(1000));
         let cases: Vec<_> = batch
             .flat_map(|(seed, focus)| stack(seed, focus, &refused, &configs))
@@ -237,7 +246,6 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
         let errors: Vec<String> =
             serde_json::from_slice(&talos.wait_with_output().await.unwrap().stdout).unwrap();
         assert_eq!(errors.len(), cases.len());
-        let mut different = Vec::new();
         for (errors, cases) in errors.chunks(2).zip(cases.chunks(2)) {
             if errors[0].starts_with("Talos cannot merge") && errors[1].is_empty() {
                 causes.insert(errors[0].clone());
@@ -252,16 +260,16 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
             }
         }
         assert!(
-            different.is_empty(),
-            "{} stacks differ:\n{}",
-            different.len(),
-            different.join("\n\n")
-        );
-        assert!(
             rejected < stacks / 20,
             "Talos cannot merge {rejected} stacks: {causes:#?}"
         );
     }
+    assert!(
+        different.is_empty(),
+        "{} stacks differ:\n{}",
+        different.len(),
+        different.join("\n\n")
+    );
     println!("{compared} stacks merge as in Talos; Talos cannot merge {rejected} others");
 }
 

@@ -79,6 +79,16 @@ fn every_component_moves_in_one_request_and_back_with_its_current_image() {
 }
 
 #[test]
+fn a_restored_proxy_document_takes_the_image_of_the_section_that_remained() {
+    let proxy = |text| document("KubeProxyConfig", text);
+    let original = generated("v1.13").text;
+    let mut machine = Machine::new(&(original.clone() + &proxy("image: kube-proxy:v1.35.0")));
+    machine.apply(&[inline("p", &proxy("$patch: delete"))]);
+    assert_equivalent(&machine.text, &original);
+    machine.assert_restores(&(original + &proxy("image: registry.k8s.io/kube-proxy:v1.36.3")));
+}
+
+#[test]
 fn a_patch_can_set_the_image_of_the_new_form() {
     let mut machine = generated("v1.14");
     let text = to_section().replace("extraMounts", "image: kubelet:v1.36.4, extraMounts");
