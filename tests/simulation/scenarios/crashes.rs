@@ -27,11 +27,20 @@ use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{Resumed, World};
 
-/// Each fail point of a procedure, with each pod that can resume it.
-fn crashes(procedures: &[Procedure]) -> impl Iterator<Item = (&'static str, Resumed)> + use<> {
-    points(procedures)
-        .into_iter()
-        .flat_map(|point| [(point, BySamePod), (point, ByAnotherPod)])
+fn is_long() -> bool {
+    std::env::var_os("ICHOR_LONG").is_some()
+}
+
+/// Each fail point of a procedure, with the pod that resumes it. The pods alternate from point to
+/// point and from `round` to `round`. A long run tries both at every point.
+fn crashes(procedures: &[Procedure], round: usize) -> Vec<(&'static str, Resumed)> {
+    let each = points(procedures).into_iter().zip(round..);
+    let pairs = each.flat_map(|(point, turn)| {
+        let pods = [BySamePod, ByAnotherPod].into_iter().cycle().skip(turn);
+        pods.take(1 + usize::from(is_long()))
+            .map(move |pod| (point, pod))
+    });
+    pairs.collect()
 }
 
 /// Runs `test` on the smallest cluster that can lose a machine of `role`, and passes that machine.
@@ -74,8 +83,8 @@ fn adoption_resumes_after_a_crash_following_the_finalizer() {
 
 #[test]
 fn machine_reboots_once_despite_a_crash_at_any_failpoint() {
-    for (point, resumed) in crashes(&[Procedure::Reboot]) {
-        for role in [Role::ControlPlane, Role::Worker] {
+    for (round, role) in [Role::ControlPlane, Role::Worker].into_iter().enumerate() {
+        for (point, resumed) in crashes(&[Procedure::Reboot], round) {
             on_machine(role, async |world, name| {
                 reboot(world, "reboot", name);
                 world.stop_at(point).await;
@@ -90,8 +99,8 @@ fn machine_reboots_once_despite_a_crash_at_any_failpoint() {
 
 #[test]
 fn patch_applies_and_reverts_despite_a_crash_at_any_failpoint() {
-    for (point, resumed) in crashes(&[Procedure::Configuration]) {
-        for role in [Role::ControlPlane, Role::Worker] {
+    for (round, role) in [Role::ControlPlane, Role::Worker].into_iter().enumerate() {
+        for (point, resumed) in crashes(&[Procedure::Configuration], round) {
             on_machine(role, async |world, name| {
                 let before = world.machine(name).config();
                 world.create_patch(
@@ -123,7 +132,7 @@ fn patch_applies_and_reverts_despite_a_crash_at_any_failpoint() {
 
 #[test]
 fn machine_joins_once_despite_a_crash_at_any_failpoint() {
-    for (point, resumed) in crashes(&[Procedure::Join]) {
+    for (point, resumed) in crashes(&[Procedure::Join], 0) {
         without_workers(async |world| {
             join(world, "cp-4").await;
             world.stop_at(point).await;
@@ -160,7 +169,7 @@ fn kubernetes_upgrade_repeats_no_call_despite_a_crash_at_any_failpoint() {
 #[test]
 fn canceled_removal_restores_the_machine_despite_a_crash_at_any_failpoint() {
     without_workers(async |world| {
-        for (point, resumed) in crashes(&[Procedure::CanceledRemoval]) {
+        for (point, resumed) in crashes(&[Procedure::CanceledRemoval], 0) {
             let before = world.object(MACHINE, "cp-3").unwrap();
             remove(world, "cp-3");
             blocked(world, "cp-3", "BelowDeclaredCount").await;
@@ -244,7 +253,9 @@ fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
         } else {
             index % 3
         }];
-        replaced_despite(point, resumed, false, None);
+        if is_long() {
+            replaced_despite(point, resumed, false, None);
+        }
         replaced_despite(point, resumed, false, Some(fault));
         // The wipe of a dead machine waits for power.
         if point.starts_with("join") || point.starts_with("leave") || point == "after-acquire" {

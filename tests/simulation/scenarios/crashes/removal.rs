@@ -1,17 +1,16 @@
 //! Crosses each fail point of a removal with each fault that can happen while the agent is down.
 
 use ichor_bed::sim::Role;
-use ichor_failpoint::{Procedure, points};
+use ichor_failpoint::Procedure;
 use ichor_talos::Stage;
 use serde_json::json;
 
-use super::on_machine;
+use super::{crashes, on_machine};
 use crate::api::resources::{LEASE, MACHINE};
 use crate::api::{RequestFault, items};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::steps::{adopt_spare, etcd_leader, fail_requests, holder, unlocked, voters};
-use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::{Resumed, World};
 
 /// A lock holder that is not an Ichor operation.
@@ -120,7 +119,7 @@ fn removed_despite(role: Role, point: &'static str, second: Second, resumed: Res
     });
 }
 
-fn matrix(role: Role, resumed: Resumed) {
+fn matrix(role: Role) {
     let procedures: &[_] = match role {
         Role::ControlPlane => &[Procedure::Removal, Procedure::EtcdLeave],
         Role::Worker => &[Procedure::Removal],
@@ -135,29 +134,19 @@ fn matrix(role: Role, resumed: Resumed) {
         Second::StolenLock,
         Second::PowerCycle,
     ];
-    for point in points(procedures) {
-        for second in faults {
+    for (round, second) in faults.into_iter().enumerate() {
+        for (point, resumed) in crashes(procedures, round) {
             removed_despite(role, point, second, resumed);
         }
     }
 }
 
 #[test]
-fn control_plane_fault_matrix_resumed_by_the_same_pod() {
-    matrix(Role::ControlPlane, BySamePod);
+fn control_plane_fault_matrix() {
+    matrix(Role::ControlPlane);
 }
 
 #[test]
-fn control_plane_fault_matrix_resumed_by_another_pod() {
-    matrix(Role::ControlPlane, ByAnotherPod);
-}
-
-#[test]
-fn worker_fault_matrix_resumed_by_the_same_pod() {
-    matrix(Role::Worker, BySamePod);
-}
-
-#[test]
-fn worker_fault_matrix_resumed_by_another_pod() {
-    matrix(Role::Worker, ByAnotherPod);
+fn worker_fault_matrix() {
+    matrix(Role::Worker);
 }
