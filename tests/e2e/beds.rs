@@ -8,12 +8,12 @@ use ichor_bed::gitops::Manager;
 use ichor_bed::shared::SharedBed;
 
 /// For tests that replace control planes. The API server has its own etcd.
-pub static SEPARATE_ETCD: SharedBed = SharedBed::slow(patient);
+pub static SEPARATE_ETCD: SharedBed = SharedBed::slow(|| patient(2));
 
 /// The API server uses the machines' etcd, whose members are always `cp-1` to `cp-3`.
 pub static SHARED_ETCD: SharedBed = SharedBed::slow(|| BedOptions {
     etcd: EtcdMode::Shared,
-    ..patient()
+    ..patient(2)
 });
 
 /// Argo CD manages the workers `m1` and `m2`.
@@ -43,20 +43,21 @@ fn managed_by(gitops: Manager) -> BedOptions {
         users: USERS
             .map(|(name, group)| User::new(name, &[group]))
             .to_vec(),
-        ..patient()
+        ..patient(6)
     }
 }
 
 /// No step times out on a busy host, and polling leaves the CPU to the tests.
-fn patient() -> BedOptions {
+fn patient(observe_seconds: u32) -> BedOptions {
     let mut options = ichor_test_env::options();
     options.kubelet.heartbeat = Duration::from_secs(3);
     options.node_monitor_grace = Duration::from_secs(9);
     options
         .agent_args
-        .retain(|arg| !arg.starts_with("--wipe-poll"));
-    let waits = [
-        "--observe-worker=4s",
+        .retain(|arg| !arg.starts_with("--wipe-poll=") && !arg.starts_with("--observe="));
+    let waits: [&str; _] = [
+        &format!("--observe={observe_seconds}s"),
+        &format!("--observe-worker={}s", 2 * observe_seconds),
         "--wipe-poll=300ms",
         "--return-wait=5m",
         "--hold-after=20m",

@@ -141,7 +141,7 @@ fn assert_peak_memory(pid: i32) {
 
 #[test]
 fn the_agent_survives_oversized_patches_within_its_memory_limit() {
-    with_env(&beds::SHARED_ETCD, async |env| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let (inputs, agents) = (oversized(), env.bed.agents().unwrap());
         env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
             .await;
@@ -193,7 +193,7 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
 
 #[test]
 fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
-    with_env(&beds::SHARED_ETCD, async |env| {
+    with_env(&beds::SEPARATE_ETCD, async |env| {
         let file = env.bed.state().join("import.yaml");
         let import = async |text: &str| {
             std::fs::write(&file, text).unwrap();

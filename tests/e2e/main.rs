@@ -28,3 +28,6 @@ mod rollout;
 mod rollout_gates;
 mod teardown;
 mod workloads;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -14,3 +14,6 @@ mod round_trip;
 mod stranger;
 mod traps;
 mod who;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
