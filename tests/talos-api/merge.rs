@@ -261,7 +261,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
         }
         assert!(
             rejected < stacks / 20,
-            "Talos cannot merge {rejected} stacks: {causes:#?}"
+            "Talos cannot merge {rejected} stacks: {causes:#?}\nOthers differ: {different:#?}"
         );
     }
     assert!(

@@ -169,7 +169,9 @@ fn kubernetes_upgrade_repeats_no_call_despite_a_crash_at_any_failpoint() {
 #[test]
 fn canceled_removal_restores_the_machine_despite_a_crash_at_any_failpoint() {
     without_workers(async |world| {
-        for (point, resumed) in crashes(&[Procedure::CanceledRemoval], 0) {
+        for (point, resumed) in
+            (0..2).flat_map(|round| crashes(&[Procedure::CanceledRemoval], round))
+        {
             let before = world.object(MACHINE, "cp-3").unwrap();
             remove(world, "cp-3");
             blocked(world, "cp-3", "BelowDeclaredCount").await;

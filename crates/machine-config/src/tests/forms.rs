@@ -89,6 +89,16 @@ fn a_restored_proxy_document_takes_the_image_of_the_section_that_remained() {
 }
 
 #[test]
+fn a_restored_proxy_section_takes_the_image_of_the_document_that_remained() {
+    let both = generated("v1.13").text + &document("KubeProxyConfig", "image: kube-proxy:v1.35.0");
+    let mut machine = Machine::new(&both);
+    machine.apply(&[inline("p", "cluster: {proxy: {$patch: delete}}")]);
+    assert!(!machine.text.contains("kube-proxy:v1.36.3"));
+    machine
+        .assert_restores(&both.replace("registry.k8s.io/kube-proxy:v1.36.3", "kube-proxy:v1.35.0"));
+}
+
+#[test]
 fn a_patch_can_set_the_image_of_the_new_form() {
     let mut machine = generated("v1.14");
     let text = to_section().replace("extraMounts", "image: kubelet:v1.36.4, extraMounts");

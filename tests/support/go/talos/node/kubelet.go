@@ -30,7 +30,6 @@ func kubelet() {
 }
 
 func serveStaticPods(node string, certificate tls.Certificate) {
-	type object = map[string]any
 	var pods []object
 	for _, component := range []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
 		pods = append(pods, object{
