@@ -19,7 +19,11 @@ spec:
               To find the cause, run: kubectl ichor doctor
         - alert: IchorNeedsAction
           # One alert for each cluster, so that a changing reason does not restart the 15 minutes.
-          expr: max by (namespace, cluster) (ichor_needs_action) > 0
+          # During an election, the previous leader's findings count.
+          expr: >-
+            max by (namespace, cluster) (ichor_needs_action) > 0
+            or (max by (namespace, cluster) (max_over_time(ichor_needs_action[5m])) > 0
+              unless on (namespace, cluster) ichor_cluster_healthy)
           for: 15m
           labels:
             severity: warning

@@ -31,15 +31,19 @@ tests:
       - eval_time: 100m
         alertname: IchorNoLeader
 
-  - name: a lasting finding alerts across a new reason and leader, and a brief finding does not
+  - name: a lasting finding alerts across a new reason and an election, and a brief finding does not
     interval: 1m
     input_series:
       - series: ichor_needs_action{namespace="default",cluster="demo",kind="TalosOperation",name="cp-1",reason="DrainFailed",pod="a"}
-        values: 1x14 stale
+        values: 1x8 stale
       - series: ichor_needs_action{namespace="default",cluster="demo",kind="TalosOperation",name="cp-1",reason="Held",pod="b"}
-        values: _x15 1x10 stale
+        values: _x12 1x16 stale
       - series: ichor_needs_action{namespace="default",cluster="brief",kind="TalosMachine",name="w-1",reason="NodeNotReady",pod="a"}
         values: _x9 1x13 stale
+      - series: ichor_cluster_healthy{namespace="default",cluster="demo"}
+        values: 1x8 stale _x2 1x30
+      - series: ichor_cluster_healthy{namespace="default",cluster="brief"}
+        values: 1x40
     alert_rule_test:
       - eval_time: 10m
         alertname: IchorNeedsAction
