@@ -4,6 +4,7 @@ mod components;
 pub(crate) mod table;
 
 use std::fmt;
+use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
@@ -101,10 +102,21 @@ impl table::Rule {
             let root = config.content(LEGACY, "");
             let value = root.and_then(|root| config::at(root, &entry.steps()));
             value.is_some_and(|value| {
-                self.present.split(' ').any(|known| known == *field) || !is_zero(entry.ty(), value)
+                self.present.split(' ').any(|known| known == *field) || has_effect(&entry, value)
             })
         })
     }
+}
+
+fn has_effect(field: &Entry, value: &Value) -> bool {
+    if field.map != "machine.network.nameservers" {
+        return !is_zero(field.ty(), value);
+    }
+    // Talos ignores a name server that is not an IP address, with or without a zone.
+    let servers = value.as_array().into_iter().flatten();
+    servers
+        .filter_map(|server| server.as_str()?.split('%').next())
+        .any(|address| address.parse::<IpAddr>().is_ok())
 }
 
 /// What the patches of a machine tell about conflicts, without its configuration.

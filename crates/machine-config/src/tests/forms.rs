@@ -256,3 +256,12 @@ fn interfaces_that_the_previous_release_merged_stay_merged_until_a_patch_changes
     assert_eq!(machine.apply(&patches), [Tried]);
     assert_equivalent(&machine.text, &interfaces(&["mtu: 9000", "dhcp: true"]));
 }
+
+#[test]
+fn only_a_name_server_with_an_address_conflicts_with_the_resolver_document() {
+    let counts = ["dns.example", "dns.example, 192.0.2.1", "'fe80::1%eth0'"].map(|servers| {
+        let main = format!("version: v1alpha1\nmachine: {{network: {{nameservers: [{servers}]}}}}");
+        conflicts(&(main + &document("ResolverConfig", ""))).len()
+    });
+    assert_eq!(counts, [0, 1, 1]);
+}
