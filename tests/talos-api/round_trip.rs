@@ -229,7 +229,7 @@ fn round_trip(machines: &[Machine], generated: &Path) -> Result<(Vec<Value>, Vec
     Ok((pairs, valid))
 }
 
-async fn round_trips(seeds: std::ops::Range<u64>) {
+async fn round_trips(seeds: impl Iterator<Item = u64>) {
     let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
     let (mut failures, mut applied, mut count) = (Vec::new(), 0, 0);
     for seed in seeds {
@@ -276,5 +276,7 @@ async fn round_trips(seeds: std::ops::Range<u64>) {
 #[tokio::test]
 async fn imported_clusters_are_adopted_and_render_to_their_originals() {
     let is_long = std::env::var_os("ICHOR_LONG").is_some();
-    round_trips(if is_long { 12..312 } else { 0..12 }).await;
+    let seeds = if is_long { 0..312 } else { 0..10 };
+    // An empty audit policy, and a base from the one machine that has no installation settings.
+    round_trips(seeds.chain([24, 294])).await;
 }

@@ -12,10 +12,9 @@ const FIELDS: &str = include_str!("defaults/v1.13.yaml");
 const DOCUMENTS: &str = include_str!("defaults/v1.14.yaml");
 
 /// Fields that mean the same when they are absent, and the images, which upgrades manage.
-const NEVER_DELETED: [&str; 7] = [
+const NEVER_DELETED: [&str; 6] = [
     "debug",
     "persist",
-    "wipe",
     "rbac",
     "apidCheckExtKeyUsage",
     "disablePodSecurityPolicy",
@@ -181,13 +180,16 @@ fn complete(ty: &Type, path: &str, own: &mut Node, default: &Node, kept: &mut Ve
     }
     for (key, default) in default.members() {
         let is_empty = !matches!(default, Node::Scalar { .. }) && default.is_blank();
-        if is_empty || NEVER_DELETED.contains(&key.as_str()) {
+        // An absent `wipe` is false in `machine.install`, but true in its document.
+        let is_implied = key == "wipe" && !path.starts_with("UnattendedInstallConfig");
+        if is_empty || is_implied || NEVER_DELETED.contains(&key.as_str()) {
             continue;
         }
         let value = own.slot(key);
         // Talos writes some unset fields as empty, and an empty value in a patch replaces nothing.
         let is_absent = !value.is_set()
             || *value == Node::List(Vec::new())
+            || (value.is_blank() && ty.child(key).is("replace"))
             || (value.text() == Some("") && !default.is_blank());
         if is_absent && !SHARED_MAPS.contains(&key.as_str()) {
             *value = deletion();

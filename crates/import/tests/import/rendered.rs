@@ -412,3 +412,19 @@ fn a_base_needs_the_real_keys() {
     let config = generated(13, "w-1").replacen("token: ", "token: op://vault/", 1);
     with_bases(&config).assert_fails(&["machine.token", "secret manager"]);
 }
+
+#[test]
+fn an_absent_wipe_is_imported_only_where_it_means_true() {
+    for (minor, is_imported) in [(13, false), (14, true)] {
+        let original = generated(minor, "w-1");
+        let lines = original.split_inclusive('\n');
+        let config: String = lines.filter(|line| !line.contains("wipe: false")).collect();
+        assert_ne!(config, original);
+        let patches = json!(import(&[("w-1", config)]).patches()).to_string();
+        assert_eq!(
+            patches.contains(r#""wipe":{"$patch":"delete"}"#),
+            is_imported,
+            "{patches}"
+        );
+    }
+}
