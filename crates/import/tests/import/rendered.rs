@@ -416,7 +416,7 @@ fn a_base_needs_the_real_keys() {
 #[test]
 fn an_absent_wipe_is_imported_only_where_it_means_true() {
     for (minor, is_imported) in [(13, false), (14, true)] {
-        let original = generated(minor, "w-1");
+        let original = configured(minor, "w-1", &["machine: {sysctls: {a: b}}"]);
         let lines = original.split_inclusive('\n');
         let config: String = lines.filter(|line| !line.contains("wipe: false")).collect();
         assert_ne!(config, original);
