@@ -77,6 +77,10 @@ pub struct Faults {
     pub is_api_down: bool,
     /// The Talos version on which the pods of DaemonSets are not Ready.
     pub network_fails_on: Option<String>,
+    /// A part of the active configuration with which the pods of DaemonSets are not Ready.
+    pub network_fails_with: Option<&'static str>,
+    /// The Talos version on which Nodes report `DiskPressure`.
+    pub pressure_on: Option<&'static str>,
     /// The kubelets create no mirror pods, so only Talos reports on the static pods.
     pub lacks_mirror_pods: bool,
     /// Every agent that starts acts as the leader.

@@ -1,7 +1,7 @@
 //! The parts of Kubernetes that act on objects: kubelets, the node lifecycle, the scheduler, and
 //! the controllers of Deployments, DaemonSets and PodDisruptionBudgets.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use ichor_bed::sim::{Node, NodeState, Role};
@@ -82,10 +82,11 @@ impl World {
     /// One pass of all kubelets and controllers.
     fn run_pass(&self, kubelets: &mut Kubelets) {
         for machine in self.sim.nodes() {
-            self.run_kubelet(
-                machine,
-                kubelets.by_node.entry(machine.name.clone()).or_default(),
-            );
+            // A machine that was renamed leaves its first Node behind.
+            for name in BTreeSet::from([machine.name.clone(), machine.host_name()]) {
+                let kubelet = kubelets.by_node.entry(name.clone()).or_default();
+                self.run_kubelet(machine, &name, kubelet);
+            }
         }
         let nodes = self.api.list(NODE);
         for set in self.api.list(DAEMON_SET) {
@@ -116,8 +117,8 @@ impl World {
             && !self.faults().hung_boots.contains(&state.boot_id)
     }
 
-    fn run_kubelet(&self, machine: &Node, kubelet: &mut Kubelet) {
-        let (name, state) = (&machine.name, machine.now());
+    fn run_kubelet(&self, machine: &Node, name: &str, kubelet: &mut Kubelet) {
+        let state = machine.now();
         let has_shut_down =
             std::mem::replace(&mut kubelet.graceful_shutdowns, state.graceful_shutdowns)
                 != state.graceful_shutdowns;
@@ -127,7 +128,7 @@ impl World {
                 self.api.patch(POD, pod, &json!({"status": status}));
             }
         }
-        kubelet.is_running = self.has_kubelet(&state);
+        kubelet.is_running = self.has_kubelet(&state) && state.name == name;
         let mut node = self.api.get(NODE, "", name);
         if !kubelet.is_running {
             let is_overdue = clock::elapsed() >= kubelet.reported_at + NODE_GRACE;
@@ -166,9 +167,12 @@ impl World {
         }
         let Some(node) = node else { return };
         kubelet.had_node_at = clock::elapsed();
-        if has_restarted || !node.is_ready() {
+        let pressure_on = self.faults().pressure_on;
+        let is_full = pressure_on.is_some_and(|version| machine.system().version == version);
+        if has_restarted || !node.is_ready() || is_full != has_pressure(&node) {
+            let pressure = condition("DiskPressure", if is_full { "True" } else { "False" });
             let status = json!({
-                "conditions": [condition("Ready", "True")],
+                "conditions": [condition("Ready", "True"), pressure],
                 "addresses": [{"type": "InternalIP", "address": state.address}],
                 "nodeInfo": {
                     "machineID": "", "systemUUID": machine.hardware_uuid, "bootID": state.boot_id,
@@ -322,11 +326,13 @@ impl World {
             } else {
                 let broken_on = pod["metadata"]["annotations"]["broken-on"].as_str();
                 let network = self.faults().network_fails_on.clone();
-                let network = network
-                    .filter(|_| pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet");
+                let is_daemon = pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet";
+                let network = network.filter(|_| is_daemon);
+                let setting = self.faults().network_fails_with.filter(|_| is_daemon);
                 broken_on
                     .or(network.as_deref())
                     .is_none_or(|version| machine.system().version != version)
+                    && setting.is_none_or(|part| !machine.active_config().contains(part))
             };
             let starts = self.agents.starts(pod.uid());
             let id = format!("containerd://{}-{starts}", machine.now().boot_id);
@@ -380,6 +386,7 @@ impl World {
         let fits = |node: &&Stored| {
             let pinned = text(&pod["spec"]["nodeSelector"]["kubernetes.io/hostname"]);
             node.is_ready()
+                && !has_pressure(node)
                 && node["spec"]["unschedulable"] != true
                 && items(&node["spec"]["taints"])
                     .iter()
@@ -407,6 +414,10 @@ impl World {
 
 fn condition(kind: &str, status: &str) -> Value {
     json!({"type": kind, "status": status, "lastTransitionTime": clock::stamp()})
+}
+
+fn has_pressure(node: &Stored) -> bool {
+    node.condition("DiskPressure")["status"] == "True"
 }
 
 fn tolerates(pod: &Stored, taint: &Value) -> bool {

@@ -102,7 +102,7 @@ impl World {
     /// Whether everything on the machine works.
     pub fn is_healthy(&self, machine: &Node) -> bool {
         let state = machine.now();
-        let node = self.object(NODE, &machine.name);
+        let node = self.object(NODE, &state.name);
         state.stage == ichor_talos::Stage::Running
             && self.has_kubelet(&state)
             && node.is_some_and(|node| {

@@ -430,6 +430,11 @@ impl Node {
         self.state.borrow().name.clone()
     }
 
+    /// Changes the host name as a DHCP server can. Call it while the machine reboots.
+    pub fn rename(&self, name: &str) {
+        lock(&self.inner).host_name = Some(name.to_owned());
+    }
+
     /// Keeps the machine from finishing a boot while `hold` is set.
     pub fn hold_boot(&self, hold: bool) {
         self.boot_held.send_replace(hold);
