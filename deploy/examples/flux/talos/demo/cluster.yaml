@@ -39,7 +39,10 @@ spec:
       # Restart the next machine only while Flux is healthy...
       - apiVersion: kustomize.toolkit.fluxcd.io/v1
         kind: Kustomization
-        expression: status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
+        # With wait: true, the Kustomization of these files is not Ready while a patch waits for this check.
+        expression: >-
+          metadata.name == 'ichor-clusters' ||
+          status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
       # ...and no backup job is running.
       - apiVersion: batch/v1
         kind: Job
