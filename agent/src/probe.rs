@@ -10,6 +10,7 @@ pub mod machines;
 pub mod node;
 pub mod owner;
 pub mod peers;
+pub mod recovery;
 
 use std::pin::pin;
 use std::time::Duration;

@@ -7,19 +7,25 @@ pub mod configuration;
 pub mod gates;
 mod ledger;
 mod member;
+mod obstacle;
 pub mod operation;
 mod order;
+mod paused_drain;
 pub mod progress;
+pub mod recovery;
 pub mod requests;
 mod restarts;
+mod rules_version;
 mod runner;
 pub mod schedule;
 pub mod stages;
 pub mod state;
+mod supersede;
 pub mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod waiver;
 
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

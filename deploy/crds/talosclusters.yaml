@@ -251,7 +251,8 @@ spec:
                   timeout:
                     description: >-
                       The number of seconds after which an unfinished drain stops and is reported as
-                      blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
+                      blocked. Pods are never deleted by force. 0 means no timeout. If unset, only an
+                      automatic drain stops, after it has been blocked for 30 minutes.
                     format: int64
                     maximum: 604800.0
                     minimum: 0.0
@@ -1618,6 +1619,13 @@ spec:
                     items:
                       type: string
                     type: array
+                  rulesVersion:
+                    description: >-
+                      The version of the rules by which upgrades were last planned. An upgrade that
+                      only newer rules allow is held.
+                    format: int32
+                    nullable: true
+                    type: integer
                   talosVersion:
                     description: The lowest Talos version that a machine runs.
                     nullable: true

@@ -134,7 +134,8 @@ spec:
                   timeout:
                     description: >-
                       The number of seconds after which an unfinished drain stops and is reported as
-                      blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
+                      blocked. Pods are never deleted by force. 0 means no timeout. If unset, only an
+                      automatic drain stops, after it has been blocked for 30 minutes.
                     format: int64
                     maximum: 604800.0
                     minimum: 0.0
@@ -410,6 +411,25 @@ spec:
                   - value
                   type: object
                 type: array
+              configurationObstacle:
+                description: The check that blocks the machine's next configuration change.
+                nullable: true
+                properties:
+                  message:
+                    description: A description of the cause.
+                    type: string
+                  reason:
+                    description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
+                    type: string
+                  since:
+                    description: When this reason started blocking the work.
+                    format: date-time
+                    type: string
+                required:
+                - message
+                - reason
+                - since
+                type: object
               drain:
                 description: The progress of the Node's drain.
                 nullable: true
@@ -908,6 +928,121 @@ spec:
                 description: The Talos version that the machine ran before the current one.
                 nullable: true
                 type: string
+              recovery:
+                description: >-
+                  The state of the machine before its last reboot, Talos upgrade or disruptive
+                  configuration change. Removed after five minutes without a loss.
+                nullable: true
+                properties:
+                  bootID:
+                    description: The boot that the change ends, if the change includes a reboot.
+                    nullable: true
+                    type: string
+                  changedAt:
+                    description: When the last change began.
+                    format: date-time
+                    type: string
+                  daemonSets:
+                    description: The DaemonSets that had a Ready pod on the Node.
+                    items:
+                      description: A DaemonSet that had a Ready pod on a machine before its reboot.
+                      properties:
+                        containers:
+                          description: >-
+                            A digest of the pod's containers. A pod with the same digest has not restarted
+                            since the reboot.
+                          type: string
+                        name:
+                          description: The name of the DaemonSet.
+                          type: string
+                        namespace:
+                          description: The namespace of the DaemonSet.
+                          type: string
+                        revision:
+                          description: The pod's `controller-revision-hash` label.
+                          type: string
+                      required:
+                      - containers
+                      - name
+                      - namespace
+                      - revision
+                      type: object
+                    type: array
+                  entries:
+                    description: The configuration entries that the change sets or removes.
+                    items:
+                      type: string
+                    type: array
+                  healthChecks:
+                    description: Digests of the health checks that passed.
+                    items:
+                      type: string
+                    type: array
+                  healthySince:
+                    description: Since when the machine has had no losses.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  losses:
+                    description: The differences from that state.
+                    items:
+                      description: Something that worked before a change, and does not work now.
+                      properties:
+                        absentSince:
+                          description: Since when the DaemonSet has had no pod on the Node.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        kind:
+                          description: The type of the loss.
+                          enum:
+                          - NodeName
+                          - NodeCondition
+                          - DaemonSet
+                          - HealthCheck
+                          type: string
+                        message:
+                          description: A description of the loss.
+                          type: string
+                        name:
+                          description: >-
+                            The new name of the Node, the type of the condition, the DaemonSet as
+                            `NAMESPACE/NAME`, or the digest of the health check.
+                          type: string
+                        since:
+                          description: When the agent first saw the loss.
+                          format: date-time
+                          type: string
+                      required:
+                      - kind
+                      - message
+                      - name
+                      - since
+                      type: object
+                    type: array
+                  nodeConditions:
+                    description: The pressure and network conditions that the Node already had.
+                    items:
+                      type: string
+                    type: array
+                  nodeName:
+                    description: The name of the Node before the change.
+                    type: string
+                  skipped:
+                    description: >-
+                      Whether a user with the RBAC verb `override` skipped the machine, so that its
+                      losses block no other machine.
+                    type: boolean
+                  talosTarget:
+                    description: >-
+                      Set if the change installs Talos. Identifies the cluster's Talos target at that
+                      time.
+                    nullable: true
+                    type: string
+                required:
+                - changedAt
+                - nodeName
+                type: object
               rejoinCheck:
                 description: >-
                   Whether the machine could join the cluster, after a wipe if it is running. Set

@@ -629,6 +629,10 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              changes:
+                description: Digests of the configuration changes for which the agent requested this reboot.
+                nullable: true
+                type: string
               conditions:
                 description: >-
                   The condition `Progressing`, and `Complete` or `Failed` after the operation has
@@ -844,6 +848,12 @@ spec:
                     name:
                       description: The name of the TalosMachine.
                       type: string
+                    pausedDrain:
+                      description: >-
+                        Set when an automatic drain has paused because it stayed blocked. A digest of
+                        the drain's options.
+                      nullable: true
+                      type: string
                     phase:
                       description: The phase of the operation on this machine.
                       enum:
@@ -864,12 +874,19 @@ spec:
                       nullable: true
                       type: string
                     retried:
-                      description: Whether an earlier reboot of this machine in this operation failed.
+                      description: >-
+                        Whether an earlier reboot of this machine in this operation failed, or the
+                        machine had not recovered from an earlier change.
                       type: boolean
                     skipped:
                       description: >-
                         Whether the rollout continued without this machine. Its phase is then
                         `Complete`.
+                      type: boolean
+                    skippedUnrecovered:
+                      description: >-
+                        Whether a user skipped this machine before it had recovered, which requires the
+                        RBAC verb `override`.
                       type: boolean
                     startedAt:
                       description: When work on this machine started.
@@ -924,6 +941,27 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              obstacle:
+                description: >-
+                  The check that blocks the next machine. It stays recorded while the maintenance
+                  window is closed.
+                nullable: true
+                properties:
+                  message:
+                    description: A description of the cause.
+                    type: string
+                  reason:
+                    description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
+                    type: string
+                  since:
+                    description: When this reason started blocking the work.
+                    format: date-time
+                    type: string
+                required:
+                - message
+                - reason
+                - since
+                type: object
               operation:
                 description: "The type of operation: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot` or `EtcdRestore`."
                 nullable: true
@@ -942,11 +980,21 @@ spec:
                 description: The number of finished machines and the total, such as `2/5`.
                 nullable: true
                 type: string
+              rulesVersion:
+                description: >-
+                  The version of the rules by which this rollout ends its waits. An upgrade of
+                  Ichor keeps the version, and a resume raises it.
+                format: int32
+                nullable: true
+                type: integer
               startedAt:
                 description: When the operation started.
                 format: date-time
                 nullable: true
                 type: string
+              superseded:
+                description: Whether this automatic reboot has given way to a corrected configuration.
+                type: boolean
             type: object
         required:
         - spec

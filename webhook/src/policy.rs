@@ -35,6 +35,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
     let needs_override = match kind {
         Kind::Machine => {
             names::OVERRIDE_ANNOTATIONS.into_iter().any(annotates)
+                || annotates(names::ACCEPT_LOSS)
                 || sets("/spec/drain/skipSelector")
         }
         Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),

@@ -183,6 +183,7 @@ async fn observe(
     if rejected {
         return Ok(None);
     }
+    let written = Box::pin(rollout::recovery::follow(ctx, written)).await?;
     let often = !pending && (machine.is_control_plane() || !ready);
     let again = if often {
         ctx.settings.observe

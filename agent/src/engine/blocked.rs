@@ -1,6 +1,9 @@
 //! Why work cannot continue now.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
+
+use crate::runtime::time::stamp;
 
 /// A reason, and a message without a countdown, so that waiting causes no status writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +18,17 @@ impl Blocked {
             reason: reason.into(),
             message: message.into(),
         }
+    }
+
+    /// The record of this wait, if the wait needs a person when it lasts.
+    pub fn obstacle(&self, earlier: Option<&Obstacle>) -> Option<Box<Obstacle>> {
+        self.reason.remedy()?;
+        Some(Box::new(Obstacle::after(
+            earlier,
+            self.reason,
+            &self.message,
+            stamp(),
+        )))
     }
 
     /// `cluster` is in `Observe` mode.

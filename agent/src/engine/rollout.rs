@@ -23,6 +23,21 @@ pub struct Subject<'a> {
     pub cluster: Option<&'a TalosCluster>,
 }
 
+impl Subject<'_> {
+    /// Whether the agent, and not `spec.drain.timeout` or a user's consent, bounds a blocked drain.
+    pub fn has_drain_limit(self) -> bool {
+        let options = self
+            .cluster
+            .zip(self.machine)
+            .map(|(c, m)| c.drain_options(m));
+        self.operation.is_automatic()
+            && self
+                .operation
+                .has_rules(ichor_api::rules_version::CORRECTIONS)
+            && options.is_some_and(|options| options.timeout.is_none())
+    }
+}
+
 #[async_trait::async_trait]
 pub trait Rollout: Send + Sync {
     /// The operation's image pull on `machine`, which the preflight may have started.

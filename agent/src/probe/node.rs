@@ -3,7 +3,7 @@
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
 use ichor_api::{Condition, TalosCluster, names};
 use ichor_k8s::reader::ReadError;
-use k8s_openapi::api::core::v1::{Node, NodeSpec};
+use k8s_openapi::api::core::v1::Node;
 
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
@@ -46,12 +46,12 @@ pub(crate) async fn node(
     let Some(node) = node? else {
         return Ok(None);
     };
-    let ready = is_ready(&node);
+    let (ready, schedulable) = (is_ready(&node), schedulable(&node));
     let annotations = node.metadata.annotations.unwrap_or_default();
     let status = node.status.unwrap_or_default();
     Ok(Some(NodeSeen {
         cordoned_by: annotations.get(names::CORDONED_BY).cloned(),
-        schedulable: schedulable(&node.spec.unwrap_or_default()),
+        schedulable,
         uid: node.metadata.uid.unwrap_or_default(),
         ready,
         kubelet_version: status
@@ -61,13 +61,31 @@ pub(crate) async fn node(
     }))
 }
 
-fn schedulable(spec: &NodeSpec) -> SchedulableReason {
+/// The conditions that keep new pods off a Ready Node.
+pub fn pressure(node: &Node) -> impl Iterator<Item = &str> {
+    const TYPES: [&str; 4] = [
+        "DiskPressure",
+        "MemoryPressure",
+        "PIDPressure",
+        "NetworkUnavailable",
+    ];
+    let conditions = node.status.iter().flat_map(|s| &s.conditions).flatten();
+    let present = conditions
+        .filter(|c| c.status == "True")
+        .map(|c| c.type_.as_str());
+    present.filter(|type_| TYPES.contains(type_))
+}
+
+pub fn schedulable(node: &Node) -> SchedulableReason {
+    let mut taints = node.spec.iter().flat_map(|spec| &spec.taints).flatten();
     // Kubernetes' own taints mirror the cordon and the Node's conditions, and lag behind them.
-    let is_tainted = spec.taints.iter().flatten().any(|taint| {
+    let is_tainted = taints.any(|taint| {
         taint.effect != "PreferNoSchedule" && !taint.key.starts_with("node.kubernetes.io/")
     });
-    if spec.unschedulable == Some(true) {
+    if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
         SchedulableReason::Cordoned
+    } else if pressure(node).next().is_some() {
+        SchedulableReason::UnderPressure
     } else if is_tainted {
         SchedulableReason::Tainted
     } else {
@@ -95,6 +113,9 @@ pub(crate) fn set_conditions(
         let message = match reason {
             SchedulableReason::AcceptsPods => "the Node accepts pods",
             SchedulableReason::Cordoned => "the Node is cordoned",
+            SchedulableReason::UnderPressure => {
+                "the Node has a pressure condition, or its network is unavailable"
+            }
             SchedulableReason::Tainted => "the Node has a NoSchedule or NoExecute taint",
         };
         (

@@ -107,6 +107,8 @@ pub fn clear_record(status: &mut TalosMachineStatus) {
     status.pending_boot_changes.clear();
     status.held_changes.clear();
     status.boot_failure = None;
+    status.recovery = None;
+    status.configuration_obstacle = None;
     status.overwritten_configuration = None;
     status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
 }

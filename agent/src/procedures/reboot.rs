@@ -2,6 +2,7 @@
 //! A Talos upgrade is a reboot with the additional steps of `install`.
 
 mod assess;
+mod baseline;
 mod daemon_sets;
 pub mod decide;
 mod downtime;

@@ -10,6 +10,7 @@ use super::progress::{entries, is_active, skip_advice};
 use super::schedule::{Health, Schedule, Start, Wait};
 use super::stages::Stages;
 use super::survey::{Reads, Survey, may_repair};
+use super::waiver::{Waiver, is_undo};
 use crate::engine::Blocked;
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -94,6 +95,59 @@ impl<'a> Admission<'a> {
         Ok(start)
     }
 
+    /// Checks the scheduler and the gates, regardless of the maintenance windows.
+    pub async fn pass_gates(
+        &mut self,
+        ctx: &Context,
+        operation: &TalosOperation,
+        at: usize,
+    ) -> Result<Start, Blocked> {
+        let may_start = |this: &Self| {
+            this.schedule(operation)
+                .may_start(at)
+                .map_err(|wait| refusal(operation, &wait))
+        };
+        may_start(self)?;
+        let waiver = Waiver::of_operation(&self.survey, self.cluster, operation, at);
+        self.survey
+            .pass_gates(ctx, &self.managed, self.cluster, Some(operation), waiver)
+            .await?;
+        self.keep_last_node(ctx, operation, &entries(operation)[at].name)
+            .await?;
+        // Only now is it known which machines restart alone.
+        may_start(self)
+    }
+
+    /// Keeps automatic work from draining the last control plane that accepts pods. The procedure
+    /// itself protects the last worker and a sole control plane.
+    async fn keep_last_node(
+        &mut self,
+        ctx: &Context,
+        operation: &TalosOperation,
+        name: &str,
+    ) -> Result<(), Blocked> {
+        let is_protected = operation.is_automatic()
+            && operation.kubernetes_target().is_none()
+            && !self.cluster.rollout().allow_downtime
+            && self.cluster.spec.control_plane.count > 1
+            && self
+                .survey
+                .machine(name)
+                .is_some_and(|m| m.is_control_plane() && !is_undo(operation, m));
+        if is_protected && self.reads == Reads::Cached && self.survey.is_last_node(name) {
+            self.survey
+                .read_nodes(ctx, self.cluster, Reads::Direct)
+                .await?;
+        }
+        if is_protected && self.survey.is_last_node(name) {
+            let message = format!(
+                "waiting to drain {name}, because no other Node accepts pods. To list the Nodes: kubectl get nodes"
+            );
+            return Err(Blocked::new(Reason::LastWorker, message));
+        }
+        Ok(())
+    }
+
     /// Checks everything except the queue for the lock and the backup.
     async fn check_gates(
         &mut self,
@@ -105,18 +159,16 @@ impl<'a> Admission<'a> {
         if start == Ok(Start::Repair) {
             return Ok(Start::Repair);
         }
-        if super::requests::obeys_schedule(operation) {
+        let name = &entries(operation)[at].name;
+        let is_undo = self
+            .survey
+            .machine(name)
+            .is_some_and(|m| is_undo(operation, m));
+        if super::requests::obeys_schedule(operation) && !is_undo {
             gates::schedule(self.cluster, time::now())
                 .map_err(|closed| missed_windows(operation, closed))?;
         }
-        start.map_err(|wait| refusal(operation, &wait))?;
-        self.survey
-            .pass_gates(ctx, &self.managed, self.cluster, Some(operation))
-            .await?;
-        // Only now is it known which machines restart alone.
-        self.schedule(operation)
-            .may_start(at)
-            .map_err(|wait| refusal(operation, &wait))
+        self.pass_gates(ctx, operation, at).await
     }
 }
 
@@ -128,10 +180,11 @@ pub fn check_schedule(
     survey: &Survey,
 ) -> Result<(), Blocked> {
     let may_proceed = |entry: &OperationMachine| {
-        let is_ready = survey
-            .machine(&entry.name)
-            .is_some_and(|machine| is_true(machine, NODE_READY));
-        is_active(entry) || (!entry.phase.is_over() && !is_ready && may_repair(operation))
+        let machine = survey.machine(&entry.name);
+        let is_ready = machine.is_some_and(|machine| is_true(machine, NODE_READY));
+        let is_repair =
+            (!is_ready && may_repair(operation)) || machine.is_some_and(|m| is_undo(operation, m));
+        is_active(entry) || (!entry.phase.is_over() && is_repair)
     };
     if !super::requests::obeys_schedule(operation) || entries(operation).iter().any(may_proceed) {
         return Ok(());

@@ -12,14 +12,15 @@ use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::disruption::undoes_at_boot;
 use ichor_machine_config::on_record;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
-use super::cancel;
 use super::progress::entries;
 use super::requests::applies_configuration;
+use super::{cancel, supersede};
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
 use crate::error::PassError;
@@ -110,7 +111,7 @@ fn await_staging(
     }
     let mut reboots = Reboots::of([operation], false);
     reboots.upgrade_due = operation.upgrade_request().is_some()
-        || subject.cluster.is_some_and(TalosCluster::upgrade_is_due);
+        || (subject.cluster.is_some_and(TalosCluster::upgrade_is_due) && !awaits_undo(machine));
     let has_downtime = allows_downtime(subject) && machine.is_control_plane();
     reboots
         .overridden
@@ -286,17 +287,20 @@ pub(crate) async fn request_revert(
 }
 
 /// Under `reboots: Automatic`, requests a rolling reboot of the machines that need one. A failed
-/// automatic reboot blocks further ones until it is deleted.
+/// automatic reboot blocks further ones until it is deleted or superseded.
 pub async fn reboot_pending(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
 ) -> Result<(), PassError> {
+    Box::pin(supersede::mark(ctx, cluster, machines)).await?;
+    // Upgrades and other reboots wait for the losses that an undo ends.
+    let has_undo = machines.iter().any(awaits_undo);
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
     let is_allowed = !cancel::is_held(ctx, cluster, machines).await?
         && policy == Some(Policy::Automatic)
         && !cluster.is_observed()
-        && !cluster.upgrade_is_due()
+        && (has_undo || !cluster.upgrade_is_due())
         && cluster.restore_hold().is_none()
         && !machines
             .iter()
@@ -311,7 +315,7 @@ pub async fn reboot_pending(
         m.waits_for_boot()
             && !is_unreachable(m)
             && !m.is_being_deleted()
-            && !lacks(m, &patches, &all)
+            && (awaits_undo(m) || (!has_undo && !lacks(m, &patches, &all)))
             && reported_reason(m) != Some(Reason::Sending)
     });
     let is_staged = |m: &TalosMachine| {
@@ -359,7 +363,9 @@ pub async fn reboot_pending(
         (o.spec.reboot.is_some() || overlaps)
             && (!o.phase().is_over()
                 || is_recent
-                || (is_for_configuration(o) && o.phase() == OperationPhase::Failed))
+                || (is_for_configuration(o)
+                    && o.phase() == OperationPhase::Failed
+                    && !supersede::is_marked(o)))
     };
     if operations(ctx, &namespace, &name).await?.iter().any(blocks) {
         return Ok(());
@@ -391,6 +397,11 @@ pub async fn reboot_pending(
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
     api.create(&PostParams::default(), &operation).await?;
     Ok(())
+}
+
+/// Whether a reboot of the machine would undo the change that has damaged it.
+pub fn awaits_undo(machine: &TalosMachine) -> bool {
+    undoes_at_boot(machine) && !is_unreachable(machine) && !machine.is_being_deleted()
 }
 
 /// A reboot of such a machine could only be skipped, and would then be requested again.

@@ -132,6 +132,7 @@ pub async fn run(
         Due::Unpatched => {
             write(&ctx.client, machine, |status| {
                 status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
+                status.configuration_obstacle = None;
             })
             .await?;
         }

@@ -13,7 +13,7 @@ use super::schedule::{Health, Start, State, Wait};
 use super::state::OperationState;
 use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
-use super::{boot_changes, gates, ledger, requests};
+use super::{boot_changes, gates, ledger, paused_drain, requests, waiver};
 use crate::engine::Blocked;
 use crate::engine::pull::Pull;
 use crate::engine::rollout::Staging;
@@ -177,6 +177,9 @@ impl Rollout for OperationState {
         if at == Checkpoint::BlockedDrain
             && requests::obeys_schedule(subject.operation)
             && !is_ungated
+            && !subject
+                .machine
+                .is_some_and(|m| waiver::is_undo(subject.operation, m))
             && let Err(closed) = gates::schedule(subject.cluster?, time::now())
         {
             return Some(format!(
@@ -276,6 +279,13 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
         && new.phase == OperationPhase::Pending
     {
         *entry.missed_windows.get_or_insert(0) += 1;
+    }
+    if let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name) {
+        let gives_up = new.phase == OperationPhase::Paused
+            && new.reason == Reason::DrainFailed
+            && subject.has_drain_limit();
+        let drained = subject.cluster.zip(subject.machine).filter(|_| gives_up);
+        entry.paused_drain = drained.map(|(c, m)| paused_drain::digest(c, m));
     }
     progress::record(status, subject.operation, new);
     if !requests::obeys_schedule(subject.operation)

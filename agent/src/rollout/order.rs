@@ -9,6 +9,7 @@ use ichor_machine_config::{
     Change, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries,
 };
 
+use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::procedures::configure::{Order, reported_reason, reports_held_change};
 use crate::runtime::context::Context;
@@ -136,9 +137,11 @@ impl Order for CanaryFirst {
         cluster: &TalosCluster,
         machine: &TalosMachine,
         all: &[&TalosMachine],
-    ) -> Option<String> {
-        let checked = super::restarts::check(ctx, cluster, machine, all).await;
-        checked.err().map(|refusal| refusal.message)
+        is_undo: bool,
+    ) -> Option<Blocked> {
+        super::restarts::check(ctx, cluster, machine, all, is_undo)
+            .await
+            .err()
     }
 
     fn stages_first(&self, ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::{PROGRESSING, RolloutReason};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
+use ichor_api::rules_version::AUTOMATIC_RESUME;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
@@ -43,9 +44,14 @@ pub fn is_active(entry: &OperationMachine) -> bool {
     entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
 }
 
+/// Whether the rollout continues without a user when the cause of its pause is gone.
+pub fn resumes_itself(operation: &TalosOperation) -> bool {
+    operation.is_automatic() && operation.has_rules(AUTOMATIC_RESUME)
+}
+
 /// Whether the machine has paused an automatic Kubernetes upgrade because it was not ready.
 pub fn awaits_recovery(operation: &TalosOperation, entry: &OperationMachine) -> bool {
-    operation.is_automatic()
+    resumes_itself(operation)
         && !operation.is_being_deleted()
         && entry.phase == Paused
         && entry.reason == Reason::ComponentNotReady.as_str()
@@ -108,10 +114,12 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let has_failed = phase == Paused || (phase == Failed && machine.boot_id.is_some());
     machine.phase = phase;
     machine.skipped = reason == Reason::Skipped;
+    machine.skipped_unrecovered =
+        machine.skipped && operation.skips(name) && (machine.boot_id.is_some() || machine.retried);
     reason.as_str().clone_into(&mut machine.reason);
     let mut sentences = vec![new.message.to_owned()];
     // Automatic work needs no consent to continue once the cause of its pause is gone.
-    let pauses_rollout = has_failed || (has_recovered && !operation.is_automatic());
+    let pauses_rollout = has_failed || (has_recovered && !resumes_itself(operation));
     let pauses = phase == Paused || (is_rollout && pauses_rollout && !operation.is_being_deleted());
     if pauses {
         sentences.push(format!("To resume: {}", resume(operation, None)));
@@ -139,6 +147,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         message.clone()
     };
     if phase == Running {
+        status.obstacle = None;
         machine.started_at.get_or_insert(now.clone());
         status.started_at.get_or_insert(now.clone());
     }
@@ -161,7 +170,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         note_blocked(&mut machine.blocked_since, phase, reason.as_str());
     }
     let has_failures = machines.iter().any(|m| matches!(m.phase, Paused | Failed));
-    if was_paused && phase == Complete && operation.is_automatic() && !has_failures {
+    if was_paused && phase == Complete && resumes_itself(operation) && !has_failures {
         status.hold = None;
     }
     let done = machines.iter().filter(|m| m.phase == Complete).count();
@@ -338,6 +347,7 @@ pub fn finish(
     for machine in &mut status.machines {
         machine.workloads.clear();
     }
+    status.obstacle = None;
     status.finished_at = Some(Time(time::now()));
     describe(
         status,

@@ -8,7 +8,7 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot;
 
-use super::progress;
+use super::{progress, supersede};
 use crate::engine::rollout::{Pause, Progress, Subject};
 use crate::procedures::reboot::has_work;
 use crate::runtime::time::deadline;
@@ -16,6 +16,7 @@ use crate::runtime::waiters::Priority;
 use crate::status::is_true;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
+use ichor_api::rules_version::{CORRECTIONS, CURRENT};
 use ichor_api::upgrade::Component;
 
 /// The token of the failure that paused the operation.
@@ -66,6 +67,13 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
         Some(machine) if is_superseded && !is_committed(operation, entry, machine) => {
             "the upgrade is held or its target has changed"
         }
+        Some(_)
+            if let Some(cause) = subject
+                .cluster
+                .and_then(|c| supersede::skip(operation, c, entry)) =>
+        {
+            cause
+        }
         Some(machine)
             if applies_configuration(operation) && is_unsent && !machine.waits_for_boot() =>
         {
@@ -86,7 +94,7 @@ fn is_upgraded_otherwise(
     machine: &TalosMachine,
 ) -> bool {
     let operation = subject.operation;
-    operation.is_automatic()
+    progress::resumes_itself(operation)
         && has_failed_installation(entry)
         && is_true(machine, READY)
         && subject
@@ -159,7 +167,11 @@ fn is_committed(
     let is_rolled_back = machine.installation().is_some_and(|record| {
         record.rollback && Some(&record.operation_uid) != operation.metadata.uid.as_ref()
     });
-    (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back)
+    // The machine's own record keeps its losses for the next operation.
+    let is_damaged = operation.has_rules(CORRECTIONS)
+        && entry.reason == Reason::DaemonSetNotReady.as_str()
+        && machine.is_damaged_by_installation();
+    (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back && !is_damaged)
         || pending
             .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
 }
@@ -193,32 +205,38 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         progress::record(status, operation, new);
     }
     if is_resumed(operation) && !operation.is_being_deleted() {
-        status.hold = None;
-        for machine in &mut status.machines {
-            match (machine.phase, &machine.boot_id) {
-                (Paused, Some(_)) if !has_fallen_back(machine) => {
-                    machine.phase = Running;
-                    machine.recovered_at = machine
-                        .recovered_at
-                        .take()
-                        .map(|_| deadline(Duration::ZERO));
-                    Reason::ComingBack.as_str().clone_into(&mut machine.reason);
-                    "resumed; waiting for the machine".clone_into(&mut machine.message);
-                }
-                // An earlier release has already continued past its failures.
-                (Failed, _) if machine.reason.is_empty() => {}
-                (Paused, _) | (Failed, Some(_)) => {
-                    *machine = OperationMachine {
-                        retried: machine.retried || machine.boot_id.is_some(),
-                        workloads: std::mem::take(&mut machine.workloads),
-                        ..progress::pending(machine.name.clone())
-                    };
-                }
-                (Pending | Running, _) => machine.blocked_since = None,
-                _ => {}
-            }
-        }
-        progress::summarize(status, operation, None);
+        status.rules_version = Some(CURRENT);
+        resume(status, operation);
     }
     skipped
+}
+
+/// Ends the pause, and retries the machines that caused it.
+pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
+    status.hold = None;
+    for machine in &mut status.machines {
+        match (machine.phase, &machine.boot_id) {
+            (Paused, Some(_)) if !has_fallen_back(machine) => {
+                machine.phase = Running;
+                machine.recovered_at = machine
+                    .recovered_at
+                    .take()
+                    .map(|_| deadline(Duration::ZERO));
+                Reason::ComingBack.as_str().clone_into(&mut machine.reason);
+                "resumed; waiting for the machine".clone_into(&mut machine.message);
+            }
+            // An earlier release has already continued past its failures.
+            (Failed, _) if machine.reason.is_empty() => {}
+            (Paused, _) | (Failed, Some(_)) => {
+                *machine = OperationMachine {
+                    retried: machine.retried || machine.boot_id.is_some(),
+                    workloads: std::mem::take(&mut machine.workloads),
+                    ..progress::pending(machine.name.clone())
+                };
+            }
+            (Pending | Running, _) => machine.blocked_since = None,
+            _ => {}
+        }
+    }
+    progress::summarize(status, operation, None);
 }

@@ -1,12 +1,14 @@
 //! Applies the scheduler and the gates to configuration changes that restart something.
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
+use ichor_api::reason::Reason;
 use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
 use super::gates;
 use super::schedule::{Health, Machine, Schedule, State, Wait};
 use super::survey::{Survey, is_delaying};
+use super::waiver::Waiver;
 use crate::engine::Blocked;
 use crate::procedures::configure::reported_reason;
 use crate::runtime::context::Context;
@@ -20,8 +22,33 @@ pub async fn check(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     all: &[&TalosMachine],
+    is_undo: bool,
 ) -> Result<(), Blocked> {
-    gates::schedule(cluster, time::now())?;
+    let gated = pass_gates(ctx, cluster, machine, all, is_undo);
+    let Some(closed) = gates::schedule(cluster, time::now())
+        .err()
+        .filter(|_| !is_undo)
+    else {
+        return gated.await;
+    };
+    // A closed window must not hide the check that kept the change from starting while it was open.
+    if closed.reason == Reason::WindowClosed
+        && machine.configuration_obstacle().is_some()
+        && let Err(blocked) = gated.await
+        && blocked.reason.remedy().is_some()
+    {
+        return Err(blocked);
+    }
+    Err(closed)
+}
+
+async fn pass_gates(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+    is_undo: bool,
+) -> Result<(), Blocked> {
     let mut survey = Survey::watched(
         ctx,
         &cluster.namespace().unwrap_or_default(),
@@ -32,7 +59,10 @@ pub async fn check(
     let managed = survey
         .read_nodes(ctx, cluster, super::survey::Reads::Direct)
         .await?;
-    survey.pass_gates(ctx, &managed, cluster, None).await?;
+    let waiver = Waiver::of_change(&survey, cluster, &machine.name_any(), is_undo);
+    survey
+        .pass_gates(ctx, &managed, cluster, None, waiver)
+        .await?;
     may_start(&survey, cluster, machine, all)
 }
 
@@ -66,7 +96,10 @@ fn may_start(
         rival: None,
     };
     schedule.may_start(0).map(drop).map_err(|wait| Blocked {
-        reason: ConfigurationReason::Waiting.into(),
+        reason: match wait {
+            Wait::Unavailable(_) | Wait::ZeroLimit => Reason::MaxUnavailable,
+            _ => Reason::Waiting,
+        },
         message: match wait {
             Wait::Unavailable(_) => format!("{wait}. Repair or remove them, or raise the limit"),
             _ => wait.to_string(),

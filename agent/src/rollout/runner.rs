@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
@@ -19,7 +20,7 @@ use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
 use super::state::OperationState;
 use super::survey::{Reads, Survey, delay_left};
-use super::{cancel, ledger, requests};
+use super::{cancel, ledger, obstacle, paused_drain, requests};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
@@ -60,6 +61,7 @@ struct Proposal {
     machines: Vec<String>,
     /// Why the next machine cannot start.
     refusal: Option<Blocked>,
+    obstacle: Option<Box<Obstacle>>,
     /// The machines whose evicted workloads are no longer awaited.
     recovered: Vec<String>,
 }
@@ -156,7 +158,9 @@ impl<'c> Runner<'c> {
                 settings.wipe_poll / 4
             }
             Reason::WorkloadsNotReady => settings.wipe_poll,
-            Reason::HealthCheckFailed | Reason::StorageRecovering if self.is_early(operation) => {
+            Reason::HealthCheckFailed | Reason::StorageRecovering | Reason::NotRecovered
+                if self.is_early(operation) =>
+            {
                 self.poll().min(settings.wipe_poll * 2)
             }
             Reason::MaxUnavailable if self.running.is_empty() => {
@@ -210,6 +214,12 @@ impl<'c> Runner<'c> {
         }
         let operation = store_requests(ctx, &operation).await?;
         let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
+        if let Some(cluster) = &cluster
+            && Box::pin(paused_drain::is_due(ctx, &operation, cluster, &survey)).await
+        {
+            write(&ctx.client, &operation, |s| requests::resume(s, &operation)).await?;
+            return Ok(Outcome::Again);
+        }
         let schedule = survey.schedule(&operation, cluster.as_ref());
         self.update_lock(&operation, &schedule).await;
 
@@ -248,7 +258,13 @@ impl<'c> Runner<'c> {
 
         let mut pause = ctx.settings.retry;
         if !is_over {
-            let proposal = propose(ctx, &self.state, &operation, cluster.as_ref(), &survey).await;
+            let mut proposal =
+                propose(ctx, &self.state, &operation, cluster.as_ref(), &survey).await;
+            if let Some(cluster) = &cluster {
+                let refusal = proposal.refusal.as_ref();
+                proposal.obstacle =
+                    Box::pin(obstacle::find(ctx, &operation, cluster, refusal)).await;
+            }
             wanted.extend_from_slice(&proposal.machines);
             self.report(&operation, &proposal, &wanted).await?;
             for machine in &proposal.machines {
@@ -335,9 +351,9 @@ impl<'c> Runner<'c> {
                         machine.message.clear();
                     }
                 }
-                if let Some(refusal) = refusal
-                    && status.machines.iter().all(|m| m.phase != Running)
-                {
+                let is_idle = status.machines.iter().all(|m| m.phase != Running);
+                status.obstacle = proposal.obstacle.clone().filter(|_| is_idle && is_current);
+                if let Some(refusal) = refusal.filter(|_| is_idle) {
                     progress::note_refusal(
                         status,
                         operation,

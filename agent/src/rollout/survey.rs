@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::conditions::{BlockedReason, RolloutReason, SchedulableReason};
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
@@ -12,10 +12,11 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
 use super::schedule::{Health, Hold, Machine, Schedule, State};
-use super::{gates, progress, requests};
+use super::waiver::Waiver;
+use super::{gates, progress, recovery, requests};
 use crate::engine::Blocked;
 use crate::engine::rollout::Pause;
-use crate::probe::node::is_ready;
+use crate::probe::node::{is_ready, schedulable};
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::observations::{ListedNode, Nodes};
@@ -132,6 +133,7 @@ impl Survey {
         let facts = nodes.iter().map(|node| {
             let listed = ListedNode {
                 is_ready: is_ready(node),
+                accepts_pods: schedulable(node) == SchedulableReason::AcceptsPods,
                 zone: gates::zone(node.labels()).map(str::to_owned),
             };
             (node.name_any(), listed)
@@ -173,19 +175,37 @@ impl Survey {
         managed: &Client,
         cluster: &TalosCluster,
         operation: Option<&TalosOperation>,
+        waiver: Waiver,
     ) -> Result<(), Blocked> {
-        let (healthy, storage, agents) = tokio::join!(
-            Box::pin(gates::health_checks(managed, cluster)),
+        let (recovered, healthy, storage, agents) = tokio::join!(
+            Box::pin(recovery::gate(
+                ctx,
+                managed,
+                cluster,
+                operation,
+                &waiver.machines
+            )),
+            Box::pin(gates::health_checks(managed, cluster, &waiver.checks)),
             Box::pin(gates::Storage::read(managed, cluster, operation)),
             Box::pin(gates::agent_nodes(ctx, cluster)),
         );
+        recovered?;
         healthy?;
         storage.recovered()?;
         self.alone = agents.map_err(|e| unreadable(&e))?;
+        self.alone.extend(waiver.alone);
         let nodes = self.nodes.iter().flat_map(HashMap::keys);
         self.alone
             .extend(nodes.filter(|node| storage.holds_data(node)).cloned());
         Ok(())
+    }
+
+    /// Whether the machine has the only Ready Node that accepts pods.
+    pub fn is_last_node(&self, name: &str) -> bool {
+        let nodes = self.nodes.iter().flatten();
+        let open = nodes.filter(|(_, node)| node.is_ready && node.accepts_pods);
+        self.node_of(name)
+            .is_some_and(|own| open.map(|(name, _)| name).eq([&own]))
     }
 
     pub fn machine(&self, name: &str) -> Option<&TalosMachine> {

@@ -8,7 +8,9 @@ use ichor_rules::membership::{is_member, may_be_member};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use super::boot_changes::is_for_configuration;
 use super::progress::describe;
+use super::waiver::is_undo;
 use crate::engine::Outcome;
 use crate::error::PassError;
 use crate::procedures::reboot::has_work;
@@ -31,10 +33,10 @@ pub fn is_named(operation: &TalosOperation) -> bool {
 }
 
 /// Workers reboot first. An upgrade starts with the control planes, and etcd's leader is the last of
-/// them, so that leadership moves only once.
-fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool) {
+/// them, so that leadership moves only once. A machine that the last release damaged leads its role.
+fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool, bool) {
     let Some(cluster) = upgraded else {
-        return (machine.is_control_plane(), false);
+        return (machine.is_control_plane(), false, false);
     };
     let leader = cluster
         .status
@@ -42,6 +44,7 @@ fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool)
         .and_then(|status| status.etcd.as_ref()?.leader.as_ref());
     (
         !machine.is_control_plane(),
+        !machine.is_damaged_by_installation(),
         leader.is_some() && leader == machine.identity().etcd_member_name.as_ref(),
     )
 }
@@ -71,7 +74,10 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
     selected.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
     selected.sort_by_cached_key(|m| rank(m, upgraded.as_ref()));
     let named = target.and_then(|target| target.machines.clone());
-    let names = named.unwrap_or_else(|| selected.iter().map(|m| m.name_any()).collect());
+    let mut names = named.unwrap_or_else(|| selected.iter().map(|m| m.name_any()).collect());
+    let find = |name: &String| all.iter().find(|m| m.metadata.name.as_ref() == Some(name));
+    // Any other machine would wait for the losses that the undo ends.
+    names.sort_by_cached_key(|name| !find(name).is_some_and(|m| is_undo(operation, m)));
     let written = write(&ctx.client, operation, |status| {
         let (phase, message) = if names.is_empty() {
             status.finished_at = Some(Time(time::now()));
@@ -99,14 +105,15 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         let generation = operation.metadata.generation;
         describe(status, generation, phase, phase.as_str(), message);
         status.operation = operation.spec.operation().map(str::to_owned);
+        status.changes = is_for_configuration(operation).then(|| super::cancel::cause(&all));
         status.progress = Some(format!("0/{}", names.len()));
         status.machines = names.into_iter().map(super::progress::pending).collect();
         // Only a machine that is removed later is skipped. An unknown name is probably a mistake.
         for entry in &mut status.machines {
-            if !all
-                .iter()
-                .any(|m| m.metadata.name.as_ref() == Some(&entry.name))
-            {
+            if let Some(machine) = find(&entry.name) {
+                // Admission has not checked a skip that is already requested.
+                entry.retried = machine.damage().is_some() && !operation.skips(&entry.name);
+            } else {
                 entry.phase = OperationPhase::Failed;
                 entry.message =
                     format!("TalosMachine {} does not exist in this cluster", entry.name);

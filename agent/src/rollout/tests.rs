@@ -23,7 +23,7 @@ fn rollout() -> TalosOperation {
     serde_json::from_value(json!({
         "metadata": {"name": "rolling"},
         "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "worker"}}},
-        "status": {"phase": "Running", "machines": [
+        "status": {"phase": "Running", "rulesVersion": 2, "machines": [
             {"name": "a", "phase": "Running", "bootID": "1"},
             {"name": "b", "phase": "Running", "bootID": "1"},
             {"name": "c", "phase": "Pending"},

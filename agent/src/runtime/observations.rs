@@ -49,6 +49,7 @@ pub type Nodes = HashMap<String, ListedNode>;
 #[derive(Clone)]
 pub struct ListedNode {
     pub is_ready: bool,
+    pub accepts_pods: bool,
     pub zone: Option<String>,
 }
 

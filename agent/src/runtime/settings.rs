@@ -152,6 +152,10 @@ settings! {
     daemon_set_grace: "300s",
     /// Time for which the DaemonSet pods of a rebooted machine must stay Ready. A crashing pod without probes is briefly Ready.
     daemon_set_steady: "10s",
+    /// Time for which a changed machine must have no loss before its change counts as proven.
+    recovery_watch: "300s",
+    /// Time after which a blocked automatic drain pauses, unless spec.drain.timeout is set.
+    automatic_drain_wait: "1800s",
     /// Timeout for pulling one image on a machine.
     pull_deadline: "1200s",
     /// Timeout for the Talos installer.

@@ -13,6 +13,11 @@ pub fn deadline(after: Duration) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
+/// The current time, as the API server stores it.
+pub(crate) fn stamp() -> Time {
+    deadline(Duration::ZERO)
+}
+
 /// The time that has passed since `time`, on the wall clock.
 pub fn elapsed(time: &Time) -> Duration {
     Duration::try_from(now().duration_since(time.0)).unwrap_or_default()

@@ -158,7 +158,7 @@ pub struct DrainOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86400))]
     pub grace_period_seconds: Option<i64>,
-    /// The number of seconds after which an unfinished drain stops and is reported as blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
+    /// The number of seconds after which an unfinished drain stops and is reported as blocked. Pods are never deleted by force. 0 means no timeout. If unset, only an automatic drain stops, after it has been blocked for 30 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 604_800))]
     pub timeout: Option<i64>,

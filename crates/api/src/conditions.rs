@@ -107,6 +107,8 @@ reasons! {
         BackupUnavailable,
         /// A DaemonSet's pod was Ready before a machine's reboot, and is not Ready an hour after it.
         DaemonSetNotReady,
+        /// A machine cannot run the same workloads as before its last change.
+        NotRecovered,
     }
 }
 
@@ -232,6 +234,8 @@ reasons! {
         Cordoned,
         /// The Node has a `NoSchedule` or `NoExecute` taint.
         Tainted,
+        /// The Node has a pressure condition, or its network is unavailable.
+        UnderPressure,
     }
 }
 

@@ -14,10 +14,13 @@ pub mod installation;
 pub mod kubernetes;
 pub mod machine;
 pub mod names;
+pub mod obstacle;
 pub mod operation;
 pub mod reason;
+pub mod recovery;
 pub mod restore;
 pub mod rollout;
+pub mod rules_version;
 pub mod target;
 pub mod upgrade;
 

@@ -507,6 +507,12 @@ pub struct TalosMachineStatus {
     /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_failure: Option<BootFailure>,
+    /// The state of the machine before its last reboot, Talos upgrade or disruptive configuration change. Removed after five minutes without a loss.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Box<crate::recovery::Recovery>>,
+    /// The check that blocks the machine's next configuration change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configuration_obstacle: Option<Box<crate::obstacle::Obstacle>>,
     /// An encrypted copy of a configuration that another client wrote while the agent was applying a change. The agent restores that configuration and clears this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwritten_configuration: Option<String>,

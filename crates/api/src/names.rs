@@ -68,6 +68,9 @@ pub const ALLOW_LAST_WORKER: &str = "ichor.maesh.dev/allow-last-worker";
 pub const ADOPT_CLUSTER: &str = "ichor.maesh.dev/adopt-cluster";
 /// TalosMachine annotation: overwrite changes made outside Ichor (the token from `conflict`).
 pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configuration";
+/// TalosMachine annotation: accept the losses in `status.recovery` (the token that `why` prints;
+/// setting it needs `override`).
+pub const ACCEPT_LOSS: &str = "ichor.maesh.dev/accept-loss";
 /// TalosCluster annotation: drop an entry of `notWiped` or `abandoned` (the hardware UUID, or for
 /// `abandoned` also the UID of the deleted TalosMachine).
 pub const FORGET: &str = "ichor.maesh.dev/forget";
@@ -82,7 +85,7 @@ pub const CONSENT_ANNOTATIONS: [&str; 7] = [
     ACCEPT_REJOIN,
     JOIN_AGAIN,
 ];
-/// The TalosMachine annotations that require the verb `override` to set.
+/// The TalosMachine annotations that require the verb `override` to set, apart from [`ACCEPT_LOSS`].
 pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
     ALLOW_LAST_WORKER,
     ADOPT_CLUSTER,

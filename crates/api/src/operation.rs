@@ -318,6 +318,9 @@ pub struct OperationMachine {
     /// Whether the rollout continued without this machine. Its phase is then `Complete`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
+    /// Whether a user skipped this machine before it had recovered, which requires the RBAC verb `override`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped_unrecovered: bool,
     /// When a safety rule started blocking this machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_since: Option<Time>,
@@ -330,7 +333,7 @@ pub struct OperationMachine {
     /// When the machine was healthy again and the wait for its DaemonSets began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_at: Option<Time>,
-    /// Whether an earlier reboot of this machine in this operation failed.
+    /// Whether an earlier reboot of this machine in this operation failed, or the machine had not recovered from an earlier change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,
     /// A pod that blocks the machine's drain.
@@ -339,6 +342,9 @@ pub struct OperationMachine {
     /// How many maintenance windows closed while the machine's drain was blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_windows: Option<i32>,
+    /// Set when an automatic drain has paused because it stayed blocked. A digest of the drain's options.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_drain: Option<String>,
 }
 
 /// What the webhook recorded when it admitted the operation. An operation that requires the RBAC verb `override` does not start without this record.
@@ -413,6 +419,18 @@ pub struct TalosOperationStatus {
     /// The progress of a Kubernetes upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<crate::kubernetes::KubernetesProgress>,
+    /// The check that blocks the next machine. It stays recorded while the maintenance window is closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Box<crate::obstacle::Obstacle>>,
+    /// The version of the rules by which this rollout ends its waits. An upgrade of Ichor keeps the version, and a resume raises it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_version: Option<i32>,
+    /// Digests of the configuration changes for which the agent requested this reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<String>,
+    /// Whether this automatic reboot has given way to a corrected configuration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
 }
 
 impl TalosOperationSpec {

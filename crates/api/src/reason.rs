@@ -116,7 +116,7 @@ table! {
     Fine =>
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
-        Complete Skipped;
+        Complete Skipped UnderPressure;
     Fine =>
         Pending Running Lock Check Drain LeaveEtcd Reset Confirm Finish Sending Starting CatchingUp
         Staging Sent ComingBack AwaitingDaemonSets APIDowntime Upgrading Installing PullingInstaller
@@ -130,6 +130,8 @@ table! {
         OtherMayLeave WorkloadsNotReady;
     Waits(10, RepairMachine) =>
         ConfigurationInProgress;
+    Waits(10, FixGate) =>
+        NotRecovered;
     Waits(20, RepairCluster) =>
         LearnerPresent Rejoining;
     Waits(20, StopSender) =>

@@ -7,6 +7,7 @@ mod eviction;
 mod machine;
 mod membership;
 mod operation;
+mod recovery;
 mod restore;
 mod rollout;
 mod upgrade;
@@ -206,6 +207,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         // A reboot would be refused.
         Subject::Unbooted(machine) if is_unreachable(machine) => advisor.unready(machine),
         Subject::Unbooted(machine) => advisor.boot_image(name_of(&machine.metadata)),
+        Subject::Damaged(machine) => advisor.damaged(machine),
         Subject::Patch(patch) => {
             let (text, command) = correct_patch(patch);
             advisor.run(text, command)

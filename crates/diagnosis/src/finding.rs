@@ -49,6 +49,8 @@ pub enum Subject<'a> {
     ControlPlane(&'a TalosMachine),
     /// A machine that an unfinished upgrade installed, and that has not booted since.
     Unbooted(&'a TalosMachine),
+    /// A machine that has not recovered from its last change.
+    Damaged(&'a TalosMachine),
     /// A patch that cannot be read.
     Patch(&'a TalosConfigPatch),
     /// Rollouts that a user has paused or canceled.

@@ -120,7 +120,10 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             trouble.on
         } else {
             found.extend(control_plane(machine));
-            found.extend(configuration(machine));
+            found.extend(machine::damage(machine, group));
+            found.extend(
+                machine::blocked_configuration(machine, group).or_else(|| configuration(machine)),
+            );
             continue;
         };
         let subject = Subject::Machine(machine);

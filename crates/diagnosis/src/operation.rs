@@ -81,6 +81,12 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
             status.finished_at.as_ref(),
             format!("{action}: {}", status.message),
         ),
+        _ if let Some(obstacle) = operation.current_obstacle() => (
+            obstacle.reason.as_str(),
+            false,
+            Some(&obstacle.since),
+            format!("{action}: {}", obstacle.message),
+        ),
         (_, Some(condition)) if !is_starting(operation) => (
             condition.reason.as_str(),
             phase == OperationPhase::Running && !is_wait(&condition.reason),
@@ -213,6 +219,9 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         let is_reported = match operation.phase() {
             OperationPhase::Complete => false,
             OperationPhase::Failed if group.cluster.is_some_and(|c| operation.is_superseded(c)) => {
+                false
+            }
+            OperationPhase::Failed if operation.status.as_ref().is_some_and(|s| s.superseded) => {
                 false
             }
             // The upgrade that requested this backup reports the failure, and retries it.

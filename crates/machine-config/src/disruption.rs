@@ -5,7 +5,7 @@ use ichor_api::{TalosMachine, TalosOperation};
 
 use crate::record::read_record;
 use crate::wanted::{current, withhold};
-use crate::{Effect, Wanted, boot, changes, on_record, risk::risk};
+use crate::{Change, Effect, Wanted, boot, changes, on_record, risk::risk, title};
 
 /// Whether the entry is on trial or is restarting a service. A staged entry is neither.
 pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
@@ -37,18 +37,68 @@ pub fn disrupted<'m>(
 /// `wanted` without the new changes that take effect before a boot, which are normally sent first.
 /// Live ones are withheld too, because they may have to be sent together with a trial.
 pub fn only_boot_changes(wanted: &Wanted, machine: &TalosMachine) -> Wanted {
+    without_new(wanted, machine, |change| precedes_boot(change, machine))
+}
+
+/// `wanted` without the new changes that would delay the undo of a damaging change, if there is
+/// such an undo. They would be sent together with it, and so make it wait for the rollout's gates.
+pub fn only_undo(wanted: &Wanted, machine: &TalosMachine) -> Option<Wanted> {
+    machine.damage()?;
+    let is_undo = |change: &Change| undoes(machine, [change.0.title()]);
+    let recorded = read_record(on_record(machine));
+    let can_start = |change: &Change| {
+        let state = recorded.get(&change.0).map(|own| own.state);
+        precedes_boot(change, machine)
+            && !matches!(state, Some(EntryState::Failed | EntryState::Conflict))
+    };
+    let all = changes(wanted, on_record(machine));
+    all.iter()
+        .any(|change| is_undo(change) && can_start(change))
+        .then(|| {
+            without_new(wanted, machine, |change| {
+                !is_undo(change) && precedes_boot(change, machine)
+            })
+        })
+}
+
+/// Whether a change of the entries with these `titles` touches nothing but the entries whose last
+/// change has damaged `machine`.
+pub fn undoes(machine: &TalosMachine, titles: impl IntoIterator<Item = String>) -> bool {
+    let mut titles = titles.into_iter().peekable();
+    machine.damage().is_some_and(|record| {
+        titles.peek().is_some() && titles.all(|title| record.entries.contains(&title))
+    })
+}
+
+/// Whether the changes that wait for the machine's next boot are such an undo.
+pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
+    // Just after a reboot, the record still shows the changes of that reboot as staged.
+    let ended = machine
+        .recovery()
+        .and_then(|record| record.boot_id.as_ref());
+    let staged = on_record(machine)
+        .iter()
+        .filter(|own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
+        .map(|own| title(&own.map, &own.key));
+    let pending = machine.pending_boot_changes().iter();
+    undoes(
+        machine,
+        staged.chain(pending.map(|own| title(&own.map, &own.key))),
+    )
+}
+
+fn precedes_boot(change: &Change, machine: &TalosMachine) -> bool {
+    risk(&change.0.map, &change.0.key, None).class.effect() != Effect::AtBoot
+        && !boot::contains(machine.pending_boot_changes(), change)
+}
+
+/// `wanted` without the selected changes, unless they have begun.
+fn without_new(wanted: &Wanted, machine: &TalosMachine, which: impl Fn(&Change) -> bool) -> Wanted {
     let (mut rest, recorded) = (wanted.clone(), read_record(on_record(machine)));
     for change in changes(wanted, on_record(machine)) {
-        let entry = &change.0;
-        let risk = risk(&entry.map, &entry.key, None);
-        let is_new = recorded
-            .get(entry)
-            .is_none_or(|own| own.state == EntryState::Applied);
-        if is_new
-            && risk.class.effect() != Effect::AtBoot
-            && !boot::contains(machine.pending_boot_changes(), &change)
-        {
-            withhold(&mut rest, entry, &recorded, current);
+        let own = recorded.get(&change.0);
+        if own.is_none_or(|own| own.state == EntryState::Applied) && which(&change) {
+            withhold(&mut rest, &change.0, &recorded, current);
         }
     }
     rest

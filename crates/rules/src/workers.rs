@@ -18,6 +18,7 @@ enum Availability {
     Available,
     Tainted,
     Cordoned,
+    UnderPressure,
     Unhealthy,
     Unknown,
 }
@@ -40,6 +41,7 @@ impl Availability {
             (ConditionStatus::True, _) => Self::Available,
             (ConditionStatus::False, Some(SchedulableReason::Tainted)) => Self::Tainted,
             (ConditionStatus::False, Some(SchedulableReason::Cordoned)) => Self::Cordoned,
+            (ConditionStatus::False, Some(SchedulableReason::UnderPressure)) => Self::UnderPressure,
             _ => Self::Unknown,
         }
     }
@@ -49,6 +51,7 @@ impl Availability {
             Self::Available => "available",
             Self::Tainted => "tainted",
             Self::Cordoned => "cordoned",
+            Self::UnderPressure => "under pressure",
             Self::Unhealthy => "not Ready",
             Self::Unknown => "status missing or out of date",
         }
@@ -106,7 +109,10 @@ pub fn last_worker(
         Availability::Available => true,
         // Otherwise no worker could be rebooted in a cluster where all are tainted.
         Availability::Tainted => is_false(target, SCHEDULABLE),
-        Availability::Cordoned | Availability::Unhealthy | Availability::Unknown => false,
+        Availability::Cordoned
+        | Availability::UnderPressure
+        | Availability::Unhealthy
+        | Availability::Unknown => false,
     };
     let others = candidates.iter().filter(can_take_over).count();
     let numbers = i64::try_from(others).ok().map(|n| (n + 1, n));

@@ -113,7 +113,13 @@ pub fn plan<'a>(
     let mut machines: Vec<_> = machines.into_iter().filter(|m| may_be_member(m)).collect();
     let leader = leader(cluster);
     machines.sort_by(|a, b| natural_order(name(a), name(b)));
-    machines.sort_by_key(|m| (!m.is_control_plane(), Some(name(m)) == leader));
+    machines.sort_by_key(|m| {
+        (
+            !m.is_control_plane(),
+            !m.is_damaged_by_installation(),
+            Some(name(m)) == leader,
+        )
+    });
     if !machines.iter().any(|m| m.is_control_plane()) {
         plan.blockers.push(Blocker::new(
             Reason::MachineUnknown,
@@ -277,7 +283,7 @@ impl Planner<'_> {
         let versions: BTreeSet<Version> = outdated.map(|m| m.talos.clone()).collect();
         match (&target, versions.first()) {
             (Some(target), Some(lowest)) => {
-                known_talos(target)?;
+                self.check_known(target)?;
                 self.route(Component::Talos, lowest, target)
             }
             // Without a target, a new installer keeps each machine's version.
@@ -298,9 +304,10 @@ impl Planner<'_> {
         if *lowest == target && !is_unfinished {
             return Ok(VecDeque::new());
         }
-        if !releases()
-            .iter()
-            .any(|r| r.kubernetes.contains(target.minor()))
+        if lowest.minor() != target.minor()
+            && !releases()
+                .iter()
+                .any(|r| r.kubernetes.contains(target.minor()))
         {
             return Err(unknown(Component::Kubernetes, &target));
         }
@@ -352,7 +359,9 @@ impl Planner<'_> {
                 self.add_talos(to, talos.is_empty());
             } else if let Some(to) = kubernetes.pop_front() {
                 for member in &self.members {
-                    known_talos(&member.talos)?;
+                    if member.kubernetes.0.minor() != to.minor() {
+                        known_talos(&member.talos)?;
+                    }
                     check_pair(member.talos.minor(), to.minor())?;
                 }
                 self.add_kubernetes(to);
@@ -362,8 +371,16 @@ impl Planner<'_> {
         }
     }
 
+    /// A patch release of the Talos version that every machine runs needs no compatibility data.
+    fn check_known(&self, to: &Version) -> Result<(), Blocker> {
+        if self.members.iter().all(|m| m.talos.minor() == to.minor()) {
+            return Ok(());
+        }
+        known_talos(to)
+    }
+
     fn allows_talos(&self, to: &Version) -> Result<(), Blocker> {
-        known_talos(to)?;
+        self.check_known(to)?;
         self.members.iter().try_for_each(|member| {
             check_pair(to.minor(), member.kubernetes.0.minor())?;
             check_pair(to.minor(), member.kubernetes.1.minor())

@@ -83,6 +83,7 @@ TalosMachine:
   - {field: accept-data-loss, values: ["*"]}
   - {field: accept-hardware, values: [id]}
   - {field: accept-rejoin, values: ["true"]}
+  - {field: accept-loss, needs: override, values: [id]}
   - {field: adopt-cluster, needs: override, values: [id]}
   - {field: allow-delete, values: ["true"]}
   - {field: allow-last-worker, needs: override, values: ["true"]}

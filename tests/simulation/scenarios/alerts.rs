@@ -2,13 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use ichor_bed::sim::TalosVersion::V1_13;
 use serde_json::json;
 
-use super::steps::{delete, free, on_workers, protect, put_secret};
-use crate::api::resources::PATCH;
+use super::closed_window;
+use super::configuration::fixture::on_cluster;
+use super::steps::{
+    adopt_spare, delete, free, on_workers, protect, put_secret, voters, without_workers,
+};
+use crate::api::resources::{NODE, PATCH};
 use crate::api::text;
 use crate::clock;
-use crate::world::World;
+use crate::world::{BucketFault, Topology, World};
 
 fn series(world: &World) -> BTreeSet<String> {
     let scrape = world.agents.scrape();
@@ -19,7 +24,7 @@ fn series(world: &World) -> BTreeSet<String> {
 }
 
 /// Checks that the gauge reports `reason` without a gap until the alert fires, and agrees with `why`.
-async fn alerts(world: &World, reason: &str) {
+pub async fn alerts(world: &World, reason: &str) {
     let is_reported = || series(world).iter().any(|line| line.contains(reason));
     world
         .until(30, "the gauge has the reason", is_reported)
@@ -38,7 +43,7 @@ async fn alerts(world: &World, reason: &str) {
     assert_eq!((code, series(world)), (4, expected.collect()));
 }
 
-async fn clears(world: &World) {
+pub async fn clears(world: &World) {
     world
         .until(5, "the gauge is absent", || series(world).is_empty())
         .await;
@@ -78,6 +83,66 @@ fn an_unusable_patch_alerts_until_it_is_fixed_or_deleted() {
         delete(world, PATCH, "deleted");
         let patch = "machine: {sysctls: {vm.swappiness: '10'}}";
         put_secret(world, "fixed", "configuration", "patch", patch);
+        clears(world).await;
+    });
+}
+
+/// Adds a health check, or changes its result.
+pub fn set_check(world: &World, passes: bool) {
+    let check = json!({"apiVersion": "v1", "kind": "Node", "name": "cp-1", "expression": "!has(metadata.labels.broken)"});
+    world.edit_cluster(json!({"rollout": {"healthChecks": [check]}}));
+    let labels = json!({"broken": (!passes).then_some("yes")});
+    world.edit(NODE, "cp-1", json!({"metadata": {"labels": labels}}));
+}
+
+#[test]
+fn a_failing_check_alerts_outside_the_window_until_it_passes() {
+    for is_patch in [false, true] {
+        on_workers(0, async |world| {
+            set_check(world, false);
+            if is_patch {
+                let patch = json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "99"}}}});
+                world.create_patch("pods", "cp-1", &patch);
+            } else {
+                world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+            }
+            clock::minutes(4).await;
+            world.edit_cluster(json!({"rollout": closed_window()}));
+            alerts(world, "HealthCheckFailed").await;
+            set_check(world, true);
+            clears(world).await;
+            assert_eq!(world.calls("Upgrade"), [""; 0]);
+            assert!(!world.machine("cp-1").config().contains("max-pods"));
+        });
+    }
+}
+
+#[test]
+fn the_retries_of_an_upgrades_backup_do_not_interrupt_its_stall() {
+    on_cluster(Topology::Single, 0, V1_13, async |world| {
+        world.bucket.set_fault(Some(BucketFault::Unreachable));
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.up_to_date("UpgradeStalled").await;
+        let stalled = || world.cluster().condition("UpToDate")["lastTransitionTime"].clone();
+        let since = stalled();
+        alerts(world, "BackupUnavailable").await;
+        world.edit_cluster(json!({"rollout": closed_window()}));
+        clock::minutes(2).await;
+        assert_eq!(stalled(), since);
+        world.bucket.set_fault(None);
+        world.types("kubectl ichor backup create demo -w").await;
+        clears(world).await;
+    });
+}
+
+#[test]
+fn a_fourth_control_plane_alerts_and_the_advised_removal_ends_that() {
+    without_workers(async |world| {
+        adopt_spare(world).await;
+        alerts(world, "EvenControlPlaneCount").await;
+        world.follow_advice("EvenControlPlaneCount").await;
+        world.settle().await;
+        assert_eq!(voters(world).len(), 3);
         clears(world).await;
     });
 }

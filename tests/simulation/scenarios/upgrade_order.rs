@@ -154,7 +154,8 @@ fn blockers_the_window_staged_changes_and_the_backup_all_come_before_the_first_i
         assert_eq!(rebooted(world).len(), 1);
 
         world.edit_cluster(json!({"rollout": closed_window()}));
-        stops("UpgradeWaiting", 0).await;
+        world.operation_with("WindowClosed").await;
+        stops("UpgradeStalled", 0).await;
         let before = created(world);
         world.bucket.set_fault(None);
         clock::minutes(10).await;

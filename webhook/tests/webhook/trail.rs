@@ -49,6 +49,7 @@ async fn a_policy_rule_is_recorded_for_users_and_for_syncs() {
         .map(|key| json!({"metadata": {"annotations": {key: "x"}}}));
     let others = [
         without_finalizer(),
+        json!({"metadata": {"annotations": {ichor_api::names::ACCEPT_LOSS: "1"}}}),
         json!({"spec": {"drain": {"skipSelector": "a"}}}),
     ];
     for patch in annotations.iter().chain(&others) {

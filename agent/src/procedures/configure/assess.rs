@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use ichor_api::conditions::{ConfigurationReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::obstacle::Obstacle;
+use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::is_disruptive;
 use ichor_machine_config::{
@@ -53,6 +55,10 @@ pub(super) struct Observed {
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
+    /// The check that blocks the change.
+    pub obstacle: Option<Box<Obstacle>>,
+    /// The state of the Node just before a change that restarts something.
+    pub baseline: Option<Box<Recovery>>,
     /// The client for the machine's cluster and the name of its Node, if both are known.
     pub node: Option<(kube::Client, String)>,
 }
@@ -282,6 +288,8 @@ pub(super) fn assess(
         talos: read.talos.zip(persistent),
         reverts,
         checked: None,
+        obstacle: None,
+        baseline: None,
         node: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),

@@ -4,6 +4,7 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, ParsedPatch};
 
+use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 
@@ -26,14 +27,16 @@ pub trait Order: Sync {
         all: &[&TalosMachine],
     ) -> bool;
 
-    /// Why the healthy `machine` may not receive a change that restarts something now.
+    /// Why the healthy `machine` may not receive a change that restarts something now. `is_undo`
+    /// means that the change repairs the damage of the previous one.
     async fn holds_restart(
         &self,
         ctx: &Context,
         cluster: &TalosCluster,
         machine: &TalosMachine,
         all: &[&TalosMachine],
-    ) -> Option<String>;
+        is_undo: bool,
+    ) -> Option<Blocked>;
 
     /// Whether a reboot waits for `machine` to stage its changes, while a pause or a maintenance
     /// window holds the restarts that would come first.

@@ -226,9 +226,15 @@ impl Procedure for Configure<'_> {
                 Ok(Outcome::After(ctx.settings.wipe_poll))
             }
             Step::Blocked(reason, message) => {
-                let retry = run
-                    .block(ctx, report(ctx, machine, reason, &message))
-                    .await?;
+                let obstacle = observed
+                    .obstacle
+                    .take()
+                    .filter(|_| reason == Reason::Waiting);
+                let status = write(&ctx.client, machine, |status| {
+                    set_applied(status, machine.metadata.generation, reason, &message);
+                    status.configuration_obstacle = obstacle;
+                });
+                let retry = run.block(ctx, status).await?;
                 Ok(observed.settles_in.map_or(retry, Outcome::After))
             }
         };

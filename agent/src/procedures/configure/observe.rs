@@ -8,8 +8,10 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::only_boot_changes;
-use ichor_machine_config::{ParsedPatch, Wanted, on_record};
+use ichor_machine_config::disruption::{
+    is_disruptive, only_boot_changes, only_undo, undoes, undoes_at_boot,
+};
+use ichor_machine_config::{ParsedPatch, Wanted, on_record, title};
 use ichor_rules::taken_back::with_taken_back;
 
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
@@ -18,12 +20,14 @@ use super::health::{Unhealthy, check_entries, check_machine};
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::{Record, outstanding};
 use super::state::State;
+use crate::engine::Blocked;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::probe::etcd::{self, History};
 use crate::probe::facts::{NodeFact, TargetFact};
 use crate::probe::machines::{self, related};
 use crate::probe::peers;
+use crate::probe::recovery::NodeState;
 use crate::probe::{look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -82,7 +86,9 @@ pub(super) async fn observe(
     }
     let others = sorted(&machine, &rest);
     let due = cached.unwrap_or_else(|| ichor_machine_config::due(&patches, &machine, &others));
-    let wanted = if order.stages_first(ctx, &cluster, &machine) {
+    let wanted = if let Some(undo) = only_undo(&due, &machine) {
+        Cow::Owned(undo)
+    } else if order.stages_first(ctx, &cluster, &machine) {
         Cow::Owned(only_boot_changes(&due, &machine))
     } else {
         Cow::Borrowed(&due)
@@ -106,7 +112,7 @@ pub(super) async fn observe(
     } else {
         Reboots::default()
     };
-    reboots.upgrade_due = cluster.upgrade_is_due();
+    reboots.upgrade_due = cluster.upgrade_is_due() && !undoes_at_boot(&machine);
 
     let control_planes = if machine.is_control_plane() {
         Some(related(ctx, &key.namespace, &key.cluster, &key.name).await?)
@@ -218,17 +224,35 @@ pub(super) async fn observe(
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
     }
     let begins_restart = is_starting && snapshot.begins_restart();
-    if begins_restart {
-        snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
+    let (mut gate, mut titles) = (None, Vec::new());
+    if begins_restart && let Ok(plan) = &snapshot.plan {
+        let entries = plan.entries.iter().filter(|own| is_disruptive(own));
+        titles.extend(entries.map(|own| title(&own.map, &own.key)));
+        let is_undo = undoes(machine, titles.clone());
+        gate = order
+            .holds_restart(ctx, &cluster, machine, &others, is_undo)
+            .await;
     }
-    if is_sending_restart || (begins_restart && snapshot.gate.is_none()) {
+    if is_sending_restart || (begins_restart && gate.is_none()) {
         let check = check_safeguards(ctx, key, &cluster, machine, run.reads_directly());
         let checked = Box::pin(check).await?;
-        snapshot.gate = snapshot
-            .gate
-            .take()
-            .or(checked.failed().map(ToString::to_string));
+        gate = gate.or(checked.failed().map(Blocked::from));
         observed.checked = Some(checked);
+    }
+    if let Some(gate) = gate {
+        observed.obstacle = gate.obstacle(machine.configuration_obstacle());
+        snapshot.gate.get_or_insert(gate.message);
+    } else if !snapshot.settled {
+        // The gates were not evaluated, for example because the agent has just restarted.
+        observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
+    } else if begins_restart
+        && run.lock.is_held()
+        && let Some((client, name)) = &observed.node
+        && let Some(state) = NodeState::read(client, name).await?
+    {
+        let passed = &cluster.rollout().health_checks;
+        observed.baseline =
+            Some(state.baseline(machine, passed, titles.into_iter(), &ctx.settings));
     }
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);

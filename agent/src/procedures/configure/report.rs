@@ -235,6 +235,7 @@ pub(super) fn set_applied(
     reason: Reason,
     message: &str,
 ) {
+    status.configuration_obstacle = None;
     let so: ConditionStatus = (reason == Reason::Applied).into();
     // Approval to overwrite a conflict names this timestamp, so keep it stable while waiting.
     let waits = reason != Reason::Sending

@@ -51,6 +51,9 @@ impl Request for Reconfigure {
 
     /// Records the previous values before they change.
     fn begin(&self, observed: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
+        if observed.baseline.is_some() {
+            status.recovery.clone_from(&observed.baseline);
+        }
         if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
             if let Some(trial) = &mut status.trial {
@@ -69,6 +72,7 @@ impl Request for Reconfigure {
     fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
         let recorded = before.machine.status.as_ref();
         status.configuration = recorded.map_or_else(Vec::new, |s| s.configuration.clone());
+        status.recovery = recorded.and_then(|s| s.recovery.clone());
         status.trial = recorded.and_then(|s| s.trial.clone());
     }
 

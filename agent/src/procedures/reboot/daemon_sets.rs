@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationMachine;
 use ichor_api::rollout::AwaitedDaemonSet;
-use ichor_rules::drain::{controller, is_ready, pod_name};
+use ichor_rules::drain::pod_name;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use sha2::{Digest as _, Sha256};
 
 use super::decide::DaemonSetFact;
 use super::observe::Observed;
@@ -21,22 +20,10 @@ use crate::drain::{self, DrainError};
 use crate::engine;
 use crate::engine::drain::limits;
 use crate::engine::steps::next_probe;
+use crate::probe::recovery::{describe, is_running, is_same};
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, minutes};
-
-/// The most DaemonSets in the status of one machine.
-const LIMIT: usize = 64;
-
-/// The DaemonSets that have a Ready pod on the machine now.
-pub(super) async fn running(
-    ctx: &Context,
-    observed: &Observed,
-) -> Result<Vec<AwaitedDaemonSet>, DrainError> {
-    let pods = pods(ctx, observed).await?;
-    let ready = pods.iter().filter(|pod| is_running(pod));
-    Ok(ready.filter_map(describe).take(LIMIT).collect())
-}
 
 /// Sets `snapshot.daemon_sets`, and `observed.lost` to the DaemonSets that have not recovered.
 pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Observed) {
@@ -110,36 +97,8 @@ async fn pods(ctx: &Context, observed: &Observed) -> Result<Vec<Pod>, DrainError
     Ok(drain::pods_on(client, node, limits(ctx).read).await?.0)
 }
 
-fn is_running(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    let has_ended = matches!(phase, Some("Failed" | "Succeeded"));
-    is_ready(pod) && !has_ended && pod.metadata.deletion_timestamp.is_none()
-}
-
-/// The DaemonSet of a pod, if it has one.
-fn describe(pod: &Pod) -> Option<AwaitedDaemonSet> {
-    let owner = controller(pod).filter(|owner| owner.kind == "DaemonSet")?;
-    let status = pod.status.clone().unwrap_or_default();
-    let mut digest = Sha256::new_with_prefix(pod.uid().unwrap_or_default());
-    for container in status.container_statuses.into_iter().flatten() {
-        digest.update(container.container_id.unwrap_or_default());
-    }
-    let revision = pod.labels().get("controller-revision-hash");
-    Some(AwaitedDaemonSet {
-        namespace: pod.namespace().unwrap_or_default(),
-        // Kubernetes does not limit the length of this field.
-        name: owner.name.chars().take(253).collect(),
-        revision: revision.cloned().unwrap_or_default(),
-        containers: format!("{:.16x}", digest.finalize()),
-    })
-}
-
 fn key(set: &AwaitedDaemonSet) -> (String, String) {
     (set.namespace.clone(), set.name.clone())
-}
-
-fn is_same(a: &AwaitedDaemonSet, b: &AwaitedDaemonSet) -> bool {
-    (&a.namespace, &a.name) == (&b.namespace, &b.name)
 }
 
 /// One machine's wait. No I/O.

@@ -16,6 +16,7 @@ use crate::error::PassError;
 use crate::probe::facts::DrainFact;
 use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
+use crate::runtime::time::{elapsed, minutes};
 use ichor_api::reason::Reason;
 
 impl DrainReport for Observed {
@@ -93,6 +94,15 @@ pub(super) async fn drain(
         .or(pods.first())
         .cloned();
     report(ctx, observed, Running, Reason::DrainFailed, &message, None).await?;
+    let limit = ctx.settings.automatic_drain_wait;
+    let blocked_for = observed.orders.blocked_since.as_ref().map(elapsed);
+    if observed.subject().has_drain_limit() && blocked_for >= Some(limit) {
+        let message = format!(
+            "the Node was uncordoned after its drain was blocked for {}. The agent retries when the cause changes, or in the next maintenance window: {message}",
+            minutes(limit)
+        );
+        run.state.drain.fact = DrainFact::TimedOut { message };
+    }
     let timed_out = matches!(run.state.drain.fact, DrainFact::TimedOut { .. });
     Ok(if timed_out || observed.snapshot.rival.is_some() {
         // The next pass pauses or yields.

@@ -14,7 +14,7 @@ use super::observe::{Observed, observe};
 use super::report::{record, report};
 use super::send::EndBoot;
 use super::state::State;
-use super::{daemon_sets, downtime, install, refresh};
+use super::{baseline, daemon_sets, downtime, install, refresh};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::rollout::{BootOutcome, Progress, Rollout};
@@ -307,7 +307,12 @@ async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool
     if observed.snapshot.shutdown || observed.snapshot.node_ready != Some(true) {
         return Ok(true);
     }
-    let running = daemon_sets::running(ctx, observed).await?;
+    observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
+    let running = observed
+        .baseline
+        .as_ref()
+        .map(|record| record.daemon_sets.clone())
+        .unwrap_or_default();
     let is_recorded = |observed: &Observed| {
         observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) == running
     };

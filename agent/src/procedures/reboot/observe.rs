@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
+use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
@@ -61,6 +62,8 @@ pub struct Inputs {
     pub install: Box<install::Details>,
     /// The DaemonSets that have not recovered from the reboot.
     pub lost: Vec<AwaitedDaemonSet>,
+    /// The state of the Node just before the reboot.
+    pub baseline: Option<Box<Recovery>>,
     /// Set by a drain that is blocked.
     pub blocking_pod: Option<ichor_api::machine::DrainPodStatus>,
 }
@@ -219,6 +222,7 @@ pub(super) async fn observe(
         checked: None,
         install: Box::default(),
         lost: Vec::new(),
+        baseline: None,
         blocking_pod: None,
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;

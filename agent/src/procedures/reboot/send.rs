@@ -41,6 +41,10 @@ impl Request for EndBoot {
     fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
         address(before, intent);
         intent.reboot = !before.snapshot.shutdown;
+        if let Some(mut record) = before.baseline.clone() {
+            record.boot_id.clone_from(&intent.boot_id);
+            status.recovery = Some(record);
+        }
         // The operation that boots an image also verifies it.
         if let Some(record) = status
             .installation
@@ -49,6 +53,10 @@ impl Request for EndBoot {
         {
             record.operation_uid = before.operation.metadata.uid.clone().unwrap_or_default();
         }
+    }
+
+    fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
+        status.recovery = Self::machine(before).and_then(|m| m.status.as_ref()?.recovery.clone());
     }
 
     async fn recheck(

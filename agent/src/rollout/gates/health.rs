@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::TIMEOUT;
 use crate::engine::Blocked;
+use crate::probe::recovery::digest;
 
 /// Only one page of objects is in memory at a time.
 const PAGE: u32 = 100;
@@ -55,9 +56,16 @@ impl From<kube::Error> for Failure {
     }
 }
 
-/// Runs the checks in order, and reports the first that does not pass.
-pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(), Blocked> {
+/// Runs the checks in order, and reports the first that does not pass. `ignored` are digests of checks.
+pub async fn health_checks(
+    managed: &Client,
+    cluster: &TalosCluster,
+    ignored: &[String],
+) -> Result<(), Blocked> {
     for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
+        if !ignored.is_empty() && ignored.contains(&digest(check)) {
+            continue;
+        }
         let result = tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check))).await;
         let Err(failure) = result.unwrap_or(Err(Failure::Unfinished)) else {
             continue;
@@ -73,6 +81,18 @@ pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(
         return Err(Blocked::new(reason, printable(&message).into_owned()));
     }
     Ok(())
+}
+
+/// Whether the objects fail the check, or `None` if they cannot be read.
+pub async fn fails(managed: &Client, check: &HealthCheck) -> Option<bool> {
+    match tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check)))
+        .await
+        .ok()?
+    {
+        Ok(()) => Some(false),
+        Err(Failure::False(_) | Failure::NoMatch | Failure::Evaluation(_)) => Some(true),
+        Err(_) => None,
+    }
 }
 
 async fn run(managed: &Client, check: &HealthCheck) -> Result<(), Failure> {

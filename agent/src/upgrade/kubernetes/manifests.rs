@@ -86,7 +86,7 @@ impl Upgrade<'_> {
             .kubernetes(self.cluster)
             .await
             .map_err(|error| failed(error.into()))?;
-        gates::health_checks(&managed, self.cluster).await?;
+        gates::health_checks(&managed, self.cluster, &[]).await?;
         let (_, talos) = connect(self.ctx, self.cluster, self.first_control_plane()?).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await

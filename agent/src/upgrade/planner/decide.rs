@@ -5,13 +5,14 @@ use std::time::Duration;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
 use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::deletion::list;
 use ichor_text::count;
 use ichor_text::shell::Command;
-use ichor_upgrade::{Hop, Plan, running};
+use ichor_upgrade::{Hop, Minor, Plan, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -28,6 +29,9 @@ use std::collections::BTreeSet;
 const MACHINE_LIMIT: usize = 256;
 /// How many minor versions a kubelet may be older than the API server.
 const KUBELET_SKEW: u64 = 3;
+
+/// The newest Talos that a release without `rulesVersion` could upgrade.
+const LAST_TALOS_WITHOUT_RULES: Minor = Minor(1, 14);
 
 /// How long the machines' status may lag behind a finished Kubernetes upgrade.
 const STATUS_LAG: Duration = Duration::from_mins(2);
@@ -52,6 +56,7 @@ impl Facts<'_> {
         status.hold = status.hold.take().and_then(|hold| self.remaining(hold));
         self.hold_for_reverts(&mut status);
         self.hold_for_vanished(&mut status);
+        self.hold_for_new_rules(&mut status);
         if let Some(hold) = &mut status.hold {
             let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
             (hold.targets, hold.planned) = held
@@ -168,6 +173,30 @@ impl Facts<'_> {
             );
         }
         status.reverted = reverted;
+    }
+
+    /// Earlier releases blocked every upgrade on a Talos version that they did not know.
+    fn hold_for_new_rules(&self, status: &mut UpgradeStatus) {
+        let was_planned = self.cluster.up_to_date().is_some();
+        if status.rules_version.replace(CURRENT).is_some() || !was_planned || status.hold.is_some()
+        {
+            return;
+        }
+        let mut versions = self
+            .members()
+            .filter_map(|m| running::version(m, Component::Talos));
+        if versions.any(|version| version.minor() > LAST_TALOS_WITHOUT_RULES) {
+            for hop in ichor_upgrade::plan(self.cluster, self.machines).hops {
+                let message = "an earlier release of Ichor did not know the running Talos version";
+                upgrade::hold(
+                    status,
+                    self.cluster,
+                    hop.component,
+                    Reason::UnknownVersion,
+                    message.to_owned(),
+                );
+            }
+        }
     }
 
     /// An operation whose finalizer was removed could not record its cancellation.
@@ -454,8 +483,12 @@ fn progress(operation: &TalosOperation) -> (Reason, String) {
     let cause = progressing.and_then(|c| ichor_api::reason::Reason::parse(&c.reason));
     let needs_person =
         progressing.is_some_and(|c| needs_action(&c.reason, elapsed(&c.last_transition_time)));
+    let obstacle = operation
+        .current_obstacle()
+        .filter(|o| needs_action(&o.reason, elapsed(&o.since)));
     let reason = match operation.phase() {
         _ if operation.is_being_deleted() => Reason::Upgrading,
+        _ if obstacle.is_some() => Reason::UpgradeStalled,
         _ if cause == Some(Reason::ObserveMode.into()) => Reason::ObserveMode,
         _ if [RolloutReason::WindowClosed, RolloutReason::RolloutPaused]
             .map(|r| Some(r.into()))
@@ -473,7 +506,10 @@ fn progress(operation: &TalosOperation) -> (Reason, String) {
         format!(
             "TalosOperation {}: {}",
             operation.name_any(),
-            message.unwrap_or("starting")
+            obstacle
+                .map(|o| o.message.as_str())
+                .or(message)
+                .unwrap_or("starting")
         ),
     )
 }

@@ -59,6 +59,7 @@ impl Advisor<'_> {
             None if reason == MISSING => self.add(role),
             None if TransitioningReason::parse(reason).is_none() => Advice::note(AUTOMATIC),
             None if pending(role, self.group).is_some() => self.add(role),
+            None if let Some(choices) = self.surplus() => choices,
             None => Advice::note(
                 "Worker removals and reboots wait until the number of control planes is odd and all of them are etcd voters.",
             ),

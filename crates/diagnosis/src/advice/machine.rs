@@ -219,7 +219,8 @@ impl Advisor<'_> {
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
             ),
-Some(ConfigurationReason::Waiting) => Advice::note("The agent applies the change when this wait ends."),
+            Some(ConfigurationReason::Waiting) => Advice::note("The agent applies the change when this wait ends."),
+            None => self.configuration_gate(reason),
             _ => Advice::note(AUTOMATIC),
         }
     }

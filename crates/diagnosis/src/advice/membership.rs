@@ -103,6 +103,32 @@ impl Advisor<'_> {
         self.add(role)
     }
 
+    /// One removal for each control plane, if there are too many and none is joining or leaving.
+    pub(super) fn surplus(&self) -> Option<Advice> {
+        let declared = usize::try_from(self.group.cluster?.spec.control_plane.count).ok()?;
+        let machines = self.group.machines.iter();
+        let all: Vec<_> = machines
+            .filter(|m| m.is_control_plane() && m.spec.approved)
+            .collect();
+        if all.len() <= declared
+            || all
+                .iter()
+                .any(|m| m.is_being_deleted() || ready_reason(m) != Some(Ready::Healthy))
+        {
+            return None;
+        }
+        let choices = all.iter().map(|machine| {
+            let name = name_of(&machine.metadata);
+            self.run(format!("To remove and wipe {name}:"), ichor("remove", name))
+        });
+        Some(Advice {
+            steps: choices.collect(),
+            ..Advice::note(
+                "Choose one of these removals. Until then, reboots and other disruptive work wait.",
+            )
+        })
+    }
+
     /// How to add a machine of `role`, preferring one that Ichor already knows.
     pub(super) fn add(&self, role: MachineRole) -> Advice {
         if let Some(machine) = pending(role, self.group) {

@@ -44,6 +44,11 @@ impl Advisor<'_> {
                 ichor("resume", name),
             );
         }
+        if reason == Some(Reason::LastWorker) && machine == name && operation.is_automatic() {
+            return Advice::note(format!(
+                "The {action} continues when another Node accepts pods. Uncordon or fix a Node, or set spec.rollout.allowDowntime."
+            ));
+        }
         let control_planes = self
             .group
             .machines

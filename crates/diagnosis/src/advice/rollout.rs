@@ -22,16 +22,8 @@ impl Advisor<'_> {
                 "The rollout continues when the maintenance window opens. To reboot now instead:",
                 Command::new("kubectl ichor reboot --pending"),
             ),
-            Reason::HealthCheckFailed => self.run(
-                "The rollout continues when the check passes. To see the checks:",
-                Command::new("kubectl get tcl").arg(self.group.name).flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
-            ),
-            Reason::HealthCheckForbidden if self.group.cluster.is_none_or(TalosCluster::is_local) => {
-                self.doctor("To print the ClusterRole that the agent needs:")
-            }
-            Reason::HealthCheckForbidden => Advice::note(
-                "In the managed cluster, allow the user of spec.kubernetes.credentialsSecretRef to list these objects.",
-            ),
+            Reason::HealthCheckFailed | Reason::HealthCheckForbidden => self.health_check(reason),
+            Reason::NotRecovered => self.not_recovered(),
             Reason::StorageRecovering | Reason::StorageUnknown => self.run(
                 "The rollout continues when storage is healthy. To continue now, and risk taking the last replica of a volume offline:",
                 Command::new("kubectl annotate talosoperation").arg(name).arg(format_args!("{}=true", names::SKIP_STORAGE_WAIT)),
@@ -39,6 +31,34 @@ impl Advisor<'_> {
             Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => Advice::note(AUTOMATIC),
             Reason::DaemonSetNotReady => self.daemon_set(operation),
             Reason::MaxUnavailable => self.unavailable_workers(operation),
+        }
+    }
+
+    /// Advice for a configuration change that waits at a gate.
+    pub(super) fn configuration_gate(&self, reason: &str) -> Advice {
+        match Reason::parse(reason) {
+            Some(reason @ (Reason::HealthCheckFailed | Reason::HealthCheckForbidden)) => {
+                self.health_check(reason)
+            }
+            Some(Reason::NotRecovered) => self.not_recovered(),
+            _ => Advice::note("The agent applies the change when the cause is fixed."),
+        }
+    }
+
+    fn health_check(&self, reason: Reason) -> Advice {
+        match reason {
+            Reason::HealthCheckFailed => self.run(
+                "The rollout continues when the check passes. To see the checks:",
+                Command::new("kubectl get tcl")
+                    .arg(self.group.name)
+                    .flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
+            ),
+            _ if self.group.cluster.is_none_or(TalosCluster::is_local) => {
+                self.doctor("To print the ClusterRole that the agent needs:")
+            }
+            _ => Advice::note(
+                "In the managed cluster, allow the user of spec.kubernetes.credentialsSecretRef to list these objects.",
+            ),
         }
     }
 
@@ -81,7 +101,10 @@ impl Advisor<'_> {
             return resume;
         };
         if operation.spec.upgrade.is_none() {
-            let steps = vec![self.skip(operation, machine)];
+            let mut machines = self.group.machines.iter();
+            let damaged = machines.find(|m| name_of(&m.metadata) == machine);
+            let mut steps = Vec::from_iter(damaged.and_then(|m| super::recovery::revert(m)));
+            steps.push(self.skip(operation, machine));
             return Advice { steps, ..resume };
         }
         let text = format!(

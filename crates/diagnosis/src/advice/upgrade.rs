@@ -9,6 +9,14 @@ impl Advisor<'_> {
         let text =
             match reason {
                 _ if !reason.needs_action() => return Advice::note(AUTOMATIC),
+                Reason::UnknownVersion
+                    if self
+                        .group
+                        .cluster
+                        .is_some_and(|c| c.upgrade_hold().is_some()) =>
+                {
+                    "To start the upgrade:"
+                }
                 Reason::MachineSkipped => {
                     "Remove the skipped machines, or repair them and then upgrade them:"
                 }

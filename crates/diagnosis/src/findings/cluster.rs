@@ -1,9 +1,11 @@
 //! Findings about a whole cluster.
 
+use std::time::Duration;
+
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BACKED_UP, BackupReason, BlockedReason as Reason, ClusterReason, HEALTHY, READY, RESTORED,
-    TRANSITIONING,
+    BACKED_UP, BackupReason, BlockedReason as Reason, CONFIG_APPLIED, ClusterReason,
+    ConfigurationReason, HEALTHY, JOINING, READY, RESTORED, TRANSITIONING,
 };
 use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine};
 
@@ -14,6 +16,9 @@ use crate::{Activity, Finding, Group, Subject};
 
 /// The reason for missing control planes. The plugin detects this, not the agent.
 pub const MISSING: &str = "ControlPlaneMissing";
+
+/// How long a user may take between adding one control plane and removing or adding the next.
+const BETWEEN_STEPS: Duration = Duration::from_mins(10);
 
 /// Whether etcd's only fault is one member whose machine Ichor is rebooting or shutting down.
 fn is_planned_outage(group: &Group<'_>) -> bool {
@@ -106,6 +111,19 @@ pub fn obstacles(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
         .collect()
 }
 
+/// Whether a join or a removal is completing the transition, or a user may be about to request one.
+fn is_transition_moving(transition: &Condition, group: &Group<'_>) -> bool {
+    let machines = || group.machines.iter();
+    let is_changing = machines()
+        .any(|m| m.is_control_plane() && (m.is_being_deleted() || m.condition(JOINING).is_some()));
+    let blocks_patch = machines().any(|m| {
+        let applied = m.condition(CONFIG_APPLIED);
+        applied.is_some_and(|c| c.reason == ConfigurationReason::Waiting.as_str())
+    });
+    is_changing
+        || (!blocks_patch && group.age(Some(&transition.last_transition_time)) < BETWEEN_STEPS)
+}
+
 pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let Some(status) = group.cluster.and_then(|cluster| cluster.status.as_ref()) else {
         return Vec::new();
@@ -128,7 +146,8 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         && between.status == ConditionStatus::True
         && found.is_empty()
     {
-        found.push(from_condition("TalosCluster", group.name, between, true));
+        let moving = is_transition_moving(between, group);
+        found.push(from_condition("TalosCluster", group.name, between, moving));
     }
     found.extend(super::mode::activity(group));
     let backup = group.cluster.and_then(backup_problem);

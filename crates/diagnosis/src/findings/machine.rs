@@ -4,6 +4,7 @@ use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY,
 };
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -74,6 +75,48 @@ pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
         on: from_condition("TalosMachine", name, condition, moving),
         subject: Subject::Configuration(machine),
     })
+}
+
+/// A configuration change whose wait needs action.
+pub(super) fn blocked_configuration<'a>(
+    machine: &'a TalosMachine,
+    group: &Group<'_>,
+) -> Option<Finding<'a>> {
+    let obstacle = machine.configuration_obstacle()?;
+    let mut finding = configuration(machine)?;
+    finding.on = Activity {
+        reason: obstacle.reason.clone(),
+        moving: false,
+        since: Some(obstacle.since.clone()),
+        message: obstacle.message.clone(),
+        ..finding.on
+    };
+    finding.needs_action(group).then_some(finding)
+}
+
+/// The losses of a machine, once they have lasted longer than those of an ordinary restart.
+pub(super) fn damage<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option<Finding<'a>> {
+    let (record, name) = (machine.damage()?, name_of(&machine.metadata));
+    let losses: Vec<_> = record
+        .losses
+        .iter()
+        .map(|loss| loss.message.as_str())
+        .collect();
+    let finding = Finding {
+        on: Activity {
+            kind: "TalosMachine",
+            name: name.to_owned(),
+            reason: Reason::NotRecovered.to_string(),
+            moving: false,
+            since: record.damaged_since().cloned(),
+            message: format!(
+                "{name} has not recovered from its last change: {}",
+                losses.join("; ")
+            ),
+        },
+        subject: Subject::Damaged(machine),
+    };
+    finding.needs_action(group).then_some(finding)
 }
 
 /// Reports a machine that is not healthy. For an unapproved machine, that is not a problem.

@@ -13,7 +13,7 @@ use super::decide::{Evidence, InstallFact, is_install_call};
 use super::messages::{failure, fell_back, pending, refusal, unreadable};
 use super::prepare::Live;
 use super::prepare::installer_pull;
-use super::target::running_image;
+use super::target::last_good_image;
 use crate::engine::Blocked;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::components::pinned;
@@ -192,7 +192,7 @@ async fn before_upgrade(
     details.planned = Installation {
         image: target.image,
         resolved_image,
-        previous_image: running_image(&live.machine),
+        previous_image: last_good_image(&live.machine),
         rollback: observed.operation.spec.rollback.is_some(),
         operation_uid: observed.operation.uid().unwrap_or_default(),
         boot_id: live.system.facts.boot_id.clone(),

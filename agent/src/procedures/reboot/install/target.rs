@@ -66,6 +66,17 @@ pub fn has_work(
     }
 }
 
+/// The last image on which the machine recovered, which a later rollback installs.
+pub fn last_good_image(machine: &TalosMachine) -> Option<String> {
+    let last = machine
+        .installation()
+        .filter(|_| machine.is_damaged_by_installation());
+    let earlier = last.and_then(|last| last.rollback_image().or(last.previous_image.as_deref()));
+    earlier
+        .map(str::to_owned)
+        .or_else(|| running_image(machine))
+}
+
 /// The image that would install the running system again.
 pub fn running_image(machine: &TalosMachine) -> Option<String> {
     let derived = || {

@@ -1,0 +1,61 @@
+//! Keeps the cause of a rollout's wait on record until that cause is gone.
+
+use ichor_api::obstacle::Obstacle;
+use ichor_api::reason::{Reason, Remedy};
+use ichor_api::{TalosCluster, TalosOperation};
+
+use super::admission::Admission;
+use super::survey::Reads;
+use crate::engine::Blocked;
+use crate::runtime::context::Context;
+
+/// The value of `status.obstacle`. `refusal` is why the next machine cannot start now.
+pub async fn find(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    refusal: Option<&Blocked>,
+) -> Option<Box<Obstacle>> {
+    let stored = operation.obstacle();
+    if let Some(gate) = refusal.filter(|refusal| is_gate(refusal)) {
+        return gate.obstacle(stored);
+    }
+    let stored = stored?;
+    let remains = match refusal.map(|refusal| refusal.reason) {
+        // The gate lets each retry of the backup through.
+        _ if stored.reason == Reason::BackupUnavailable.as_str() => {
+            cluster.requires_upgrade_backup()
+                && cluster
+                    .last_backup()
+                    .is_none_or(|last| last.taken_at < stored.since)
+        }
+        Some(Reason::WindowClosed) => match recheck(ctx, operation, cluster).await.err()? {
+            gate if is_gate(&gate) => return gate.obstacle(Some(stored)),
+            _ => true,
+        },
+        // These checks come before the gates, and a restarted agent repeats them.
+        Some(Reason::PullingInstaller | Reason::NodeUnknown) => true,
+        _ => false,
+    };
+    remains.then(|| Box::new(stored.clone()))
+}
+
+fn is_gate(refusal: &Blocked) -> bool {
+    matches!(
+        refusal.reason.remedy(),
+        Some(Remedy::FixGate | Remedy::AllowDowntime)
+    )
+}
+
+/// Evaluates the gates of the next machine, although the window is closed.
+async fn recheck(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+) -> Result<(), Blocked> {
+    let mut admission = Admission::read(ctx, cluster, operation, Reads::Cached).await?;
+    match admission.schedule(operation).candidates().last() {
+        Some(&at) => admission.pass_gates(ctx, operation, at).await.map(drop),
+        None => Ok(()),
+    }
+}

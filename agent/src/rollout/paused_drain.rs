@@ -1,0 +1,100 @@
+//! Decides when an automatic drain that stayed blocked is tried again.
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::PROGRESSING;
+use ichor_api::machine::DrainPodStatus;
+use ichor_api::operation::OperationPhase::{Failed, Paused};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_k8s::DirectReader;
+use jiff::SignedDuration;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt as _;
+use sha2::{Digest as _, Sha256};
+
+use super::survey::Survey;
+use super::{gates, progress, requests};
+use crate::drain::pods_on;
+use crate::engine::drain::limits;
+use crate::runtime::context::Context;
+use crate::runtime::time;
+
+/// The value of `pausedDrain` in the machine's entry.
+pub fn digest(cluster: &TalosCluster, machine: &TalosMachine) -> String {
+    let options = serde_json::json!(cluster.drain_options(machine));
+    format!("{:.16x}", Sha256::digest(options.to_string()))
+}
+
+/// Whether only such drains have paused the operation, and each of them may succeed now.
+pub async fn is_due(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    survey: &Survey,
+) -> bool {
+    let entries = progress::entries(operation).iter();
+    let stopped: Vec<_> = entries
+        .filter(|m| matches!(m.phase, Paused | Failed))
+        .collect();
+    if requests::hold(operation).is_none() || operation.is_being_deleted() || stopped.is_empty() {
+        return false;
+    }
+    for entry in stopped {
+        let (Some(options), Some(machine)) = (&entry.paused_drain, survey.machine(&entry.name))
+        else {
+            return false;
+        };
+        let may_succeed = *options != digest(cluster, machine)
+            || is_in_later_window(operation, cluster)
+            || is_released(ctx, cluster, machine, entry.blocking_pod.as_ref()).await == Some(true);
+        if !may_succeed {
+            return false;
+        }
+    }
+    true
+}
+
+fn is_in_later_window(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
+    let paused = operation
+        .status
+        .as_ref()
+        .and_then(|s| find_condition(&s.conditions, PROGRESSING));
+    let windows = cluster.rollout().windows.iter();
+    let longest = windows
+        .filter_map(|w| w.duration.parse::<SignedDuration>().ok())
+        .max();
+    paused.zip(longest).is_some_and(|(paused, longest)| {
+        time::elapsed(&paused.last_transition_time) >= longest.unsigned_abs()
+            && gates::schedule(cluster, time::now()).is_ok()
+    })
+}
+
+/// Whether the pod has left the Node, or its PodDisruptionBudget allows the eviction. `None` if unknown.
+async fn is_released(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    pod: Option<&DrainPodStatus>,
+) -> Option<bool> {
+    let (pod, node) = (pod?, machine.identity().node_name?);
+    let managed = ctx.credentials.kubernetes(cluster).await.ok()?;
+    let (pods, _) = pods_on(&managed, &node, limits(ctx).read).await.ok()?;
+    if !pods.iter().any(|own| {
+        own.name_any() == pod.name && own.metadata.namespace.as_ref() == Some(&pod.namespace)
+    }) {
+        return Some(true);
+    }
+    let name = &pod.budget.as_ref()?.name;
+    let budgets: Vec<PodDisruptionBudget> = DirectReader::new(managed)
+        .list(&pod.namespace, None)
+        .await
+        .ok()?;
+    let budget = budgets
+        .iter()
+        .find(|budget| budget.metadata.name.as_ref() == Some(name));
+    Some(budget.is_none_or(|budget| {
+        budget
+            .status
+            .as_ref()
+            .is_some_and(|s| s.disruptions_allowed > 0)
+    }))
+}

@@ -1,0 +1,44 @@
+//! Records the version of the rules that apply to a rollout.
+
+use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT, MANUAL_RESUME};
+use ichor_api::{TalosCluster, TalosOperation};
+use kube::ResourceExt as _;
+
+use super::requests;
+use crate::error::PassError;
+use crate::runtime::context::Context;
+use crate::status::write;
+
+/// Sets `status.rulesVersion` if a rollout lacks it, and then returns the stored operation.
+pub async fn record(
+    ctx: &Context,
+    operation: &TalosOperation,
+) -> Result<Option<Box<TalosOperation>>, PassError> {
+    let status = operation.status.as_ref();
+    if !operation.is_rollout() || status.is_some_and(|s| s.rules_version.is_some()) {
+        return Ok(None);
+    }
+    let version = if status.is_none_or(|s| s.phase.is_none()) {
+        CURRENT
+    } else if requests::hold(operation).is_none() || names_its_user(ctx, operation).await? {
+        AUTOMATIC_RESUME
+    } else {
+        MANUAL_RESUME
+    };
+    let stored = write(&ctx.client, operation, |s| s.rules_version = Some(version)).await?;
+    Ok(Some(Box::new(stored)))
+}
+
+/// The release that introduced automatic resumes also added users to the history of upgrades.
+async fn names_its_user(ctx: &Context, operation: &TalosOperation) -> Result<bool, PassError> {
+    let namespace = operation.namespace().unwrap_or_default();
+    let cluster: Option<TalosCluster> = ctx
+        .reader
+        .get(&namespace, &operation.spec.cluster_ref.name)
+        .await?;
+    let status = cluster.as_ref().and_then(TalosCluster::upgrade_status);
+    let mut history = status.iter().flat_map(|status| &status.history);
+    Ok(history.any(|record| {
+        Some(&record.uid) == operation.metadata.uid.as_ref() && record.requested_by.is_some()
+    }))
+}

@@ -1,0 +1,89 @@
+//! Ends automatic reboots whose policy or configuration has changed.
+
+use ichor_api::cluster::Reboots;
+use ichor_api::operation::{OperationMachine, OperationPhase};
+use ichor_api::rules_version::CORRECTIONS;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_machine_config::boot::is_reverting;
+use kube::ResourceExt as _;
+
+use super::boot_changes::{awaits_undo, is_for_configuration};
+use super::{cancel, progress, requests};
+use crate::runtime::context::Context;
+use crate::runtime::errors::{is_conflict, is_not_found};
+use crate::status::write;
+
+pub fn is_marked(operation: &TalosOperation) -> bool {
+    operation.status.as_ref().is_some_and(|s| s.superseded)
+}
+
+/// A user's pause outlasts every edit.
+fn follows_spec(operation: &TalosOperation) -> bool {
+    operation.is_automatic()
+        && is_for_configuration(operation)
+        && !requests::is_pause_requested(operation)
+}
+
+/// Why the operation continues without the machine of `entry`, if it does.
+pub fn skip(
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    entry: &OperationMachine,
+) -> Option<&'static str> {
+    let is_unsent = entry.boot_id.is_none();
+    if is_marked(operation) && (is_unsent || entry.recovered_at.is_some()) {
+        return Some("the configuration has changed");
+    }
+    let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
+    // The end of an earlier release's reboot would start the upgrade that waits behind it.
+    let may_end = operation.has_rules(CORRECTIONS) || !cluster.upgrade_is_due();
+    (follows_spec(operation) && is_unsent && may_end && policy != Some(Reboots::Automatic))
+        .then_some("spec.configuration.reboots is no longer Automatic")
+}
+
+/// Sets `status.superseded` on each automatic reboot that would block a corrected configuration.
+pub async fn mark(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> kube::Result<()> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    for operation in ctx.watched_operations(&namespace, &cluster.name_any()) {
+        if follows_spec(&operation)
+            && operation.has_rules(CORRECTIONS)
+            && !is_marked(&operation)
+            && is_corrected(&operation, machines)
+            && let Err(error) = write(&ctx.client, &*operation, |s| s.superseded = true).await
+            // The next pass has a newer copy.
+            && !is_conflict(&error)
+            && !is_not_found(&error)
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+fn is_corrected(operation: &TalosOperation, machines: &[TalosMachine]) -> bool {
+    if operation.phase() == OperationPhase::Failed {
+        let changes = operation.status.as_ref().and_then(|s| s.changes.as_ref());
+        // The revert of the failed boot is a new change too.
+        return machines.iter().any(TalosMachine::waits_for_boot)
+            && !machines.iter().any(is_reverting)
+            && changes.is_some_and(|changes| !cancel::covers(changes, machines));
+    }
+    let undone: Vec<_> = machines
+        .iter()
+        .filter(|m| awaits_undo(m))
+        .map(TalosMachine::name_any)
+        .collect();
+    let entries = progress::entries(operation);
+    // A machine that awaits only its DaemonSets needs nothing more from the operation.
+    let next = entries
+        .iter()
+        .find(|e| !e.phase.is_over() && e.recovered_at.is_none());
+    !operation.phase().is_over()
+        && !undone.is_empty()
+        && !entries.is_empty()
+        && next.is_none_or(|e| e.phase != OperationPhase::Running && !undone.contains(&e.name))
+}

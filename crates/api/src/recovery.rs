@@ -1,0 +1,147 @@
+//! The record of whether a machine can run the same workloads as before its last change.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::rollout::AwaitedDaemonSet;
+use crate::{TalosMachine, names};
+
+/// The state of a machine before a change that has not proved healthy yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Recovery {
+    /// When the last change began.
+    pub changed_at: Time,
+    /// The boot that the change ends, if the change includes a reboot.
+    #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
+    /// Set if the change installs Talos. Identifies the cluster's Talos target at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub talos_target: Option<String>,
+    /// The configuration entries that the change sets or removes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries: Vec<String>,
+    /// The name of the Node before the change.
+    pub node_name: String,
+    /// The pressure and network conditions that the Node already had.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub node_conditions: Vec<String>,
+    /// The DaemonSets that had a Ready pod on the Node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub daemon_sets: Vec<AwaitedDaemonSet>,
+    /// Digests of the health checks that passed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub health_checks: Vec<String>,
+    /// The differences from that state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
+    /// Since when the machine has had no losses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_since: Option<Time>,
+    /// Whether a user with the RBAC verb `override` skipped the machine, so that its losses block no other machine.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+}
+
+/// The type of a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum LossKind {
+    /// The Node has another name.
+    NodeName,
+    /// The Node has a new pressure or network condition.
+    NodeCondition,
+    /// The pod of a DaemonSet is not Ready.
+    DaemonSet,
+    /// A health check fails.
+    HealthCheck,
+}
+
+/// Something that worked before a change, and does not work now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Loss {
+    /// The type of the loss.
+    pub kind: LossKind,
+    /// The new name of the Node, the type of the condition, the DaemonSet as `NAMESPACE/NAME`, or the digest of the health check.
+    pub name: String,
+    /// A description of the loss.
+    pub message: String,
+    /// When the agent first saw the loss.
+    pub since: Time,
+    /// Since when the DaemonSet has had no pod on the Node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absent_since: Option<Time>,
+}
+
+impl Recovery {
+    /// The record of a Node without conditions or DaemonSets.
+    pub fn new(node_name: String, changed_at: Time) -> Self {
+        Self {
+            changed_at,
+            boot_id: None,
+            talos_target: None,
+            entries: Vec::new(),
+            node_name,
+            node_conditions: Vec::new(),
+            daemon_sets: Vec::new(),
+            health_checks: Vec::new(),
+            losses: Vec::new(),
+            healthy_since: None,
+            skipped: false,
+        }
+    }
+
+    /// The value of [`names::ACCEPT_LOSS`] that accepts the losses of this change.
+    pub fn token(&self) -> String {
+        self.changed_at.0.as_second().to_string()
+    }
+
+    /// The recorded loss of this kind and name.
+    pub fn loss(&self, kind: LossKind, name: &str) -> Option<&Loss> {
+        self.losses
+            .iter()
+            .find(|loss| loss.kind == kind && loss.name == name)
+    }
+
+    /// A loss that is seen at `now`. It keeps its start if it is already recorded.
+    pub fn lose(&self, kind: LossKind, name: &str, message: &str, now: &Time) -> Loss {
+        Loss {
+            kind,
+            name: name.to_owned(),
+            message: crate::common::one_line(message, 1024),
+            since: self
+                .loss(kind, name)
+                .map_or(now, |loss| &loss.since)
+                .clone(),
+            absent_since: None,
+        }
+    }
+
+    /// The start of the oldest loss.
+    pub fn damaged_since(&self) -> Option<&Time> {
+        self.losses.iter().map(|loss| &loss.since).min()
+    }
+}
+
+impl TalosMachine {
+    /// The value of `status.recovery`, unless a user has accepted its losses.
+    pub fn recovery(&self) -> Option<&Recovery> {
+        let record = self.status.as_ref()?.recovery.as_deref()?;
+        (self.annotation(names::ACCEPT_LOSS) != Some(&record.token())).then_some(record)
+    }
+
+    /// The record of the last change, if the change has caused a loss.
+    pub fn damage(&self) -> Option<&Recovery> {
+        self.recovery().filter(|record| !record.losses.is_empty())
+    }
+
+    /// Whether the machine has had a loss since Ichor installed its Talos image.
+    pub fn is_damaged_by_installation(&self) -> bool {
+        self.damage()
+            .is_some_and(|record| record.talos_target.is_some())
+    }
+}

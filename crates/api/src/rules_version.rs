@@ -1,0 +1,23 @@
+//! The versions of the rules by which work ends its waits.
+//!
+//! Work keeps the rules of the release that started it until a user resumes it, so that an upgrade
+//! of Ichor starts nothing.
+
+use crate::TalosOperation;
+
+/// Only a user ends a pause.
+pub const MANUAL_RESUME: i32 = 0;
+/// An automatic rollout continues when its failed machine is healthy again.
+pub const AUTOMATIC_RESUME: i32 = 1;
+/// A corrected spec supersedes a failed rollout, and patch releases need no compatibility data.
+pub const CORRECTIONS: i32 = 2;
+/// The version of new work.
+pub const CURRENT: i32 = CORRECTIONS;
+
+impl TalosOperation {
+    /// Whether the rules that `version` introduced apply to the operation.
+    pub fn has_rules(&self, version: i32) -> bool {
+        let stored = self.status.as_ref().and_then(|status| status.rules_version);
+        stored.unwrap_or(MANUAL_RESUME) >= version
+    }
+}
