@@ -21,6 +21,8 @@ fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
         let node = env.machine_of(first);
         // Set this first, because a simulated reboot finishes immediately.
         node.hold_learner(true);
+        // Otherwise the rollout can find the machine healthy before it has left etcd.
+        node.hold_api_server(true);
         let target = json!({"reboot": {"target": {"machines": [first, second]}}});
         let name = create(env, target).await;
         let rebooted = async || match told(env, "Reboot").as_slice() {
@@ -42,6 +44,7 @@ fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
         };
         // Retry while its Talos API restarts.
         env.wait("the machine to leave etcd", leave).await;
+        node.hold_api_server(false);
         node.power_cycle().await;
         let message = until(env, &name, OperationPhase::Paused, "promoted").await;
         let resume = format!("kubectl ichor resume {name}");
