@@ -1,4 +1,4 @@
-//! Evaluates the checks of `ichor_rules::disruption` for every procedure.
+//! Gathers the facts for [`ichor_rules::evaluate`], for every procedure.
 //!
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
@@ -9,18 +9,17 @@ pub mod restore;
 
 use std::sync::Arc;
 
-use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::FreshMachines;
 use ichor_machine_config::disruption::{disrupted, is_restarting};
-use ichor_machine_config::on_record;
-use ichor_rules::Check;
+use ichor_rules::availability::Symptoms;
 use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::{Basis, count};
-use ichor_rules::deletion::{self, TargetHealth};
-use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate, duplicate_cluster};
-use ichor_rules::etcd::{LiveEtcd, Target, away, live_etcd, member_owners, nobody_else_leaves};
+use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
+use ichor_rules::etcd::{LiveEtcd, Target};
 use ichor_rules::membership::is_member;
+use ichor_rules::peers::Peers;
+use ichor_rules::{Check, Company, Facts, evaluate};
 use kube::ResourceExt as _;
 
 use super::error::PassError;
@@ -74,11 +73,11 @@ pub struct Safeguards<'a> {
     pub machines: &'a FreshMachines,
     pub etcd: Option<&'a Observation>,
     pub member_id: Option<u64>,
-    /// The result of `peers::leaving`, or `None` if the machine may go down regardless of its peers.
-    pub leaving: Option<&'a [String]>,
+    pub peers: Option<&'a Peers>,
+    pub symptoms: Symptoms,
     /// Whether the only control plane, or the last worker, may go down.
     pub allows_downtime: bool,
-    /// False for a repair, and for a machine whose rollout applies the limits itself.
+    /// False for a machine whose rollout applies the limits itself.
     pub waits_for_others: bool,
     /// The UID of the object that requests the disruption.
     pub requester: &'a str,
@@ -94,7 +93,7 @@ impl<'a> Safeguards<'a> {
         cluster: &'a TalosCluster,
         machine: &'a TalosMachine,
         machines: &'a FreshMachines,
-        leaving: &'a [String],
+        peers: &'a Peers,
     ) -> Self {
         Self {
             cluster,
@@ -102,7 +101,8 @@ impl<'a> Safeguards<'a> {
             machines,
             etcd: None,
             member_id: None,
-            leaving: Some(leaving),
+            peers: Some(peers),
+            symptoms: Symptoms::default(),
             allows_downtime: false,
             waits_for_others: false,
             requester: "",
@@ -129,112 +129,79 @@ impl<'a> Safeguards<'a> {
             unhealthy_long,
         };
         let voters = members.map(ichor_rules::etcd::Members::voting_machines);
-        let counted = || {
-            count(
+        let needs = |safeguard| disruption.safeguards(self.machine).contains(&safeguard);
+        let mut hosts = Ok(Vec::new());
+        if needs(Safeguard::LastWorker) {
+            hosts = Box::pin(last_worker::hosts(
+                ctx,
+                cluster,
                 self.machines,
-                name,
-                Basis::UnderLock {
-                    voters: voters.as_ref(),
-                },
-            )
-        };
-        let declared = cluster.spec.control_plane.count;
-        // Most configuration changes cannot finish before etcd is repaired, or back at its declared size.
-        let mut own_member = members.iter().flat_map(|members| &members.all);
-        let own_member = own_member.find(|member| member.machine.as_ref() == Some(name));
-        let repairs_etcd = own_member.is_some_and(|member| !member.healthy_voter());
-        let is_surplus = disruption == Disruption::Remove
-            && own_member.is_some()
-            && members.is_some_and(|m| usize::try_from(declared).is_ok_and(|n| m.all.len() > n));
-        let mut checks = Vec::new();
-        for safeguard in disruption.safeguards(self.machine) {
-            checks.extend(match safeguard {
-                Safeguard::Quorum => Some(deletion::quorum(&counted(), name)),
-                Safeguard::MemberOwners => members
-                    .zip(self.etcd)
-                    .map(|(members, etcd)| member_owners(members, target, &etcd.contested)),
-                Safeguard::LiveEtcd => Some(live_etcd(live, target, declared)),
-                Safeguard::DeclaredCount => {
-                    let health = if unhealthy_long {
-                        TargetHealth::UnhealthyLong
-                    } else {
-                        TargetHealth::Healthy
-                    };
-                    Some(deletion::declared_count(&counted(), name, declared, health))
-                }
-                Safeguard::Away => Some(away(live, target, self.allows_downtime)),
-                Safeguard::Peers => self
-                    .leaving
-                    .map(|leaving| nobody_else_leaves(name, leaving)),
-                Safeguard::LastWorker => {
-                    let check = last_worker::check(
-                        ctx,
-                        cluster,
-                        self.machines,
-                        self.machine,
-                        self.allows_downtime,
-                    );
-                    Some(last_worker::or_queued(
-                        ctx,
-                        cluster,
-                        self.requester,
-                        Box::pin(check).await,
-                    ))
-                }
-                Safeguard::Duplicate
-                    if disruption == Disruption::Remove && self.machine.is_control_plane() =>
-                {
-                    match members.filter(|_| self.lists_clusters) {
-                        Some(members) => {
-                            let clusters = ctx.reader.list_all::<TalosCluster>().await?;
-                            duplicate_of(&clusters, cluster, members).map(duplicate)
-                        }
-                        None => None,
-                    }
-                }
-                Safeguard::Duplicate => duplicate_cluster(cluster),
-                Safeguard::Alone if self.waits_for_others && !repairs_etcd => {
-                    Box::pin(self.alone(ctx, disruption, is_surplus)).await?
-                }
-                Safeguard::Alone => None,
-            });
+                self.machine,
+                self.allows_downtime,
+            ))
+            .await
+            .map_err(|error| error.to_string());
         }
+        let duplicate = if disruption != Disruption::Remove || !self.machine.is_control_plane() {
+            reported_duplicate(cluster).map(str::to_owned)
+        } else if let Some(members) = members.filter(|_| self.lists_clusters) {
+            duplicate_of(
+                &ctx.reader.list_all::<TalosCluster>().await?,
+                cluster,
+                members,
+            )
+        } else {
+            None
+        };
+        let (namespace, cluster_name) = (
+            &cluster.namespace().unwrap_or_default(),
+            &cluster.name_any(),
+        );
+        let (mut machines, mut operations) = (Vec::new(), Vec::new());
+        if self.waits_for_others && needs(Safeguard::Alone) {
+            machines = ctx.watched_of(namespace, cluster_name);
+            operations = ctx.watched_operations(namespace, cluster_name);
+            if self.reads_directly {
+                let listed = activity::operations(ctx, namespace, cluster_name).await?;
+                operations = listed.into_iter().map(Arc::new).collect();
+                Box::pin(self.refresh(ctx, disruption, &mut machines)).await?;
+            }
+        }
+        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
+        let voters = voters.as_ref();
+        let facts = Facts {
+            cluster,
+            machine: self.machine,
+            target,
+            symptoms: self.symptoms,
+            counted: &count(self.machines, name, Basis::UnderLock { voters }),
+            etcd: live,
+            contested: self.etcd.map_or(&[], |etcd| &etcd.contested),
+            peers: self.peers,
+            hosts: hosts.as_deref().map_err(String::as_str),
+            allows_downtime: self.allows_downtime,
+            duplicate: duplicate.as_deref(),
+            company: self.waits_for_others.then(|| Company {
+                disrupted: disrupted(machines.iter().map(AsRef::as_ref), &operations),
+                workers: machines
+                    .iter()
+                    .filter(|m| is_member(m) && !m.is_control_plane())
+                    .count(),
+            }),
+        };
+        let checks = evaluate(disruption, &facts)
+            .into_iter()
+            .map(|(safeguard, check)| match safeguard {
+                Safeguard::LastWorker => {
+                    last_worker::explain(ctx, cluster, self.machine, self.requester, check)
+                }
+                _ => check,
+            });
         Ok(Checked {
             disruption,
             machine_uid: self.machine.uid(),
-            checks,
+            checks: checks.collect(),
         })
-    }
-
-    /// A surplus control plane waits only for the trials of workers.
-    async fn alone(
-        &self,
-        ctx: &Context,
-        disruption: Disruption,
-        is_surplus: bool,
-    ) -> Result<Option<Check>, PassError> {
-        let (namespace, name) = (
-            &self.cluster.namespace().unwrap_or_default(),
-            &self.cluster.name_any(),
-        );
-        let mut machines = ctx.watched_of(namespace, name);
-        let mut operations = ctx.watched_operations(namespace, name);
-        if self.reads_directly {
-            let listed = activity::operations(ctx, namespace, name).await?;
-            operations = listed.into_iter().map(Arc::new).collect();
-            self.refresh(ctx, disruption, &mut machines).await?;
-        }
-        let is_worker = |m: &&Arc<TalosMachine>| is_member(m) && !m.is_control_plane();
-        let workers = machines.iter().filter(is_worker).count();
-        let is_on_trial = |m: &TalosMachine| {
-            on_record(m)
-                .iter()
-                .any(|own| own.state == EntryState::Tried)
-        };
-        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
-        let mut disrupted = disrupted(machines.iter().map(AsRef::as_ref), &operations);
-        disrupted.retain(|m| !is_surplus || (!m.is_control_plane() && is_on_trial(m)));
-        Ok(alone(self.machine, &disrupted, self.cluster, workers))
     }
 
     /// Reads the cached `machines` again that may be restarting. Only the leader sends restarts, so

@@ -30,6 +30,9 @@ pub const CLUSTER: &str = "cluster";
 /// The name of the check of the other control planes' pods.
 pub const CONTROL_PLANE: &str = "control-plane";
 
+/// The name of the check for an image that is installed but not booted.
+pub const INSTALLATION: &str = "installation";
+
 /// The name of the check for a hold after an etcd restore.
 pub const RESTORED: &str = "restored";
 

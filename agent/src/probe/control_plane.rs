@@ -5,6 +5,7 @@ use std::time::Duration;
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::ControlPlaneReason;
 use ichor_rules::drain::is_ready;
+use ichor_rules::peers::Outage;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::kubernetes::Component;
@@ -39,10 +40,19 @@ pub enum NotReady {
 }
 
 impl NotReady {
-    /// False if only the controller manager or the scheduler is failing.
-    pub fn may_affect_api_server(&self) -> bool {
-        !matches!(self, Self::StaticPods(pods) if !pods.contains(COMPONENTS[0]))
+    pub fn outage(&self) -> Outage {
+        match self {
+            Self::StaticPods(pods) if !pods.contains(COMPONENTS[0]) => Outage::Controllers,
+            Self::StaticPods(_) | Self::ApiServer(_) => Outage::ApiServer,
+            Self::List(_) | Self::Timeout | Self::Talos(_) => Outage::Unknown,
+        }
     }
+}
+
+/// The value of `status.apiServerReady`.
+pub fn is_api_server_ready(checked: &Result<(), NotReady>) -> Option<bool> {
+    let outage = checked.as_ref().err().map(NotReady::outage);
+    (outage != Some(Outage::Unknown)).then_some(outage != Some(Outage::ApiServer))
 }
 
 /// Checks the control plane on `node`, whose Talos API returned `answer`.

@@ -1,94 +1,56 @@
 //! Finds the control planes that cannot be relied on while another one is down.
 
 use futures::future::join_all;
-use ichor_api::{TalosMachine, names};
+use ichor_api::TalosMachine;
 use ichor_k8s::DirectReader;
-use ichor_rules::count::counts_as_approved;
+use ichor_rules::peers::{Concern, Peers, is_peer};
 use ichor_talos::config::TalosConfig;
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
-use crate::probe::control_plane::{self, NotReady};
+use crate::probe::control_plane;
 use crate::probe::facts::Answer;
 use crate::probe::{node_name, who};
 use crate::runtime::context::Context;
 
-/// Why a control plane cannot be relied on.
-enum Concern {
-    /// Another tool may be about to reboot the machine.
-    Maintenance(String),
-    /// Its API server, controller manager or scheduler is not ready.
-    Components { machine: String, cause: NotReady },
-}
-
-/// What the other control planes must have ready.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Needed {
-    AllComponents,
-    /// For a Kubernetes upgrade, whose later steps may repair the other components.
-    ApiServer,
-}
-
-/// Describes each such control plane other than `target`. An unreachable one is left to the quorum check.
-pub(crate) async fn leaving(
+/// Reads the state of the control planes. An unreachable one is left to the quorum check.
+pub(crate) async fn read(
     ctx: &Context,
     client: &Client,
     config: &TalosConfig,
     machines: &[TalosMachine],
     target: &str,
-    needed: Needed,
-) -> Vec<String> {
-    let is_target = |m: &&TalosMachine| m.metadata.name.as_deref() == Some(target);
-    let peers = machines
+) -> Peers {
+    let others = machines.iter().filter(|m| is_peer(m, target));
+    let concerns = join_all(others.map(|peer| concern(ctx, client, config, peer))).await;
+    let mut peers = Peers {
+        concerns: concerns.into_iter().flatten().collect(),
+        ..Peers::default()
+    };
+    if peers
+        .concerns
         .iter()
-        .filter(|m| counts_as_approved(m) && !m.is_being_deleted() && !is_target(m));
-    let concerns = join_all(peers.map(|peer| concern(ctx, client, config, peer))).await;
-    let mut concerns: Vec<Concern> = concerns.into_iter().flatten().collect();
-    concerns.retain(|concern| match concern {
-        Concern::Components { cause, .. } if needed == Needed::ApiServer => {
-            cause.may_affect_api_server()
-        }
-        _ => true,
-    });
-    let is_components = |concern: &Concern| matches!(concern, Concern::Components { .. });
-    // Otherwise no control plane could be repaired when the same fault affects several.
-    if concerns.iter().any(is_components)
-        && let Some(target) = machines.iter().find(is_target)
+        .any(|concern| concern.outage.is_some())
+        && let Some(target) = machines.iter().find(|m| m.name_any() == target)
         && let Some(node) = node_name(target, None)
         && let Some(answer) = probe(ctx, config, target).await
-        && let Err(own @ (NotReady::StaticPods(_) | NotReady::ApiServer(_))) =
-            control_plane::check(client, &node, &answer).await
+        && let Err(own) = control_plane::check(client, &node, &answer).await
     {
-        // The target may still run the only working API server.
-        concerns.retain(|concern| match concern {
-            Concern::Maintenance(_) => true,
-            Concern::Components { cause, .. } => {
-                cause.may_affect_api_server() && !own.may_affect_api_server()
-            }
-        });
+        peers.own = Some(own.outage());
     }
-    let message = |concern| match concern {
-        Concern::Maintenance(message) => message,
-        Concern::Components { machine, cause } => format!("{machine} is not ready ({cause})"),
-    };
-    concerns.into_iter().map(message).collect()
+    peers
 }
 
 /// Describes the maintenance of `machine` itself, if someone else has cordoned it.
-pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Option<String> {
-    let node_name = node_name(machine, None)?;
+pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Option<Concern> {
     let reader = DirectReader::new(client.clone());
-    let node = reader.get_cluster::<Node>(&node_name).await.ok()??;
-    is_cordoned_externally(&node).then(|| {
-        let cordoned = cordoned(&machine.name_any(), &node_name);
-        format!("{cordoned}, so another tool may take down the next one")
-    })
-}
-
-fn cordoned(machine: &str, node: &str) -> String {
-    let uncordon = Command::new("kubectl uncordon").arg(node);
-    format!("{machine} is cordoned (if no maintenance is planned: {uncordon})")
+    let node = reader
+        .get_cluster::<Node>(&node_name(machine, None)?)
+        .await
+        .ok()??;
+    let mut concern = Concern::cordon(&machine.name_any(), &node)?;
+    concern.message += ", so another tool may take down the next one";
+    Some(concern)
 }
 
 async fn probe(ctx: &Context, config: &TalosConfig, machine: &TalosMachine) -> Option<Answer> {
@@ -108,25 +70,19 @@ async fn concern(
     let node = DirectReader::new(client.clone())
         .get_cluster::<Node>(&node_name)
         .await;
-    Some(Concern::Maintenance(match (answer, node) {
+    Some(match (answer, node) {
         (Some(answer), _) if !answer.running => {
-            format!("{name} is in the Talos stage {}", answer.stage)
+            Concern::maintenance(format!("{name} is in the Talos stage {}", answer.stage))
         }
-        (_, Err(error)) => format!("the Node of {name} cannot be read ({error})"),
-        (_, Ok(Some(node))) if is_cordoned_externally(&node) => cordoned(&name, &node_name),
+        (_, Err(error)) => {
+            Concern::maintenance(format!("the Node of {name} cannot be read ({error})"))
+        }
+        (_, Ok(Some(node))) if let Some(cordon) = Concern::cordon(&name, &node) => cordon,
         (answer, Ok(_)) => {
             let cause = control_plane::check(client, &node_name, &answer?)
                 .await
                 .err()?;
-            return Some(Concern::Components {
-                machine: name,
-                cause,
-            });
+            Concern::components(&name, cause.outage(), cause)
         }
-    }))
-}
-
-fn is_cordoned_externally(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-        && !node.annotations().contains_key(names::CORDONED_BY)
+    })
 }

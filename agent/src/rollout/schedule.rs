@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod tests;
 
+pub use ichor_rules::availability::Health;
+
 /// How far the rollout has got with a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum State {
@@ -61,17 +63,6 @@ pub struct Machine {
     pub zone: Option<String>,
     /// It holds replicated storage or runs an agent replica.
     pub alone: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Health {
-    Available,
-    /// Recovering from other work. Takes a slot, and no control plane starts beside it.
-    Disrupted,
-    /// Counts towards the worker limit. Rebooting the machine is a repair.
-    Unavailable,
-    /// Counts towards the worker limit, but rebooting the machine is not a repair.
-    Unknown,
 }
 
 /// Why the whole rollout has stopped.

@@ -25,7 +25,7 @@ use crate::status::is_true;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;
 use ichor_machine_config::disruption::disrupted;
-use ichor_rules::membership::{Membership, is_member, membership};
+use ichor_rules::membership::is_member;
 
 /// The most unavailable Nodes that are read again before the last list of Nodes is reused.
 const RECHECKED_NODES: usize = 8;
@@ -223,16 +223,13 @@ impl Survey {
     /// The scheduler's view of one machine.
     pub fn facts(&self, name: &str, state: State) -> Machine {
         let node = self.node_of(name);
-        let (health, zone) = match (&self.nodes, &node) {
-            (Some(nodes), Some(node)) => match nodes.get(node) {
-                Some(node) if node.is_ready => (Health::Available, node.zone.clone()),
-                other => (
-                    Health::Unavailable,
-                    other.and_then(|node| node.zone.clone()),
-                ),
-            },
-            _ => (Health::Unknown, None),
-        };
+        let listed = self
+            .nodes
+            .as_ref()
+            .zip(node.as_ref())
+            .map(|(nodes, node)| nodes.get(node));
+        let is_ready = listed.map(|node| node.is_some_and(|node| node.is_ready));
+        let zone = listed.flatten().and_then(|node| node.zone.clone());
         Machine {
             name: name.to_owned(),
             // The stricter role, for a machine that the cache lacks.
@@ -240,20 +237,15 @@ impl Survey {
                 .machine(name)
                 .is_none_or(TalosMachine::is_control_plane),
             state,
-            // A machine that has not joined, or is leaving, is not missing from the cluster.
-            health: match self.machine(name).map(membership) {
-                Some(Membership::Member)
-                    if health != Health::Unknown && self.disrupted.contains(name) =>
-                {
-                    Health::Disrupted
-                }
-                Some(Membership::Member)
-                    if health == Health::Available && self.degraded.contains(name) =>
+            health: match self.machine(name) {
+                Some(_) if is_ready.is_some() && self.disrupted.contains(name) => Health::Disrupted,
+                Some(m)
+                    if is_ready == Some(true) && is_member(m) && self.degraded.contains(name) =>
                 {
                     Health::Unknown
                 }
-                Some(Membership::Member | Membership::Unconfigured) => health,
-                _ => Health::Available,
+                Some(machine) => Health::of(machine, is_ready),
+                None => Health::Available,
             },
             zone,
             alone: node.is_some_and(|node| self.alone.contains(&node)),

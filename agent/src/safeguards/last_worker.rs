@@ -1,4 +1,4 @@
-//! Evaluates the last-worker rule against live Nodes.
+//! Reads the live Nodes for the last-worker rule.
 //!
 //! A worker's conditions can be a minute old, which is long enough to shut down the next worker.
 
@@ -8,7 +8,7 @@ use ichor_rules::{Check, Rule, workers};
 use kube::ResourceExt as _;
 
 use crate::probe::machines::cached_others;
-use crate::probe::node::{self, node};
+use crate::probe::node::{self, NodeError, node};
 use crate::runtime::context::Context;
 use crate::status::is_true;
 
@@ -19,16 +19,19 @@ const CANDIDATES: usize = 3;
 /// has just read; the search is not limited to them.
 ///
 /// The cache only chooses which machines to read first, and a refusal is based on all machines.
-pub(crate) async fn check(
+pub(crate) async fn hosts(
     ctx: &Context,
     cluster: &TalosCluster,
     known: &[TalosMachine],
     target: &TalosMachine,
     waived: bool,
-) -> Check {
-    let alone = evaluate(ctx, cluster, &[], target, waived).await;
-    if alone.passes() {
-        return alone;
+) -> Result<Vec<TalosMachine>, NodeError> {
+    let is_enough = |read: &[TalosMachine]| {
+        workers::last_worker(read, target, cluster.spec.schedulable, waived).passes()
+    };
+    let alone = vec![target.clone()];
+    if is_enough(&alone) {
+        return Ok(alone);
     }
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let mut candidates = cached_others(ctx, &namespace, &name, &target.name_any());
@@ -42,15 +45,13 @@ pub(crate) async fn check(
             read = ctx.reader.get(&namespace, &candidate).await.ok().flatten();
         }
         let read = read.filter(|m| m.spec.cluster_ref.name == name);
-        let check = evaluate(ctx, cluster, read.as_slice(), target, waived).await;
-        if check.passes() || check.reason == Some(BlockedReason::NodeUnknown) {
-            return check;
+        let read = with_nodes(ctx, cluster, read.as_slice(), target, is_enough).await?;
+        if is_enough(&read) {
+            return Ok(read);
         }
     }
-    match ctx.reader.machines_of(&namespace, &name).await {
-        Ok(all) => evaluate(ctx, cluster, &all, target, waived).await,
-        Err(cause) => unknown(&cause),
-    }
+    let all = ctx.reader.machines_of(&namespace, &name).await?;
+    with_nodes(ctx, cluster, &all, target, is_enough).await
 }
 
 /// Sorts the machines that most likely accept pods first.
@@ -58,28 +59,14 @@ fn rank(machine: &TalosMachine) -> (bool, bool) {
     (!is_true(machine, SCHEDULABLE), machine.is_control_plane())
 }
 
-fn unknown(cause: &impl std::fmt::Display) -> Check {
-    let message = format!("cannot check whether another Node can run workloads: {cause}");
-    Check::refuse(Rule::LastWorker, BlockedReason::NodeUnknown, None, message)
-}
-
 /// Reads the Nodes of `machines` until one of them can run the pods of `target`.
-async fn evaluate(
+async fn with_nodes(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     target: &TalosMachine,
-    waived: bool,
-) -> Check {
-    let request = if target.is_being_deleted() {
-        workers::Request::Removal
-    } else {
-        workers::Request::Downtime
-    };
-    let rule = |read: &[TalosMachine]| {
-        let check = workers::last_worker(read, target, cluster.spec.schedulable, waived);
-        workers::with_waiver(check, target, request)
-    };
+    is_enough: impl Fn(&[TalosMachine]) -> bool,
+) -> Result<Vec<TalosMachine>, NodeError> {
     let mut others: Vec<&TalosMachine> = machines
         .iter()
         .filter(|m| m.metadata.name != target.metadata.name && is_true(m, READY))
@@ -87,11 +74,11 @@ async fn evaluate(
     others.sort_by_key(|m| rank(m));
     let mut read = vec![target.clone()];
     for other in others {
-        if rule(&read).passes() {
+        if is_enough(&read) {
             break;
         }
-        let result = node(ctx, cluster, other.identity().node_name.as_deref()).await;
-        let seen = result.as_ref().ok().and_then(Option::as_ref);
+        let result = node(ctx, cluster, other.identity().node_name.as_deref()).await?;
+        let seen = result.as_ref();
         let mut other = other.clone();
         node::set_conditions(
             &mut other.status.get_or_insert_default().conditions,
@@ -100,16 +87,21 @@ async fn evaluate(
             seen.map(|node| node.schedulable),
         );
         read.push(other);
-        if let Err(cause) = result {
-            return unknown(&cause);
-        }
     }
-    rule(&read)
+    Ok(read)
 }
 
+/// Adds the waiver to a refusal.
+///
 /// While another reboot holds the lock, its machine is unavailable only for the moment. A refusal
 /// of the request `uid` is then a wait for its turn.
-pub fn or_queued(ctx: &Context, cluster: &TalosCluster, uid: &str, check: Check) -> Check {
+pub fn explain(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    target: &TalosMachine,
+    uid: &str,
+    check: Check,
+) -> Check {
     let meta = &cluster.metadata;
     let lease = ichor_api::names::lease_name(meta.name.as_deref().unwrap_or_default());
     let lease = ichor_lock::LeaseKey::new(meta.namespace.clone().unwrap_or_default(), lease);
@@ -119,6 +111,10 @@ pub fn or_queued(ctx: &Context, cluster: &TalosCluster, uid: &str, check: Check)
             let reason = BlockedReason::ClusterLockHeld;
             Check::wait(Rule::LastWorker, reason, None, message)
         }
-        _ => check,
+        _ if check.reason != Some(BlockedReason::LastWorker) => check,
+        _ if target.is_being_deleted() => {
+            workers::with_waiver(check, target, workers::Request::Removal)
+        }
+        _ => workers::with_waiver(check, target, workers::Request::Downtime),
     }
 }

@@ -507,6 +507,9 @@ pub struct TalosMachineStatus {
     /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_failure: Option<BootFailure>,
+    /// Whether the API server of this control plane is ready. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_server_ready: Option<bool>,
     /// The state of the machine before its last reboot, Talos upgrade or disruptive configuration change. Removed after five minutes without a loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use ichor_text::holder;
+
 /// The instance in a holder identity after a handover to the next leader (a graceful shutdown with
 /// no call in flight).
 pub const HANDED_OVER: &str = "handed-over";
@@ -36,19 +38,17 @@ impl Operation {
     /// Parses the [`Display`](fmt::Display) format, for an object in `namespace`.
     #[must_use]
     pub fn parse(text: &str, namespace: &str) -> Option<Self> {
-        let mut parts = text.split('/');
-        let [purpose, kind, name, uid] = [(); 4].map(|()| parts.next().unwrap_or_default());
-        let whole = parts.next().is_none()
-            && [purpose, kind, name, uid]
-                .iter()
-                .all(|part| !part.is_empty() && !part.contains('@'));
-        whole.then(|| Self {
+        Some(Self::of(holder::operation(text)?, namespace))
+    }
+
+    fn of([purpose, kind, name, uid]: [&str; 4], namespace: &str) -> Self {
+        Self {
             kind: kind.to_owned(),
             name: name.to_owned(),
             namespace: namespace.to_owned(),
             uid: uid.to_owned(),
             purpose: purpose.to_owned(),
-        })
+        }
     }
 }
 
@@ -82,12 +82,9 @@ impl Holder {
     /// and the lock can be acquired only after it expires.
     #[must_use]
     pub fn parse(identity: &str, namespace: &str) -> Option<Self> {
-        let (operation, instance) = identity.rsplit_once('@')?;
-        if instance.is_empty() || instance.contains('/') {
-            return None;
-        }
+        let (operation, instance) = holder::identity(identity)?;
         Some(Self {
-            operation: Operation::parse(operation, namespace)?,
+            operation: Operation::of(operation, namespace),
             instance: instance.to_owned(),
         })
     }

@@ -1,6 +1,6 @@
 //! Which checks a machine must pass before Ichor disrupts it, and in which order.
 //!
-//! The agent evaluates the list on direct reads, and `kubectl ichor plan` evaluates it on status.
+//! [`crate::evaluate`] runs them: on direct reads in the agent, and on status in `kubectl ichor plan`.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
@@ -130,9 +130,8 @@ pub fn duplicate(message: String) -> Check {
     Check::refuse(Rule::MemberOwners, BlockedReason::Held, None, message)
 }
 
-/// [`duplicate`], if the cluster's status reports one.
-pub fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
+/// Describes another TalosCluster that manages the same etcd, if the cluster's status reports one.
+pub fn reported_duplicate(cluster: &TalosCluster) -> Option<&str> {
     let healthy = find_condition(&cluster.status.as_ref()?.conditions, HEALTHY)?;
-    (healthy.reason == ClusterReason::DuplicateCluster.as_str())
-        .then(|| duplicate(healthy.message.clone()))
+    (healthy.reason == ClusterReason::DuplicateCluster.as_str()).then_some(healthy.message.as_str())
 }

@@ -3,6 +3,7 @@
 //! Rules are pure functions. The quorum rule accepts only a count from [`mod@count`], which takes the
 //! result of a direct read, so a cached number cannot reach it.
 
+pub mod availability;
 pub mod belonging;
 pub mod count;
 pub mod credentials;
@@ -10,9 +11,11 @@ pub mod deletion;
 pub mod disruption;
 pub mod drain;
 pub mod etcd;
+mod evaluate;
 pub mod membership;
 pub mod mode;
 pub mod owners;
+pub mod peers;
 pub mod roles;
 pub mod split;
 pub mod taken_back;
@@ -24,4 +27,5 @@ pub mod verdict;
 pub mod workers;
 
 pub use count::ApprovedControlPlanes;
+pub use evaluate::{Company, Facts, evaluate};
 pub use verdict::{Check, Rule, Verdict};

@@ -1,5 +1,6 @@
 //! Formats counts, commands and untrusted text for messages.
 
+pub mod holder;
 pub mod shell;
 pub mod wrap;
 

@@ -12,10 +12,10 @@ use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
 use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::count::{Basis, count, counts_as_approved};
+use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::{DrainPolicy, Operator};
-use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::membership::is_member;
+use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage::{self as local_data, Seen as Kept};
 use ichor_text::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -31,7 +31,7 @@ use crate::percent::encode;
 use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
 use crate::plan::reset::Reset;
-use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod, RESTORED};
+use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED};
 use crate::resources::{name_of, node_of};
 use crate::session::Session;
 
@@ -123,7 +123,21 @@ pub async fn plan_in(
     let kept = kept?;
     let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);
+    let mut cordons = None;
+    if machine.is_control_plane() && cluster.as_ref().is_some_and(TalosCluster::is_local) {
+        cordons = Some(match cordoned(&reader, machines, name).await {
+            Err(error) if error.is_forbidden() => {
+                unseen.push(
+                    "cordons on the other control planes: you do not have permission to get Nodes"
+                        .to_owned(),
+                );
+                Vec::new()
+            }
+            other => other?,
+        });
+    }
     let mut facts = Facts {
+        cordons: cordons.as_deref(),
         machine,
         cluster: cluster.as_ref(),
         machines,
@@ -172,19 +186,6 @@ pub async fn plan_in(
         } else if !undrained {
             if let Ok(policy) = DrainPolicy::new(&options) {
                 seen.tried = try_budgets(session, &seen, &policy).await;
-            }
-            if machine.is_control_plane() {
-                let leaving = match cordoned(&reader, machines, name).await {
-                    Err(error) if error.is_forbidden() => {
-                        unseen.push(
-                            "cordons on the other control planes: you do not have permission to get Nodes"
-                                .to_owned(),
-                        );
-                        Vec::new()
-                    }
-                    other => other?,
-                };
-                checks.push(nobody_else_leaves(name, &leaving).into());
             }
             if !reboot {
                 unseen.extend_from_slice(&kept.unseen);
@@ -324,6 +325,12 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
     let Some(check) = plan.blocking().into_iter().next() else {
         return run(&format!("To start the {noun}:"), "");
     };
+    if check.rule == INSTALLATION {
+        return run(
+            "To boot that image outside an upgrade, which requires the RBAC verb override:",
+            "--override",
+        );
+    }
     // For etcd, `before` is the number of voters.
     let causes_downtime = check.reason == Some(BlockedReason::LastWorker)
         || (check.reason == Some(BlockedReason::EtcdUnhealthy) && check.before == Some(1));
@@ -361,10 +368,8 @@ async fn cordoned(
     reader: &DirectReader,
     machines: &[TalosMachine],
     name: &str,
-) -> Result<Vec<String>, ReadError> {
-    let others = machines
-        .iter()
-        .filter(|m| counts_as_approved(m) && name_of(&m.metadata) != name);
+) -> Result<Vec<Concern>, ReadError> {
+    let others = machines.iter().filter(|m| is_peer(m, name));
     let each = others.map(async |machine| {
         let Some(node_name) = node_of(machine) else {
             return Ok(None);
@@ -373,17 +378,7 @@ async fn cordoned(
             .get_cluster::<Node>(&node_name)
             .await?
             .unwrap_or_default();
-        let annotations = node.metadata.annotations.unwrap_or_default();
-        let cordoned = node
-            .spec
-            .is_some_and(|spec| spec.unschedulable == Some(true));
-        Ok(
-            (cordoned && !annotations.contains_key(names::CORDONED_BY)).then(|| {
-                let name = name_of(&machine.metadata);
-                let uncordon = Command::new("kubectl uncordon").arg(&node_name);
-                format!("{name} is cordoned (to undo that: {uncordon})")
-            }),
-        )
+        Ok(Concern::cordon(name_of(&machine.metadata), &node))
     });
     join_all(each)
         .await

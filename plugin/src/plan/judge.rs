@@ -1,36 +1,34 @@
-//! Evaluates the safety rules for a plan, without I/O.
+//! Passes the agent's last report to the safety rules, and words their results for a plan. No I/O.
 
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::{EtcdStatus, LockStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BlockedReason, CONTROL_PLANE_READY, HEALTHY, MachineReadyReason, NODE_READY, READY,
-    REMOVAL as REMOVAL_CONDITION,
+    BlockedReason, HEALTHY, MachineReadyReason, READY, REMOVAL as REMOVAL_CONDITION,
 };
-use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::ETCD_STALE_AFTER;
 use ichor_diagnosis::age::{Clock, human, seconds_between};
 use ichor_diagnosis::reachability::is_cut_off;
+use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::disruption::disrupted;
+use ichor_rules::availability::{Symptoms, has_failed, reported_node_ready};
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::deletion::{self, TargetHealth};
-use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate_cluster};
-use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
+use ichor_rules::deletion;
+use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
+use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
 use ichor_rules::membership::is_member;
 use ichor_rules::owners::{member_id_of, owners_on_record};
+use ichor_rules::peers::{Concern, Outage, Peers, is_peer};
 use ichor_rules::verdict::Rule;
-use ichor_rules::{ApprovedControlPlanes, Verdict, count, transition, workers};
+use ichor_rules::{ApprovedControlPlanes, Company, Verdict, count, evaluate, transition};
 use k8s_openapi::api::coordination::v1::Lease;
 use {ichor_storage as local_data, ichor_text as text};
 
-use crate::plan::{CLUSTER, CONTROL_PLANE, PlanCheck, REMOVAL};
+use crate::plan::{CLUSTER, CONTROL_PLANE, INSTALLATION, PlanCheck, REMOVAL};
 use crate::resources::name_of;
 use crate::view::status::lock_line;
-
-/// Seconds after which an unhealthy voter may be removed first, and after which a missing leader
-/// counts as lost quorum.
-const FIVE_MINUTES: i64 = 300;
 
 /// The state of the cluster lock, as far as the caller can read it.
 #[derive(Clone, Debug)]
@@ -54,6 +52,8 @@ pub struct Facts<'a> {
     pub operations: &'a [TalosOperation],
     /// The approved control planes that count as voters.
     pub counted: &'a ApprovedControlPlanes,
+    /// The other control planes that someone has cordoned, if the plan looks for them.
+    pub cordons: Option<&'a [Concern]>,
     /// The cluster lock.
     pub lock: &'a Lock,
     /// Whether the plan is for a reboot instead of a removal.
@@ -161,6 +161,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         }
         let seen = Seen::of(cluster, facts);
         let mut checks = Vec::from_iter(unasked(machine, true));
+        checks.extend(unbooted_image(machine));
         checks.extend(safeguards(Disruption::Reboot, facts, cluster, &seen));
         checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
         return checks;
@@ -200,58 +201,97 @@ fn safeguards(
     seen: &Seen,
 ) -> Vec<PlanCheck> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
-    let (declared, target) = (cluster.spec.control_plane.count, seen.target(machine));
-    let evaluate = |safeguard: &Safeguard| match safeguard {
-        Safeguard::Quorum => Some(deletion::quorum(facts.counted, name).into()),
-        Safeguard::MemberOwners => match &seen.etcd {
-            LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(
-                etcd::member_owners(members, target, &owners_on_record(facts.machines).1).into(),
-            ),
-            _ => None,
+    let outages = facts
+        .machines
+        .iter()
+        .filter(|m| is_peer(m, name))
+        .filter_map(|peer| {
+            let cause = &peer.unready_control_plane()?.message;
+            Some(Concern::components(
+                name_of(&peer.metadata),
+                Outage::reported(peer)?,
+                cause,
+            ))
+        });
+    let peers = Peers {
+        concerns: facts
+            .cordons
+            .into_iter()
+            .flatten()
+            .cloned()
+            .chain(outages)
+            .collect(),
+        own: Outage::reported(machine),
+        needs_only_api_servers: false,
+    };
+    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let is_waived = machine.consents(names::ALLOW_LAST_WORKER)
+        || removal.is_some_and(|r| r.last_worker_waived_by.is_some());
+    let gathered = ichor_rules::Facts {
+        cluster,
+        machine,
+        target: seen.target(machine),
+        symptoms: Symptoms {
+            reverts_boot: facts.reboot && is_reverting(machine),
+            ..Symptoms::of_node(reported_node_ready(machine))
         },
-        Safeguard::LiveEtcd => Some(live_etcd(seen, target, declared, facts)),
-        Safeguard::DeclaredCount => {
-            let health = if target.unhealthy_long {
-                TargetHealth::UnhealthyLong
-            } else {
-                TargetHealth::Healthy
-            };
-            Some(deletion::declared_count(facts.counted, name, declared, health).into())
-        }
-        Safeguard::Away => Some(away(seen, machine)),
-        Safeguard::Peers => others_serve(facts),
-        Safeguard::LastWorker => Some(last_worker(facts, cluster)),
-        Safeguard::Duplicate => duplicate_cluster(cluster).map(PlanCheck::from),
-        Safeguard::Alone => {
-            let workers = facts
+        counted: facts.counted,
+        etcd: &seen.etcd,
+        contested: &owners_on_record(facts.machines).1,
+        peers: Some(&peers),
+        hosts: Ok(facts.machines),
+        allows_downtime: !machine.is_control_plane() && (is_waived || facts.may_override),
+        duplicate: reported_duplicate(cluster),
+        company: Some(Company {
+            disrupted: disrupted(facts.machines, &Vec::from_iter(facts.operations)),
+            workers: facts
                 .machines
                 .iter()
-                .filter(|m| is_member(m) && !m.is_control_plane());
-            let is_repair = machine
-                .condition(NODE_READY)
-                .is_some_and(|c| c.status == ConditionStatus::False);
-            let check = alone(
-                machine,
-                &disrupted(facts.machines, &Vec::from_iter(facts.operations)),
-                cluster,
-                workers.count(),
-            );
-            check.filter(|_| !is_repair).map(PlanCheck::from)
-        }
+                .filter(|m| is_member(m) && !m.is_control_plane())
+                .count(),
+        }),
     };
-    disruption
-        .safeguards(machine)
-        .iter()
-        .filter_map(evaluate)
-        .collect()
+    let mut checks = Vec::new();
+    for (safeguard, check) in evaluate(disruption, &gathered) {
+        let check = PlanCheck::from(check);
+        checks.push(match (safeguard, &seen.too_old) {
+            (Safeguard::MemberOwners, Some(_)) => continue,
+            (Safeguard::Away, Some(why)) => PlanCheck::own(check.rule, Verdict::Wait, why),
+            (Safeguard::LiveEtcd, _) => live_etcd(check, seen, facts),
+            (Safeguard::Peers, _) if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) => {
+                PlanCheck::own(CONTROL_PLANE, Verdict::Wait, format!("control plane {}", peer.message))
+            }
+            (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
+            (Safeguard::LastWorker, _) if facts.may_override && !is_waived => PlanCheck {
+                message: format!("{name} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override"),
+                ..check
+            },
+            _ => check,
+        });
+    }
+    checks
+}
+
+/// Booting an installed image is an upgrade, so it takes `--override` unless it is a repair.
+fn unbooted_image(machine: &TalosMachine) -> Option<PlanCheck> {
+    let image = &machine.pending_installation()?.image;
+    let message =
+        format!("an unfinished upgrade ran the installer, so the next boot may run {image}");
+    let repair = Symptoms::of_node(reported_node_ready(machine)).repair();
+    repair
+        .is_none()
+        .then(|| PlanCheck::own(INSTALLATION, Verdict::Wait, message))
 }
 
 /// Reports why the agent cannot send requests to the machine, according to its last probe.
 fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
-    use MachineReadyReason::{CredentialsInvalid, NoHardwareUUID, NodeUnreachable};
+    use MachineReadyReason::{
+        CredentialsInvalid, IdentityMismatch, NoHardwareUUID, NodeUnreachable,
+    };
     let ready = machine.condition(READY)?;
     let reason = match MachineReadyReason::parse(&ready.reason)? {
         CredentialsInvalid => BlockedReason::CredentialsInvalid,
+        IdentityMismatch if reboot => BlockedReason::IdentityMismatch,
         NoHardwareUUID if !reboot => BlockedReason::NoHardwareUUID,
         NodeUnreachable if reboot || (is_cut_off(machine) && !machine.is_being_deleted()) => {
             BlockedReason::NodeUnreachable
@@ -262,63 +302,6 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
         reason: Some(reason),
         ..PlanCheck::own(REMOVAL, Verdict::Wait, ready.message.clone())
     })
-}
-
-/// A control plane stays until the pods of the others are ready. One whose own pods are failing
-/// can be repaired, unless it may run the only working API server.
-fn others_serve(facts: &Facts<'_>) -> Option<PlanCheck> {
-    let own = facts.machine.condition(CONTROL_PLANE_READY);
-    if !facts.machine.is_control_plane()
-        || (own.is_none() && facts.machine.condition(READY)?.status != ConditionStatus::True)
-    {
-        return None;
-    }
-    let failing = own.filter(|own| own.status == ConditionStatus::False);
-    let affects_api_server = |c: &Condition| {
-        c.status == ConditionStatus::Unknown || c.message.contains("kube-system/kube-apiserver-")
-    };
-    let is_peer =
-        |m: &&TalosMachine| !m.is_being_deleted() && m.metadata.uid != facts.machine.metadata.uid;
-    facts.machines.iter().filter(is_peer).find_map(|other| {
-        let (name, pods) = (name_of(&other.metadata), other.unready_control_plane()?);
-        if failing.is_some_and(|own| affects_api_server(own) || !affects_api_server(pods)) {
-            return None;
-        }
-        let message = format!("control plane {name} is not ready: {}", pods.message);
-        Some(PlanCheck::own(CONTROL_PLANE, Verdict::Wait, message))
-    })
-}
-
-/// Checks that etcd keeps quorum while this control plane is down.
-fn away(seen: &Seen, machine: &TalosMachine) -> PlanCheck {
-    if let Some(why) = &seen.too_old {
-        return PlanCheck::own(Rule::Away.as_str(), Verdict::Wait, why.clone());
-    }
-    etcd::away(&seen.etcd, seen.target(machine), false).into()
-}
-
-fn last_worker(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
-    let machine = facts.machine;
-    let waived_by = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.removal.as_ref())
-        .and_then(|r| r.last_worker_waived_by.as_ref());
-    let waived = waived_by.is_some() || machine.consents(names::ALLOW_LAST_WORKER);
-    let check = workers::last_worker(
-        facts.machines,
-        machine,
-        cluster.spec.schedulable,
-        waived || facts.may_override,
-    );
-    let mut check = PlanCheck::from(check);
-    if facts.may_override && !waived {
-        check.message = format!(
-            "{} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override",
-            name_of(&machine.metadata)
-        );
-    }
-    check
 }
 
 /// Runs the rule `local-data`. Also returns the claims whose loss has not been accepted.
@@ -380,12 +363,7 @@ impl Seen {
         let unhealthy_long = status
             .members
             .iter()
-            .filter(|m| !m.healthy)
-            .filter(|m| {
-                m.unhealthy_since
-                    .as_ref()
-                    .is_some_and(|since| seconds_between(since, facts.clock.now) >= FIVE_MINUTES)
-            })
+            .filter(|m| has_failed(m, facts.clock.now))
             .filter_map(|m| names::parse_etcd_id(&m.id))
             .collect();
         Self {
@@ -488,17 +466,13 @@ fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -
     let long = status
         .members
         .iter()
-        .filter(|m| !m.learner && !m.healthy)
-        .filter(|m| {
-            m.unhealthy_since
-                .as_ref()
-                .is_some_and(|since| seconds_between(since, facts.clock.now) >= FIVE_MINUTES)
-        })
+        .filter(|m| !m.learner && has_failed(m, facts.clock.now))
         .count();
     said_by_cluster || said_by_a_removal || (voters > 0 && voters - long < voters / 2 + 1)
 }
 
-fn live_etcd(seen: &Seen, target: Target<'_>, declared: i32, facts: &Facts<'_>) -> PlanCheck {
+fn live_etcd(mut check: PlanCheck, seen: &Seen, facts: &Facts<'_>) -> PlanCheck {
+    let target = seen.target(facts.machine);
     if let Some(why) = &seen.too_old {
         return PlanCheck::own(
             Rule::LiveEtcd.as_str(),
@@ -517,7 +491,6 @@ fn live_etcd(seen: &Seen, target: Target<'_>, declared: i32, facts: &Facts<'_>) 
             format!("{} has no etcd member{}", target.machine, seen.age),
         );
     }
-    let mut check = PlanCheck::from(etcd::live_etcd(&seen.etcd, target, declared));
     check.message.push_str(&seen.age);
     check
 }
@@ -615,14 +588,8 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
 
 /// Formats a holder identity, which has the form `purpose/kind/name/uid@agent`.
 fn spoken(identity: &str) -> (String, String) {
-    let words = identity.rsplit_once('@').and_then(|(operation, agent)| {
-        let parts: Vec<&str> = operation.split('/').collect();
-        match parts.as_slice() {
-            [purpose, kind, name, _uid] => {
-                Some((format!("{purpose} of {kind} {name}"), agent.to_owned()))
-            }
-            _ => None,
-        }
+    let words = text::holder::identity(identity).map(|([purpose, kind, name, _], agent)| {
+        (format!("{purpose} of {kind} {name}"), agent.to_owned())
     });
     words.unwrap_or_else(|| (identity.to_owned(), String::new()))
 }

@@ -6,8 +6,8 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::advice::Advice;
-use ichor_diagnosis::reachability::is_cut_off;
 use ichor_rules::Verdict;
+use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
@@ -46,13 +46,14 @@ fn ready_reason(machine: &TalosMachine) -> Option<MachineReadyReason> {
     MachineReadyReason::parse(&machine.condition(READY)?.reason)
 }
 
+fn is_unavailable(machine: &TalosMachine) -> bool {
+    Health::of(machine, reported_node_ready(machine)) == Health::Unavailable
+}
+
 /// The unavailable workers that the rollout does not reboot.
 fn unavailable_outside<'a>(selected: &[TalosMachine], all: &'a [TalosMachine]) -> Vec<&'a str> {
-    use MachineReadyReason::{NodeNotReady, NodeUnreachable};
     workers(all)
-        .filter(|m| {
-            matches!(ready_reason(m), Some(NodeNotReady | NodeUnreachable)) && !is_cut_off(m)
-        })
+        .filter(|m| is_unavailable(m))
         .filter(|m| selected.iter().all(|s| s.metadata.name != m.metadata.name))
         .map(|m| name_of(&m.metadata))
         .collect()
@@ -134,9 +135,7 @@ impl RolloutPlan {
                 .zip(selected.iter().filter(|m| is_member(m)))
             {
                 // Rebooting a worker that is not Ready is a repair, which the limit does not cover.
-                if !machine.is_control_plane()
-                    && ready_reason(machine) != Some(MachineReadyReason::NodeNotReady)
-                {
+                if !machine.is_control_plane() && !is_unavailable(machine) {
                     plan.checks
                         .push(PlanCheck::own("max-unavailable", Verdict::Wait, &message));
                     if plan.verdict == Verdict::Proceed {

@@ -77,6 +77,7 @@ impl Scene {
             machines: &self.machines,
             operations: &[],
             counted: &counted,
+            cordons: None,
             lock: &self.lock,
             reboot: false,
             may_override: self.may_override,

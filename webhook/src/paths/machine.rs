@@ -5,6 +5,7 @@ use ichor_api::conditions::TRANSITIONING;
 use ichor_api::{
     ConditionStatus, MachineRole, TalosCluster, TalosConfigPatch, TalosMachine, names,
 };
+use ichor_rules::availability::has_failed;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::deletion::{self, TargetHealth};
@@ -162,7 +163,7 @@ fn health(cluster: &TalosCluster, name: &str) -> TargetHealth {
         .is_some_and(|etcd| {
             etcd.members
                 .iter()
-                .any(|m| m.machine.as_deref() == Some(name) && m.unhealthy_since.is_some())
+                .any(|m| m.machine.as_deref() == Some(name) && has_failed(m, ichor_clock::now()))
         });
     if reported_unhealthy {
         TargetHealth::UnhealthyLong
@@ -225,15 +226,12 @@ async fn lock_warning(
 /// Describes a holder identity, `<purpose>/<kind>/<name>/<uid>@<instance>`, for users, and returns
 /// the UID of its object. An identity in any other format is returned unchanged.
 fn operation_of(holder: &str) -> (String, Option<&str>) {
-    let operation = holder
-        .rsplit_once('@')
-        .map_or(holder, |(operation, _)| operation);
-    match operation.split('/').collect::<Vec<_>>()[..] {
-        [purpose, kind, name, uid] => (
+    match ichor_text::holder::identity(holder) {
+        Some(([purpose, kind, name, uid], _)) => (
             format!("while {}", ichor_text::lock_holder(purpose, kind, name)),
             Some(uid),
         ),
-        _ => (format!("by {holder}"), None),
+        None => (format!("by {holder}"), None),
     }
 }
 

@@ -126,6 +126,10 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
     }
+    status.api_server_ready = found
+        .control_plane
+        .as_ref()
+        .and_then(control_plane::is_api_server_ready);
     let all = &mut status.conditions;
     Conditions(all, generation).set(READY, found.ready, found.reason.as_str(), &found.message);
     if let Some((joined, reason, message)) = found.joined {

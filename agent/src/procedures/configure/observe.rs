@@ -12,6 +12,7 @@ use ichor_machine_config::disruption::{
     is_disruptive, only_boot_changes, only_undo, undoes, undoes_at_boot,
 };
 use ichor_machine_config::{ParsedPatch, Wanted, on_record, title};
+use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
 
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
@@ -288,27 +289,19 @@ async fn check_safeguards(
     reads_directly: bool,
 ) -> Result<Checked, PassError> {
     let machines = &related(ctx, &key.namespace, &key.cluster, &key.name).await?;
-    let mut leaving = Vec::new();
+    let mut peers = Peers::default();
     if machine.is_control_plane()
         && let (Ok(client), Ok(config)) = (
             ctx.credentials.kubernetes(cluster).await,
             ctx.credentials.talos(cluster).await,
         )
     {
-        leaving = peers::leaving(
-            ctx,
-            &client,
-            &config,
-            machines,
-            &machine.name_any(),
-            peers::Needed::AllComponents,
-        )
-        .await;
+        peers = peers::read(ctx, &client, &config, machines, &machine.name_any()).await;
     }
     let safeguards = Safeguards {
         waits_for_others: true,
         reads_directly,
-        ..Safeguards::of_restart(cluster, machine, machines, &leaving)
+        ..Safeguards::of_restart(cluster, machine, machines, &peers)
     };
     safeguards.check(ctx, Disruption::Restart).await
 }

@@ -22,7 +22,7 @@ use crate::probe::facts::{Answer, TargetFact};
 use crate::probe::look;
 use crate::runtime::context::Context;
 use ichor_api::kubernetes::KubernetesReason::PullingImages;
-use ichor_rules::disruption::duplicate_cluster;
+use ichor_rules::disruption::{duplicate, reported_duplicate};
 
 /// Connects to the machine, and checks that it is the recorded one and has finished booting.
 pub async fn connect(
@@ -31,7 +31,10 @@ pub async fn connect(
     machine: &TalosMachine,
 ) -> Result<(Box<Answer>, TalosClient), Blocked> {
     use BlockedReason::{CredentialsInvalid, IdentityMismatch, NodeUnreachable, OtherMayLeave};
-    if let Some(duplicate) = duplicate_cluster(cluster) {
+    if let Some(duplicate) = reported_duplicate(cluster)
+        .map(str::to_owned)
+        .map(duplicate)
+    {
         return Err(Blocked::check(duplicate));
     }
     let is_managed =

@@ -6,6 +6,7 @@ use ichor_k8s::DirectReader;
 use ichor_k8s::reader::FreshMachines;
 use ichor_rules::disruption::Disruption;
 use ichor_rules::membership::may_be_member;
+use ichor_rules::peers::Peers;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use kube::ResourceExt as _;
 
@@ -241,7 +242,7 @@ async fn check_safeguards(
     machines: &FreshMachines,
     observed: &Observed,
 ) -> Result<Checked, Blocked> {
-    let mut leaving = Vec::new();
+    let mut peers = Peers::default();
     if machine.is_control_plane() {
         let client = ctx
             .credentials
@@ -254,17 +255,10 @@ async fn check_safeguards(
             .await
             .map_err(Blocked::check)?;
         let relied_on = [&observed.peers[..], std::slice::from_ref(machine)].concat();
-        leaving = peers::leaving(
-            ctx,
-            &client,
-            &config,
-            &relied_on,
-            &machine.name_any(),
-            peers::Needed::ApiServer,
-        )
-        .await;
+        peers = peers::read(ctx, &client, &config, &relied_on, &machine.name_any()).await;
     }
-    let safeguards = Safeguards::of_restart(cluster, machine, machines, &leaving);
+    peers.needs_only_api_servers = true;
+    let safeguards = Safeguards::of_restart(cluster, machine, machines, &peers);
     safeguards
         .check(ctx, Disruption::Restart)
         .await

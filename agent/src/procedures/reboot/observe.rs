@@ -10,7 +10,9 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::Check;
+use ichor_rules::availability::{Repair, Symptoms};
 use ichor_rules::owners::member_id_of;
+use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
@@ -28,7 +30,7 @@ use crate::error::PassError;
 use crate::probe::etcd::{self, History, Observation};
 use crate::probe::facts::{DrainFact, NodeFact};
 use crate::probe::owner::{self, Owner};
-use crate::probe::peers::{Needed, leaving, maintenance};
+use crate::probe::peers::{self, maintenance};
 use crate::probe::{complete, look, node_name, read_node};
 use crate::probe::{control_plane, machines};
 use crate::runtime::context::Context;
@@ -76,9 +78,11 @@ impl Inputs {
     }
 
     pub fn priority(&self) -> Priority {
-        if self.snapshot.node_ready == Some(false)
-            || self.machine.as_ref().is_some_and(is_reverting)
-        {
+        let symptoms = Symptoms {
+            reverts_boot: self.machine.as_ref().is_some_and(is_reverting),
+            ..Symptoms::of_node(self.snapshot.node_ready)
+        };
+        if symptoms.repair().is_some() {
             Priority::Repair
         } else {
             self.orders.priority
@@ -270,7 +274,7 @@ async fn probe(
     let uid = of.metadata.uid.clone().unwrap_or_default();
     let is_starting =
         snapshot.left_boot.is_none() && observed.orders.pause != Some(Pause::AfterFailure);
-    let ((target, talos), mut observation, mut leaving) = tokio::join!(
+    let ((target, talos), mut observation, mut peers) = tokio::join!(
         look(ctx, found, config.as_deref(), false),
         async {
             let config = config.as_ref().ok().filter(|_| found.is_control_plane())?;
@@ -282,17 +286,9 @@ async fn probe(
         async {
             match (&kubernetes, &config) {
                 (Ok(client), Ok(config)) if is_starting && found.is_control_plane() => {
-                    leaving(
-                        ctx,
-                        client,
-                        config,
-                        machines,
-                        &request.machine_ref.name,
-                        Needed::AllComponents,
-                    )
-                    .await
+                    peers::read(ctx, client, config, machines, &request.machine_ref.name).await
                 }
-                _ => Vec::new(),
+                _ => Peers::default(),
             }
         }
     );
@@ -306,9 +302,13 @@ async fn probe(
         // A repair ignores a requested pause.
         snapshot.paused = false;
     }
-    // The reboot that reverts a failed boot is a repair. A sole control plane has no etcd or API then.
-    let rolls_back = operation.spec.rollback.is_some() && snapshot.node_ready != Some(true);
-    let is_repair = rolls_back || (!snapshot.shutdown && is_reverting(found));
+    let symptoms = Symptoms {
+        reverts_boot: !snapshot.shutdown && is_reverting(found),
+        rolls_back: operation.spec.rollback.is_some(),
+        ..Symptoms::of_node(snapshot.node_ready)
+    };
+    // After a failed boot, a sole control plane has no etcd or API.
+    let is_repair = symptoms.repair() == Some(Repair::Boot);
     let repairs_sole_voter =
         is_repair && found.is_control_plane() && etcd::asked(machines).len() == 1;
     snapshot.drained |= is_repair && snapshot.node_ready != Some(true);
@@ -389,20 +389,19 @@ async fn probe(
                 && !is_repair
                 && etcd::asked(machines).len() > 1,
         ) {
-            leaving.extend(maintenance(client, found).await);
+            peers.concerns.extend(maintenance(client, found).await);
         }
-        let may_be_last = is_repair || found.consents(names::ALLOW_LAST_WORKER);
+        let may_be_last = found.consents(names::ALLOW_LAST_WORKER);
         let safeguards = Safeguards {
             cluster: of,
             machine: found,
             machines,
             etcd: observation.as_ref(),
             member_id: member_id.or_else(|| member_id_of(found)),
-            leaving: Some(&leaving),
+            peers: Some(&peers),
+            symptoms,
             allows_downtime: request.is_override() || (may_be_last && !found.is_control_plane()),
-            waits_for_others: !operation.is_rollout()
-                && !is_repair
-                && snapshot.node_ready != Some(false),
+            waits_for_others: !operation.is_rollout(),
             requester: &run.operation.uid,
             lists_clusters: false,
             reads_directly: run.reads_directly(),

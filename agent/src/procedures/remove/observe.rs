@@ -6,6 +6,8 @@ use std::time::Duration;
 use ichor_api::conditions::{IntentStep, NODE_READY, RemovalStep};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::{FreshMachines, ReadError};
+use ichor_rules::availability::Symptoms;
+use ichor_rules::peers::{Concern, Peers};
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
@@ -25,7 +27,7 @@ use crate::probe::etcd::{self, History};
 use crate::probe::facts::IntentFacts;
 use crate::probe::machines::related;
 use crate::probe::owner;
-use crate::probe::peers::{Needed, leaving};
+use crate::probe::peers;
 use crate::probe::{complete, look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
@@ -115,21 +117,18 @@ pub(super) async fn observe(
     let peers = async {
         match (&kubernetes, &config) {
             (Ok(client), Ok(config)) if scope.peers => {
-                leaving(
-                    ctx,
-                    client,
-                    config,
-                    &machines,
-                    &key.name,
-                    Needed::AllComponents,
-                )
-                .await
+                peers::read(ctx, client, config, &machines, &key.name).await
             }
-            (Err(error), _) if scope.peers => vec![format!("their Nodes cannot be read ({error})")],
-            _ => Vec::new(),
+            (Err(error), _) if scope.peers => Peers {
+                concerns: vec![Concern::maintenance(format!(
+                    "their Nodes cannot be read ({error})"
+                ))],
+                ..Peers::default()
+            },
+            _ => Peers::default(),
         }
     };
-    let ((target, talos), mut observation, kept, leaving) =
+    let ((target, talos), mut observation, kept, peers) =
         tokio::join!(probe, members, local_data, peers);
     let kept = kept?;
     let now_after = ctx.clock.now();
@@ -171,10 +170,6 @@ pub(super) async fn observe(
     let resetting = intent.as_ref().is_some_and(|i| i.call == IntentStep::Reset);
     let mut waits = run.state.note_probe(resetting, &target, now_after);
 
-    // An unhealthy member may leave regardless of its peers, because that repairs the cluster.
-    let members = observation.as_ref().and_then(|o| o.members());
-    let mut members = members.into_iter().flat_map(|members| &members.all);
-    let votes = members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter());
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     let checked = match (&governing, &cluster) {
         (ClusterState::Cluster, Some(cluster)) => {
@@ -184,13 +179,15 @@ pub(super) async fn observe(
                 machines: &machines,
                 etcd: observation.as_ref(),
                 member_id: member_id_of(&machine),
-                leaving: (scope.peers && votes).then_some(&leaving),
+                peers: scope.peers.then_some(&peers),
                 allows_downtime: machine.is_past_leave()
                     || machine.consents(ichor_api::names::ALLOW_LAST_WORKER)
                     || removal.is_some_and(|r| r.last_worker_waived_by.is_some()),
                 // The Node is not read again after the drain.
-                waits_for_others: node_down.map_or(is_true(&machine, NODE_READY), |down| !down)
-                    && !machine.is_past_leave(),
+                symptoms: Symptoms::of_node(Some(
+                    node_down.map_or(is_true(&machine, NODE_READY), |down| !down),
+                )),
+                waits_for_others: !machine.is_past_leave(),
                 requester: &key.uid,
                 // The final check before a call also appears to have no lock.
                 lists_clusters: !run.lock.is_held(),

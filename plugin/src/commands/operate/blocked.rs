@@ -17,7 +17,7 @@ use kube::api::{DeleteParams, Preconditions};
 use super::progress::{get, has_report, message};
 use super::{Operate, is_power_cycle, verb};
 use crate::error::{Error, Request};
-use crate::plan::{Plan, PlanCheck, gather, render};
+use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, render};
 use crate::resources::{self, OPERATIONS, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
@@ -29,6 +29,7 @@ const ATTEMPTS: usize = 5;
 fn is_waivable(check: &PlanCheck) -> bool {
     // `before` is the number of etcd voters.
     check.rule == Rule::LastWorker.as_str()
+        || check.rule == INSTALLATION
         || (check.rule == Rule::Away.as_str() && check.before == Some(1))
 }
 
@@ -125,7 +126,13 @@ impl Operate<'_> {
             .words(self.mode_flag())
             .words("--override");
         let here = self.session.given.at(&self.session.namespace);
-        Some(format!("To accept the downtime:\n  {command}{here}"))
+        let has_image = blocking.iter().any(|check| check.rule == INSTALLATION);
+        let effect = if has_image {
+            "that upgrade"
+        } else {
+            "the downtime"
+        };
+        Some(format!("To accept {effect}:\n  {command}{here}"))
     }
 
     /// Drops the checks that `--override` waives.
