@@ -9,6 +9,7 @@ mod conditions;
 mod cordon;
 mod event;
 mod evict;
+mod forecast;
 mod pass;
 mod report;
 mod returned;
@@ -28,6 +29,7 @@ use k8s_openapi::jiff::Timestamp;
 pub use calls::{is_only_node, pods_on};
 pub use cordon::{Uncordon, uncordon};
 pub use event::{announce_blocked, blocked_note};
+pub use forecast::lasting_blocker;
 pub use pass::{delete_agent_pod, pass};
 pub use settle::settle;
 pub use volumes::volume_attachments;
@@ -128,6 +130,8 @@ pub struct DrainRequest<'a> {
     pub options: &'a DrainOptions,
     /// The machine is dead, so terminating pods count as gone.
     pub dead: bool,
+    /// A pod that is not Ready stays and stops with the machine if a PodDisruptionBudget refuses its eviction.
+    pub leaves_unready: bool,
     /// The agent's namespace. Empty if the Node is in another cluster, which has no agent pods.
     pub agent_namespace: &'a str,
     /// `status.drain` from the previous pass.

@@ -2,7 +2,7 @@
 
 use ichor_api::machine::DrainPodStatus;
 use ichor_diagnosis::advice::Hold;
-use ichor_rules::drain::Operator;
+use ichor_rules::drain::{Operator, controller, is_ready};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -40,8 +40,28 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
         get("/api/v1", "pods", &pod.name),
     );
     let (budget, pod) = (budget?, pod?);
-    if let Some(operator) = Pod::deserialize(&pod).ok().as_ref().and_then(Operator::of) {
-        return Some(Hold::Operator(operator));
+    let typed = Pod::deserialize(&pod).ok()?;
+    match Operator::of(&typed) {
+        Some(Operator::Longhorn) => {
+            return Some(Hold::Longhorn(last_replicas(session, &typed).await));
+        }
+        Some(Operator::CloudNativePg) => {
+            let pods = session
+                .reader()
+                .list::<Pod>(namespace, None)
+                .await
+                .unwrap_or_default();
+            let instances = pods
+                .iter()
+                .filter(|other| controller(other) == controller(&typed));
+            return Some(Hold::Database(
+                controller(&typed)?.name.clone(),
+                instances.count(),
+            ));
+        }
+        None if let Some(owned) = owned(&budget) => return Some(owned),
+        None if !is_ready(&typed) => return Some(Hold::Down),
+        None => {}
     }
     let count = |field: &str| budget["status"][field].as_i64();
     if count("currentHealthy") < count("expectedPods") {
@@ -65,5 +85,22 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     };
     let found = get("/apis/apps/v1", resource, &name).await?;
     let replicas = found["spec"]["replicas"].as_i64()?;
-    Some(Hold::Number(format!("{kind}/{name}"), replicas))
+    owned(&found).or(Some(Hold::Number(format!("{kind}/{name}"), replicas)))
+}
+
+fn owned(object: &Value) -> Option<Hold> {
+    let owner = &object["metadata"]["ownerReferences"][0];
+    Some(Hold::Owned(format!(
+        "{} {}",
+        owner["kind"].as_str()?,
+        owner["name"].as_str()?
+    )))
+}
+
+/// The volumes for which Longhorn keeps protecting its instance manager `pod` after a cordon.
+pub async fn last_replicas(session: &Session, pod: &Pod) -> Vec<String> {
+    let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+    ichor_storage::drain_blockers(&session.reader(), node.unwrap_or_default())
+        .await
+        .unwrap_or_default()
 }

@@ -77,6 +77,7 @@ impl Drain {
             operation_uid: &operation,
             options: &self.options,
             dead: self.dead,
+            leaves_unready: false,
             agent_namespace: names::AGENT_NAMESPACE,
             previous: self.status.as_ref(),
             elapsed: self.elapsed,

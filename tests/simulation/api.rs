@@ -16,8 +16,8 @@ use ::http::Request;
 use ichor_api::operation::OperationAdmission;
 use serde_json::{Value, json};
 
-pub use self::access::User;
 use self::access::{Access, Rule};
+pub use self::access::{User, shipped};
 use self::resources::{MACHINE, OPERATION, Resource};
 pub use self::select::{items, merge, selects, text};
 use self::store::Store;

@@ -125,26 +125,20 @@ impl Case {
         }
         let commands = world.converge().await;
         let may_need_person = self.procedure.needs_person()
-            || self.disturbance.is_some_and(Disturbance::needs_person);
+            || self
+                .disturbance
+                .is_some_and(|d| d.needs_person(self.procedure));
         if !may_need_person {
-            // The user asked for a rollback and for the newer version, and has to choose between them.
-            let is_choice = |step: &Intervention| {
-                self.procedure == Request::Rollback
-                    && step.reason == "RolledBack"
-                    && !world.cluster()["spec"]["talos"]["version"].is_null()
-            };
-            let others: Vec<_> = commands
-                .iter()
-                .filter(|step| !is_choice(step))
-                .cloned()
-                .collect();
-            world.check_transient(&others);
+            world.check_transient(&commands);
         }
         world.check_secrets("");
         while let Ok(phase) = recorded.try_recv() {
             if !seen.contains(&phase.name) {
                 seen.push(phase.name);
             }
+        }
+        if world.violations().is_empty() {
+            world.check_idle_plan().await;
         }
         Outcome {
             phases: seen,
@@ -236,15 +230,25 @@ fn check(cases: &[Case]) {
         }
         (!outcome.commands.is_empty(), outcome.violations)
     });
-    let needed_person = outcomes
+    let mut causes = BTreeMap::<String, usize>::new();
+    for (case, _) in cases
         .iter()
-        .filter(|(has_commands, _)| *has_commands)
-        .count();
+        .zip(&outcomes)
+        .filter(|(_, (has_commands, _))| *has_commands)
+    {
+        let lasting = case
+            .disturbance
+            .filter(|d| d.needs_person(case.procedure) || !case.procedure.needs_person());
+        *causes
+            .entry(lasting.map_or_else(|| format!("{:?}", case.procedure), Disturbance::name))
+            .or_default() += 1;
+    }
+    let needed_person: usize = causes.values().sum();
     // The test harness captures `println!`, and the summary is wanted after a success too.
     let mut stderr = std::io::stderr();
     writeln!(
         stderr,
-        "simulation: {} cases, of which {needed_person} needed a command from a person",
+        "simulation: {} cases, of which {needed_person} needed a command from a person: {causes:?}",
         cases.len()
     )
     .unwrap();

@@ -1,6 +1,7 @@
 //! Scenarios that need only the agent's logic. Each also checks all safety invariants, and that no
 //! secret appears in a log, an object, an Event or the output of a command.
 
+mod addresses;
 mod admission;
 mod agent_nodes;
 mod agreement;
@@ -12,6 +13,7 @@ mod configuration;
 mod consent;
 mod cost;
 mod crashes;
+mod drain_blockers;
 mod gates;
 mod health_checks;
 mod identity;
@@ -30,6 +32,7 @@ mod removal;
 mod resets;
 mod retention;
 mod rollouts;
+mod stalls;
 mod steps;
 mod teardown;
 mod unattended;
@@ -236,13 +239,18 @@ impl World {
 
     /// Runs the first command that `why` prints for `reason`, and returns it.
     async fn follow_advice(&self, reason: &str) -> String {
+        self.follow_choice(reason, 0).await
+    }
+
+    /// Runs the command at `index` among those that `why` prints for `reason`, and returns it.
+    async fn follow_choice(&self, reason: &str, index: usize) -> String {
         self.run_command("kubectl ichor why").await;
         let (_, found) = self.why().await;
         let advice = &found
             .iter()
             .find(|item| item["reason"] == reason)
             .expect(reason)["advice"];
-        let command = text(&advice["steps"].get(0).unwrap_or(advice)["command"]);
+        let command = text(&advice["steps"].get(index).unwrap_or(advice)["command"]);
         self.types(command).await;
         command.to_owned()
     }

@@ -1,6 +1,7 @@
 //! One simulated cluster: Talos machines, Kubernetes, the agent's pods, and a record of events.
 
 mod agents;
+mod alert;
 mod bucket;
 mod commands;
 mod goal;
@@ -9,6 +10,7 @@ mod invariants;
 mod kubernetes;
 mod network;
 mod person;
+mod predictions;
 mod safety;
 mod saved;
 
@@ -81,6 +83,8 @@ pub struct Faults {
     pub network_fails_with: Option<&'static str>,
     /// The Talos version on which Nodes report `DiskPressure`.
     pub pressure_on: Option<&'static str>,
+    /// Nobody accepts the losses of the three faults above, so each may reach only one machine.
+    pub must_not_spread: bool,
     /// The kubelets create no mirror pods, so only Talos reports on the static pods.
     pub lacks_mirror_pods: bool,
     /// Every agent that starts acts as the leader.
@@ -234,6 +238,8 @@ impl World {
             }
             self.run_agents();
             self.check_state();
+            self.check_spread();
+            self.evaluate_alert();
             clock::seconds(2).await;
         }
     }

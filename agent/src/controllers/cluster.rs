@@ -1,6 +1,7 @@
 //! The TalosCluster controller: reports etcd's health, the lock holder and abandoned removals,
 //! detects restores, and handles the cluster's deletion.
 
+mod health_checks;
 mod hold;
 mod observing;
 mod teardown;
@@ -115,9 +116,10 @@ pub async fn reconcile(
     let machines = crate::probe::machines::current(ctx, &namespace, &name).await?;
     let mut machines: Vec<_> = machines.into_iter().map(Arc::unwrap_or_clone).collect();
     machines.extend(taken_back(&cluster, &machines));
-    let ((observation, credentials), restored) = tokio::join!(
+    let ((observation, credentials), restored, checks) = tokio::join!(
         look(ctx, &cluster, &machines),
-        Box::pin(RestoreCheck::read(ctx, &cluster, &machines))
+        Box::pin(RestoreCheck::read(ctx, &cluster, &machines)),
+        Box::pin(health_checks::status(ctx, &cluster, &machines))
     );
     let restored = restored?;
     let settled = overrides::settled(ctx, &cluster).await;
@@ -134,6 +136,7 @@ pub async fn reconcile(
             status.talosconfig_expires_at = Some(Time(config.expires_at));
             status.talosconfig_roles = roles(&config);
         }
+        status.health_checks = checks;
         overrides::note(status, &settled);
         restored.apply(status, &cluster);
         let split = observation.as_ref().and_then(|o| o.split.as_ref());

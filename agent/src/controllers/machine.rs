@@ -5,6 +5,7 @@ mod found;
 mod health;
 mod identity;
 mod look;
+mod moved;
 mod unanswered;
 
 use std::time::Duration;

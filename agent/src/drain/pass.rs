@@ -6,7 +6,7 @@ use std::time::Duration;
 use ichor_lock::HeldLock;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, cordoned_at,
-    has_returned, is_agent_pod,
+    has_returned, is_agent_pod, is_ready,
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -219,6 +219,16 @@ pub(super) async fn run(
     }
     if went {
         (pods, resource_version) = pods_on(client, request.node, limits.read).await?;
+    }
+    if request.leaves_unready {
+        pods.retain(|pod| {
+            let answer = pod.uid().and_then(|uid| sent.get(&uid));
+            is_ready(pod)
+                || !matches!(
+                    answer,
+                    Some(Sent::SameBudget(_) | Sent::Answered(Answer::Budget { .. }))
+                )
+        });
     }
 
     let scene = Scene::of(&pods, &policy, request, cordoned_at);

@@ -90,6 +90,7 @@ impl Ask {
             operation_uid: "op-1",
             options: &self.options,
             dead: self.dead,
+            leaves_unready: false,
             agent_namespace: "ichor-system",
             previous: self.previous.as_ref(),
             elapsed: self.elapsed,

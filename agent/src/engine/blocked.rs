@@ -20,9 +20,11 @@ impl Blocked {
         }
     }
 
-    /// The record of this wait, if the wait needs a person when it lasts.
+    /// The record of this wait, if a user chose it or it needs a person when it lasts.
     pub fn obstacle(&self, earlier: Option<&Obstacle>) -> Option<Box<Obstacle>> {
-        self.reason.remedy()?;
+        if !matches!(self.reason, Reason::WindowClosed | Reason::RolloutPaused) {
+            self.reason.remedy()?;
+        }
         Some(Box::new(Obstacle::after(
             earlier,
             self.reason,

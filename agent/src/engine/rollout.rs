@@ -66,6 +66,9 @@ pub trait Rollout: Send + Sync {
         subject: Subject<'_>,
     ) -> Result<Result<(), Blocked>, PassError>;
 
+    /// Checks the gates again if the drain has taken long.
+    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked>;
+
     /// Why a machine that has started must be uncordoned and wait again, if it must.
     async fn gives_way(
         &self,
@@ -104,6 +107,8 @@ pub struct Orders {
     /// Why a drained machine has to wait before it sends its call.
     pub call_waits: Option<String>,
     pub blocked_since: Option<Time>,
+    /// The reboot only undoes the change that has damaged the machine.
+    pub is_undo: bool,
     /// The machine has paused an automatic Kubernetes upgrade, which continues once it is ready.
     pub awaits_recovery: bool,
 }

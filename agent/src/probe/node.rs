@@ -22,6 +22,8 @@ pub(crate) struct NodeSeen {
     pub uid: String,
     pub ready: bool,
     pub kubelet_version: String,
+    /// The first internal IP address.
+    pub address: Option<std::net::IpAddr>,
     /// The UID of the Ichor operation that cordoned the Node.
     pub cordoned_by: Option<String>,
     pub schedulable: SchedulableReason,
@@ -50,6 +52,12 @@ pub(crate) async fn node(
     let annotations = node.metadata.annotations.unwrap_or_default();
     let status = node.status.unwrap_or_default();
     Ok(Some(NodeSeen {
+        address: status
+            .addresses
+            .iter()
+            .flatten()
+            .find(|a| a.type_ == "InternalIP")
+            .and_then(|a| a.address.parse().ok()),
         cordoned_by: annotations.get(names::CORDONED_BY).cloned(),
         schedulable,
         uid: node.metadata.uid.unwrap_or_default(),

@@ -1,9 +1,9 @@
 //! Reads the state of a Node before a change, and finds the losses after the change.
 
-use ichor_api::TalosMachine;
 use ichor_api::reason::{Reason, needs_action};
 use ichor_api::recovery::{Loss, LossKind, Recovery};
 use ichor_api::rollout::{AwaitedDaemonSet, HealthCheck};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::DirectReader;
 use ichor_rules::drain::{controller, is_ready};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -13,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 use super::node::{self, pressure};
 use crate::drain::{DrainLimits, pods_on};
 use crate::error::PassError;
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, stamp};
 
@@ -175,6 +176,22 @@ pub fn digest(check: &HealthCheck) -> String {
         "{:.16x}",
         Sha256::digest(serde_json::json!(check).to_string())
     )
+}
+
+/// The health checks that a rollout has just seen pass. It may have ignored those that were lost earlier.
+pub fn passed_checks(ctx: &Context, cluster: &TalosCluster) -> Vec<HealthCheck> {
+    let all = ctx.watched_of(
+        &cluster.namespace().unwrap_or_default(),
+        &cluster.name_any(),
+    );
+    let losses = || {
+        all.iter()
+            .filter_map(|m| m.damage())
+            .flat_map(|record| &record.losses)
+    };
+    let mut passed = cluster.rollout().health_checks.clone();
+    passed.retain(|check| !losses().any(|loss| is_lasting(loss) && loss.name == digest(check)));
+    passed
 }
 
 /// Whether the loss has outlasted the recovery from an ordinary restart.

@@ -207,7 +207,9 @@ fn awaited<'m>(
         None => Some((machine, format!("staging {} before the reboot", titles(group)))),
         Some(Hold::Canary(name)) => {
             let canary = *all.iter().find(|other| other.name_any() == name)?;
-            let message = if on_record(canary).iter().any(boot::is_verifying) {
+            let is_checked = on_record(canary).iter().any(boot::is_verifying)
+                || (boot::is_ready(canary) && boot::is_recovering_from(group, canary));
+            let message = if is_checked {
                 format!("waiting for {name} to pass its health check with the new configuration")
             } else if reboots.queue.contains(&name) && boot::is_ready(canary) {
                 format!("moving the staged configuration change from {name} to this machine, which reboots first")

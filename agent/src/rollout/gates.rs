@@ -10,7 +10,7 @@ mod workloads;
 
 use std::time::Duration;
 
-pub use health::{fails, health_checks};
+pub use health::{fails, failures, health_checks};
 pub use placement::{agent_nodes, zone};
 pub use storage::Storage;
 pub use windows::{next_opening, schedule};

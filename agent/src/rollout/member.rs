@@ -20,12 +20,16 @@ use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
 use crate::engine::state::Slot;
 use crate::error::PassError;
+use crate::probe::recovery::digest;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
 use crate::status::write;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
+
+/// After this time, the checks before the cordon are out of date.
+const LONG_DRAIN: std::time::Duration = std::time::Duration::from_mins(10);
 
 #[async_trait::async_trait]
 impl Rollout for OperationState {
@@ -53,6 +57,7 @@ impl Rollout for OperationState {
                 skip: None,
                 call_waits: None,
                 awaits_recovery: false,
+                is_undo: false,
                 blocked_since: operation
                     .status
                     .as_ref()
@@ -87,6 +92,9 @@ impl Rollout for OperationState {
             skip: requests::skip(subject),
             call_waits: sending.map(|other| Wait::Call(other.name.clone()).to_string()),
             blocked_since: own.blocked_since.clone(),
+            is_undo: subject
+                .machine
+                .is_some_and(|m| waiver::is_undo(operation, m)),
             awaits_recovery: progress::awaits_recovery(operation, own),
         })
     }
@@ -130,6 +138,7 @@ impl Rollout for OperationState {
             let start = admission.check(ctx, &*self.stages, operation, at).await?;
             let is_ungated = &self.targets.get(subject.name).is_ungated;
             is_ungated.store(start == Start::Repair, Ordering::Relaxed);
+            *self.targets.get(name).gated_at.lock().await = Some(time::stamp());
             let workloads = match admission
                 .survey
                 .node_of(name)
@@ -160,6 +169,52 @@ impl Rollout for OperationState {
         .await?;
         self.started.notify_one();
         Ok(Ok(()))
+    }
+
+    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
+        let (operation, target) = (subject.operation, self.targets.get(subject.name));
+        let (Some(cluster), Some(machine), Some(at)) =
+            (subject.cluster, subject.machine, position(subject))
+        else {
+            return Ok(());
+        };
+        let gated_at = target.gated_at.lock().await.clone();
+        let gated_at = gated_at
+            .as_ref()
+            .or(entries(operation)[at].started_at.as_ref());
+        if !operation.is_rollout()
+            || gated_at.map(time::elapsed) < Some(LONG_DRAIN)
+            || machine.pending_installation().is_some()
+            || target.is_ungated.load(Ordering::Relaxed)
+        {
+            return Ok(());
+        }
+        let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
+        let mut waiver = waiver::Waiver::of_operation(&admission.survey, cluster, operation, at);
+        // The drain itself stops the Node's storage daemons, and can fail a health check every time.
+        waiver.storage = admission.survey.node_of(subject.name);
+        if target.has_given_up_drain.load(Ordering::Relaxed) {
+            waiver
+                .checks
+                .extend(cluster.rollout().health_checks.iter().map(digest));
+        }
+        let mut verdict = admission
+            .survey
+            .pass_gates(ctx, &admission.managed, cluster, Some(operation), waiver)
+            .await;
+        if verdict.is_ok() {
+            verdict = self
+                .stages
+                .before_machine(ctx, operation, cluster, subject.name, Reads::Direct)
+                .await;
+        }
+        target.has_given_up_drain.fetch_or(
+            verdict
+                .as_ref()
+                .is_err_and(|gate| gate.reason == Reason::HealthCheckFailed),
+            Ordering::Relaxed,
+        );
+        verdict
     }
 
     async fn gives_way(
@@ -283,11 +338,23 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
     if let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name) {
         let gives_up = new.phase == OperationPhase::Paused
             && new.reason == Reason::DrainFailed
-            && subject.has_drain_limit();
+            && (subject.has_drain_limit()
+                || new.blocking_pod.is_some_and(paused_drain::is_forecast));
         let drained = subject.cluster.zip(subject.machine).filter(|_| gives_up);
         entry.paused_drain = drained.map(|(c, m)| paused_drain::digest(c, m));
     }
     progress::record(status, subject.operation, new);
+    if status.superseded
+        || subject
+            .cluster
+            .is_some_and(|c| subject.operation.is_superseded(c))
+    {
+        // The machines that the operation leaves to its successor are not done.
+        let done = progress::names(&status.machines, |m| {
+            m.phase == OperationPhase::Complete && !m.skipped
+        });
+        status.progress = Some(format!("{}/{}", done.len(), status.machines.len()));
+    }
     if !requests::obeys_schedule(subject.operation)
         && let Some(closed) = closed
     {

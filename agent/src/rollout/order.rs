@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::conditions::{ConfigurationReason as Reason, JOINING};
+use ichor_api::conditions::{ConfigurationReason as Reason, JOINING, NODE_READY};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Change, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries,
+    Change, Effect, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries, risk,
 };
 
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::procedures::configure::{Order, reported_reason, reports_held_change};
 use crate::runtime::context::Context;
+use crate::status::is_true;
 
 /// How many workers receive a change at the same time once another machine runs with it.
 const AT_ONCE: usize = 5;
@@ -24,7 +25,7 @@ fn are_proven<'m, V>(
     machines: impl Iterator<Item = &'m TalosMachine>,
     has: impl Fn(&RecordIndex<'_>, &V) -> bool,
 ) -> bool {
-    for machine in machines {
+    for machine in machines.filter(|m| m.damage().is_none()) {
         if values.is_empty() {
             break;
         }
@@ -101,6 +102,19 @@ impl Order for CanaryFirst {
                 && !is_newer(entries(other))
                 && shares()
         };
+        // The gates cover only the changes that restart something.
+        let is_damaged = |other: &&TalosMachine| {
+            let Some(record) = other.damage().filter(|record| !record.skipped) else {
+                return false;
+            };
+            machine.damage().is_none()
+                && is_true(machine, NODE_READY)
+                && is_true(other, NODE_READY)
+                && changes.iter().any(|(entry, _)| {
+                    risk(&entry.map, &entry.key, None).class.effect() == Effect::Live
+                        && record.entries.contains(&entry.title())
+                })
+        };
         let open: Vec<&TalosMachine> = others.clone().filter(|other| is_open(other)).collect();
         let ill = open
             .iter()
@@ -108,9 +122,11 @@ impl Order for CanaryFirst {
         let several = !open.is_empty() && !machine.is_control_plane() && are_known();
         let most = if several { AT_ONCE } else { 1 };
         let full = open.get(most - 1);
-        ill.or(full)
-            .copied()
-            .or_else(|| others.clone().find(refuses))
+        ill.or(full).copied().or_else(|| {
+            others
+                .clone()
+                .find(|other| refuses(other) || is_damaged(other))
+        })
     }
 
     fn is_canary(

@@ -13,8 +13,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::survey::Survey;
 use super::{gates, progress, requests};
-use crate::drain::pods_on;
+use crate::drain::{lasting_blocker, pods_on};
 use crate::engine::drain::limits;
+use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 
@@ -22,6 +23,11 @@ use crate::runtime::time;
 pub fn digest(cluster: &TalosCluster, machine: &TalosMachine) -> String {
     let options = serde_json::json!(cluster.drain_options(machine));
     format!("{:.16x}", Sha256::digest(options.to_string()))
+}
+
+/// Whether the pod has kept the drain from starting.
+pub fn is_forecast(pod: &DrainPodStatus) -> bool {
+    pod.since.is_none()
 }
 
 /// Whether only such drains have paused the operation, and each of them may succeed now.
@@ -77,6 +83,16 @@ async fn is_released(
 ) -> Option<bool> {
     let (pod, node) = (pod?, machine.identity().node_name?);
     let managed = ctx.credentials.kubernetes(cluster).await.ok()?;
+    if is_forecast(pod) {
+        let options = cluster.drain_options(machine);
+        let blocker = lasting_blocker(&managed, &node, &options, own_namespace(ctx, Some(cluster)));
+        return Some(
+            Box::pin(blocker)
+                .await
+                .ok()?
+                .is_none_or(|now| (&now.namespace, &now.name) != (&pod.namespace, &pod.name)),
+        );
+    }
     let (pods, _) = pods_on(&managed, &node, limits(ctx).read).await.ok()?;
     if !pods.iter().any(|own| {
         own.name_any() == pod.name && own.metadata.namespace.as_ref() == Some(&pod.namespace)

@@ -116,6 +116,11 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     machine.skipped = reason == Reason::Skipped;
     machine.skipped_unrecovered =
         machine.skipped && operation.skips(name) && (machine.boot_id.is_some() || machine.retried);
+    let since = machine
+        .reason_since
+        .take()
+        .filter(|_| machine.reason == reason.as_str());
+    machine.reason_since = reason.bound().map(|_| since.unwrap_or_else(|| now.clone()));
     reason.as_str().clone_into(&mut machine.reason);
     let mut sentences = vec![new.message.to_owned()];
     // Automatic work needs no consent to continue once the cause of its pause is gone.

@@ -94,7 +94,9 @@ async fn failed_checks(
         let name = digest(check);
         let is_known = record.loss(LossKind::HealthCheck, &name).is_some();
         if (is_known || (may_begin && record.health_checks.contains(&name)))
-            && gates::fails(managed, check).await.unwrap_or(is_known)
+            && gates::fails(managed, cluster, check)
+                .await
+                .unwrap_or(is_known)
         {
             let message =
                 format!("health check spec.rollout.healthChecks[{index}] ({check}) fails");
@@ -142,7 +144,7 @@ pub async fn gate(
         let losses = state.map(|state| state.losses(machine, record, &ctx.settings));
         // A Node that is down has not recovered either.
         let mut losses = losses.as_ref().unwrap_or(&record.losses).iter();
-        if let Some(loss) = losses.find(|loss| loss.kind != LossKind::HealthCheck) {
+        if let Some(loss) = losses.find(|loss| loss.blocks_others()) {
             if record.losses.is_empty() {
                 ctx.wake(machine);
             }

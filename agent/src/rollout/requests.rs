@@ -222,6 +222,7 @@ pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
                     .recovered_at
                     .take()
                     .map(|_| deadline(Duration::ZERO));
+                machine.reason_since = Some(deadline(Duration::ZERO));
                 Reason::ComingBack.as_str().clone_into(&mut machine.reason);
                 "resumed; waiting for the machine".clone_into(&mut machine.message);
             }

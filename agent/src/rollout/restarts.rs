@@ -1,7 +1,7 @@
 //! Applies the scheduler and the gates to configuration changes that restart something.
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
-use ichor_api::reason::Reason;
+use ichor_api::reason::{Reason, is_obstacle};
 use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
@@ -33,7 +33,9 @@ pub async fn check(
     };
     // A closed window must not hide the check that kept the change from starting while it was open.
     if closed.reason == Reason::WindowClosed
-        && machine.configuration_obstacle().is_some()
+        && machine
+            .configuration_obstacle()
+            .is_some_and(|stored| is_obstacle(&stored.reason))
         && let Err(blocked) = gated.await
         && blocked.reason.remedy().is_some()
     {

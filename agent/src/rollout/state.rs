@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use ichor_lock::Operation;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use tokio::sync::{Mutex, Notify};
 
 use super::stages::Stages;
@@ -40,6 +41,10 @@ pub struct TargetState {
     pub(super) pull: Slot<Pull>,
     /// Whether the machine started as a repair, and so has passed no gate.
     pub(super) is_ungated: AtomicBool,
+    /// When the machine last passed the gates.
+    pub(super) gated_at: Mutex<Option<Time>>,
+    /// Whether a health check has failed at the end of a long drain.
+    pub(super) has_given_up_drain: AtomicBool,
 }
 
 impl OperationState {
@@ -57,6 +62,8 @@ impl OperationState {
                 kubernetes: Arc::new(kubernetes::State::new(settings).into()),
                 pull: Slot::default(),
                 is_ungated: AtomicBool::default(),
+                gated_at: Mutex::default(),
+                has_given_up_drain: AtomicBool::default(),
             }),
         }
     }

@@ -186,7 +186,12 @@ impl Survey {
                 &waiver.machines
             )),
             Box::pin(gates::health_checks(managed, cluster, &waiver.checks)),
-            Box::pin(gates::Storage::read(managed, cluster, operation)),
+            Box::pin(gates::Storage::read(
+                managed,
+                cluster,
+                operation,
+                waiver.storage.as_deref()
+            )),
             Box::pin(gates::agent_nodes(ctx, cluster)),
         );
         recovered?;

@@ -4,6 +4,7 @@ use ichor_api::recovery::{LossKind, Recovery};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::undoes_at_boot;
+use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
 use super::progress::entries;
@@ -20,6 +21,8 @@ pub struct Waiver {
     pub machines: Vec<String>,
     /// The Node that may pass those gates only while no other machine restarts.
     pub alone: Option<String>,
+    /// The Node whose own failed copies of replicated storage do not block the start.
+    pub storage: Option<String>,
 }
 
 /// Whether the operation does nothing to `machine` but undo the change that has damaged it.
@@ -41,6 +44,7 @@ impl Waiver {
             checks: cluster.rollout().health_checks.iter().map(digest).collect(),
             machines: survey.machines().map(TalosMachine::name_any).collect(),
             alone: survey.node_of(name),
+            storage: survey.node_of(name),
         }
     }
 
@@ -58,6 +62,22 @@ impl Waiver {
         if operation.spec.upgrade.is_some() && operation.is_automatic() {
             // A further step could make the rollback impossible.
             waiver.machines.clear();
+        }
+        if let Some(version) = operation.kubernetes_target() {
+            // No rollback undoes a Kubernetes release, so the next one of the same minor version may pass.
+            let minor = |text: &str| text.parse::<Version>().ok().map(|version| version.minor());
+            let corrects = |old: &str| old != version && minor(old) == minor(version);
+            for machine in survey
+                .machines()
+                .filter(|m| !operation.skips(&m.name_any()))
+            {
+                if let Some(record) = machine
+                    .damage()
+                    .filter(|r| r.kubernetes_target.as_deref().is_some_and(corrects))
+                {
+                    waiver.ignore(machine.name_any(), record, survey.node_of(own));
+                }
+            }
         }
         if operation.spec.upgrade.is_none() || !operation.installs_talos() {
             return waiver;
@@ -79,15 +99,20 @@ impl Waiver {
                 continue;
             };
             if entry.name == *own || record.losses.iter().any(is_lasting) {
-                let checks = record
-                    .losses
-                    .iter()
-                    .filter(|loss| loss.kind == LossKind::HealthCheck);
-                waiver.checks.extend(checks.map(|loss| loss.name.clone()));
-                waiver.machines.push(entry.name.clone());
-                waiver.alone = survey.node_of(own);
+                waiver.ignore(entry.name.clone(), record, survey.node_of(own));
             }
         }
         waiver
+    }
+
+    /// Lets `node` start despite the losses of `machine`.
+    fn ignore(&mut self, machine: String, record: &Recovery, node: Option<String>) {
+        let checks = record
+            .losses
+            .iter()
+            .filter(|loss| loss.kind == LossKind::HealthCheck);
+        self.checks.extend(checks.map(|loss| loss.name.clone()));
+        self.machines.push(machine);
+        self.alone = node;
     }
 }

@@ -222,6 +222,7 @@ impl Upgrade<'_> {
         self.machines.sort_by(|a, b| {
             b.is_control_plane()
                 .cmp(&a.is_control_plane())
+                .then_with(|| b.damage().is_some().cmp(&a.damage().is_some()))
                 .then_with(|| natural_order(&a.name_any(), &b.name_any()))
         });
         self.removed = all

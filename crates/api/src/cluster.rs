@@ -736,6 +736,9 @@ pub struct TalosClusterStatus {
     /// The Talos roles of the client certificate in the talosconfig.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub talosconfig_roles: Vec<String>,
+    /// The last result of `spec.rollout.healthChecks`. The agent evaluates them after an edit, while one fails, and while work is pending.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_checks: Option<crate::health::HealthCheckStatus>,
     /// The holder of the cluster lock. Absent while the lock is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockStatus>,

@@ -67,11 +67,12 @@ impl Installation {
 
     /// The image that a rollback installs. A second rollback never returns to the newer version.
     pub fn rollback_image(&self) -> Option<&str> {
-        match (self.rollback, self.state) {
-            (true, _) => Some(&self.image),
-            (false, InstallationState::Booted) => self.previous_image.as_deref(),
-            (false, _) => None,
+        if self.rollback {
+            return Some(&self.image);
         }
+        self.previous_image
+            .as_deref()
+            .filter(|_| !self.is_pending())
     }
 }
 

@@ -10,6 +10,7 @@ pub mod conditions;
 pub mod config_patch;
 pub mod config_record;
 pub mod crd;
+pub mod health;
 pub mod installation;
 pub mod kubernetes;
 pub mod machine;

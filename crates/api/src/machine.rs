@@ -420,7 +420,7 @@ pub struct DrainPodStatus {
     pub namespace: String,
     /// The name of the pod.
     pub name: String,
-    /// When the drain started waiting for the pod.
+    /// When the drain started waiting for the pod. Absent if the pod has kept the drain from starting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
     /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
@@ -452,6 +452,9 @@ pub struct DrainStatus {
     /// When the agent last checked the remaining pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_pass_at: Option<Time>,
+    /// The version of the rules with which the drain started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_version: Option<i32>,
     /// The first 20 remaining pods, sorted by namespace and name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pods: Vec<DrainPodStatus>,
@@ -507,10 +510,20 @@ pub struct TalosMachineStatus {
     /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_failure: Option<BootFailure>,
+    /// The address of the machine's Node, if the machine responds there and not at `spec.address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_at: Option<String>,
+    /// The hardware UUID of the machine that responds at `spec.address`, if that is not the recorded UUID.
+    #[serde(
+        default,
+        rename = "unexpectedHardwareUUID",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub unexpected_hardware_uuid: Option<String>,
     /// Whether the API server of this control plane is ready. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server_ready: Option<bool>,
-    /// The state of the machine before its last reboot, Talos upgrade or disruptive configuration change. Removed after five minutes without a loss.
+    /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,
     /// The check that blocks the machine's next configuration change.
@@ -888,6 +901,24 @@ impl TalosMachine {
     pub fn unready_control_plane(&self) -> Option<&Condition> {
         self.condition(CONTROL_PLANE_READY)
             .filter(|condition| condition.status != ConditionStatus::True)
+    }
+
+    /// The value of `status.foundAt`, unless `spec.address` has been corrected.
+    pub fn found_at(&self) -> Option<&str> {
+        self.status
+            .as_ref()?
+            .found_at
+            .as_deref()
+            .filter(|at| *at != self.spec.address)
+    }
+
+    /// Whether the machine of `other` responds at this machine's address.
+    pub fn is_displaced_by(&self, other: &Self) -> bool {
+        let seen = self
+            .status
+            .as_ref()
+            .and_then(|s| s.unexpected_hardware_uuid.as_ref());
+        seen.is_some() && seen == other.identity().hardware_uuid.as_ref()
     }
 
     /// The condition of `type_`.

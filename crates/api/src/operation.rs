@@ -315,6 +315,9 @@ pub struct OperationMachine {
     /// A stable CamelCase identifier for the current step, or for the cause of a delay or failure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// When the machine got its current reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_since: Option<Time>,
     /// Whether the rollout continued without this machine. Its phase is then `Complete`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,

@@ -66,6 +66,8 @@ pub enum Remedy {
 
 enum Kind {
     Fine,
+    /// A step that needs action if it has not ended after this many minutes.
+    Runs(u64),
     /// A state that a person chose, or that a maintenance window or a delay bounds.
     Chosen,
     /// A wait behind other work, which reports its own state.
@@ -117,10 +119,16 @@ table! {
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
         Complete Skipped UnderPressure;
+    // These summarize other work, whose steps have bounds.
     Fine =>
-        Pending Running Lock Check Drain LeaveEtcd Reset Confirm Finish Sending Starting CatchingUp
-        Staging Sent ComingBack AwaitingDaemonSets APIDowntime Upgrading Installing PullingInstaller
-        PullingImages UpgradingComponent ApplyingManifests BackingUp TearingDown Teardown;
+        Upgrading TearingDown Teardown;
+    Runs(30) =>
+        Sent ComingBack APIDowntime;
+    Runs(60) =>
+        Pending Running Lock Check LeaveEtcd Reset Confirm Finish Sending Starting CatchingUp
+        Staging Installing UpgradingComponent BackingUp;
+    Runs(120) =>
+        Drain AwaitingDaemonSets PullingInstaller PullingImages ApplyingManifests;
     Chosen =>
         RolloutPaused WindowClosed Delay RebootPending Rejected RolloutHeld RolloutCanceled
         PoweredOff NotWiped ObserveMode;
@@ -151,7 +159,7 @@ table! {
         QuorumLost UnknownMember CredentialsInvalid ReadsTooSlow MultipleEtcdClusters;
     Needs(CheckAgent) =>
         AgentNotReporting Deleting DuplicateCluster OwnCluster KubernetesUnreachable NoMachines
-        ClusterMissing ClusterReplaced;
+        ClusterMissing ClusterReplaced NoProgress;
     Needs(UnblockDrain) =>
         DrainFailed;
     Needs(AllowDowntime) =>
@@ -185,13 +193,26 @@ impl Reason {
     /// The class of a state that has had this reason for `age`.
     pub fn class(self, age: Duration) -> Class {
         match self.kind() {
-            Kind::Fine => Class::Progressing,
+            Kind::Fine | Kind::Runs(_) => Class::Progressing,
             Kind::Waits(minutes, remedy) if age >= Duration::from_mins(minutes) => {
                 Class::NeedsAction(remedy)
             }
             Kind::Chosen | Kind::Behind | Kind::Waits(..) => Class::Waiting,
             Kind::Needs(remedy) => Class::NeedsAction(remedy),
         }
+    }
+
+    /// How long a step with this reason may take before it needs action.
+    pub fn bound(self) -> Option<Duration> {
+        match self.kind() {
+            Kind::Runs(minutes) => Some(Duration::from_mins(minutes)),
+            _ => None,
+        }
+    }
+
+    /// Whether work with this reason only waits for other work.
+    pub fn is_queued(self) -> bool {
+        matches!(self.kind(), Kind::Behind)
     }
 
     /// The remedy that this reason has, or will have if it lasts.

@@ -20,6 +20,9 @@ pub struct Recovery {
     /// Set if the change installs Talos. Identifies the cluster's Talos target at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talos_target: Option<String>,
+    /// Set if the change upgrades the kubelet. The new Kubernetes version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes_target: Option<String>,
     /// The configuration entries that the change sets or removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<String>,
@@ -77,6 +80,13 @@ pub struct Loss {
     pub absent_since: Option<Time>,
 }
 
+impl Loss {
+    /// Whether the loss keeps other machines from starting. A failing health check is a gate of its own.
+    pub fn blocks_others(&self) -> bool {
+        self.kind != LossKind::HealthCheck
+    }
+}
+
 impl Recovery {
     /// The record of a Node without conditions or DaemonSets.
     pub fn new(node_name: String, changed_at: Time) -> Self {
@@ -84,6 +94,7 @@ impl Recovery {
             changed_at,
             boot_id: None,
             talos_target: None,
+            kubernetes_target: None,
             entries: Vec::new(),
             node_name,
             node_conditions: Vec::new(),
@@ -137,6 +148,12 @@ impl TalosMachine {
     /// The record of the last change, if the change has caused a loss.
     pub fn damage(&self) -> Option<&Recovery> {
         self.recovery().filter(|record| !record.losses.is_empty())
+    }
+
+    /// The first recorded loss that keeps other machines from starting.
+    pub fn blocking_loss(&self) -> Option<&Loss> {
+        let record = self.recovery().filter(|record| !record.skipped)?;
+        record.losses.iter().find(|loss| loss.blocks_others())
     }
 
     /// Whether the machine has had a loss since Ichor installed its Talos image.

@@ -1,5 +1,6 @@
 //! The record that lets the agent detect an etcd restore.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,9 @@ pub struct RestoreDetection {
     /// A raft index that the etcd leader has reached. Only a restore lowers the index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_index: Option<i64>,
+    /// When the raft index was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_at: Option<Time>,
     /// The boot IDs of the control planes. A restore reboots or replaces every control plane.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boots: Vec<RecordedBoot>,

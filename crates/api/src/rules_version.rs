@@ -3,7 +3,7 @@
 //! Work keeps the rules of the release that started it until a user resumes it, so that an upgrade
 //! of Ichor starts nothing.
 
-use crate::TalosOperation;
+use crate::{TalosMachine, TalosOperation};
 
 /// Only a user ends a pause.
 pub const MANUAL_RESUME: i32 = 0;
@@ -19,5 +19,16 @@ impl TalosOperation {
     pub fn has_rules(&self, version: i32) -> bool {
         let stored = self.status.as_ref().and_then(|status| status.rules_version);
         stored.unwrap_or(MANUAL_RESUME) >= version
+    }
+}
+
+impl TalosMachine {
+    /// Whether the rules that `version` introduced apply to the drain of the machine's removal.
+    pub fn drain_has_rules(&self, version: i32) -> bool {
+        let drain = self
+            .status
+            .as_ref()
+            .and_then(|status| status.drain.as_ref());
+        drain.is_none_or(|drain| drain.rules_version >= Some(version))
     }
 }

@@ -7,10 +7,12 @@ mod eviction;
 mod machine;
 mod membership;
 mod operation;
+mod patch;
 mod recovery;
 mod restore;
 mod rollout;
 mod upgrade;
+mod waits;
 
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason, READY};
 use ichor_api::operation::OperationPhase;
@@ -18,13 +20,16 @@ use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_text::printable;
 use ichor_text::shell::Command;
+use kube::Resource;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 pub use self::cluster::{is_ready, new_talosconfig};
 pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
-use crate::objects::name_of;
+pub use self::patch::for_patch;
+use crate::objects::{entries, name_of};
 use crate::{Finding, Group, Reader, Subject};
 
 /// How to undo a patch while the webhook is unavailable.
@@ -79,6 +84,12 @@ impl Advice {
         reader: impl Into<Reader<'r>>,
     ) -> Self {
         match matter.subject {
+            // The agent retries such a drain itself.
+            Subject::Operation(operation)
+                if entries(operation).iter().any(|m| m.paused_drain.is_some()) =>
+            {
+                self
+            }
             Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
                 Advisor::new(group, reader.into()).resume(operation, Some(self))
             }
@@ -137,6 +148,27 @@ fn ichor(subcommand: &'static str, name: &str) -> Command {
     Command::new("kubectl ichor").words(subcommand).arg(name)
 }
 
+/// Whether Argo CD or Flux has marked the object as its own.
+fn is_from_git(object: &impl Resource<DynamicType = ()>) -> bool {
+    ichor_gitops::tracking::Subject::of(object).is_marked()
+}
+
+/// Advice to merge `spec` into a TalosMachine, as `text` describes. A sync would revert a direct edit.
+pub(crate) fn edit(machine: &TalosMachine, text: &str, spec: &Value, here: &str) -> Advice {
+    let name = name_of(&machine.metadata);
+    if is_from_git(machine) {
+        return Advice::run(
+            format!("{text} in Git. To find the file:"),
+            ichor("where", name),
+            here,
+        );
+    }
+    let patch = Command::new("kubectl patch tm")
+        .arg(name)
+        .merge_patch(&json!({"spec": spec}));
+    Advice::run(format!("{text}:"), patch, here)
+}
+
 /// Sets the annotation `key` to `true` on a machine.
 fn annotate(machine: &TalosMachine, key: &str) -> Command {
     Command::new("kubectl annotate tm")
@@ -187,6 +219,9 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
 
 fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
     let group = advisor.group;
+    if let Some(advice) = advisor.wait(matter) {
+        return advice;
+    }
     match matter.subject {
         Subject::Agent => advisor.doctor("Check whether the agent is running:"),
         Subject::Cluster

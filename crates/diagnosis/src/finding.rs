@@ -1,7 +1,7 @@
 //! One finding, and whether it needs a person.
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
-use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, RolloutReason};
+use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, REMOVAL, RolloutReason};
 use ichor_api::machine::{BudgetStatus, DrainStatus};
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
@@ -12,7 +12,8 @@ use serde::Serialize;
 
 use crate::Group;
 use crate::age::Clock;
-use crate::objects::name_of;
+use crate::objects::{entry, name_of};
+use crate::operation::progressing;
 
 /// Work that is in progress, or that is blocked for a reported reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -91,8 +92,29 @@ impl Finding<'_> {
         }
     }
 
+    /// Whether a step that reports progress has outlasted its bound.
+    pub(crate) fn is_overdue(&self, group: &Group<'_>) -> bool {
+        let Some(bound) = reason::Reason::parse(&self.on.reason).and_then(reason::Reason::bound)
+        else {
+            return false;
+        };
+        // `since` can include the earlier steps.
+        let began = match self.subject {
+            Subject::Operation(o) if let Some(entry) = entry(o, &self.on.name) => {
+                entry.reason_since.as_ref()
+            }
+            Subject::Operation(o) => progressing(o).map(|c| &c.last_transition_time),
+            Subject::Machine(m) => m.condition(REMOVAL).map(|c| &c.last_transition_time),
+            _ => None,
+        };
+        group.age(began.max(self.on.since.as_ref())) >= bound
+    }
+
     /// Whether a user needs to act.
     pub fn needs_action(&self, group: &Group<'_>) -> bool {
+        if self.is_overdue(group) {
+            return true;
+        }
         let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()));
         let Subject::Operation(operation) = self.subject else {
             return !self.on.moving && needs_action;

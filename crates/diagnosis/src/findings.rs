@@ -6,11 +6,12 @@ mod machine;
 mod mode;
 pub mod patch;
 pub(crate) mod upgrade;
+pub(crate) mod waits;
 
 use ichor_api::conditions::{
-    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, REMOVAL,
+    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, REMOVAL, UpgradeReason,
 };
-use ichor_api::{Condition, ConditionStatus, TalosConfigPatch};
+use ichor_api::{Condition, ConditionStatus, TalosConfigPatch, TalosMachine};
 use ichor_text::abridged;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -49,8 +50,6 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
 /// Returns a group's current activities, starting with those of the cluster itself.
 pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let mut found = clusters_own(group);
-    // Unusable credentials cause other findings, such as the hold for a possible restore.
-    found.sort_by_key(|trouble| trouble.on.reason != Reason::CredentialsInvalid.as_str());
     found.extend(operation::matters(group));
     found.extend(upgrade::unbooted(group));
     for machine in &group.machines {
@@ -109,6 +108,12 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         } else if let Some(matter) =
             of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
         {
+            // No operation causes a new address or other hardware.
+            found.extend(unready(machine).filter(|_| has_moved(machine)));
+            // Any other step may be the repair, and a pause reports the damage itself.
+            if matter.on.reason == ichor_api::reason::Reason::AwaitingDaemonSets.as_str() {
+                found.extend(machine::damage(machine, group));
+            }
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)
@@ -129,7 +134,34 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         let subject = Subject::Machine(machine);
         found.push(Finding { on, subject });
     }
+    found.extend(waits::no_progress(&found, group));
+    // These findings cause others, whose commands would not help.
+    found.sort_by_key(|finding| match finding.subject {
+        Subject::Cluster if finding.on.reason == Reason::CredentialsInvalid.as_str() => 0,
+        Subject::Machine(machine) if has_moved(machine) => 1,
+        Subject::Cluster if !is_about_versions(finding) => 2,
+        Subject::Damaged(_) => 3,
+        // Resuming helps only after the skipped machine has been repaired.
+        Subject::Cluster if finding.on.reason == UpgradeReason::MachineSkipped.as_str() => 5,
+        _ => 4,
+    });
     found
+}
+
+fn has_moved(machine: &TalosMachine) -> bool {
+    machine.found_at().is_some()
+        || machine
+            .status
+            .as_ref()
+            .is_some_and(|s| s.unexpected_hardware_uuid.is_some())
+}
+
+fn is_about_versions(finding: &Finding<'_>) -> bool {
+    use UpgradeReason::{ObserveMode, Restored};
+    !matches!(
+        UpgradeReason::parse(&finding.on.reason),
+        None | Some(ObserveMode | Restored)
+    )
 }
 
 /// Lists each cause once, starting with those that need attention. A cause that the cluster

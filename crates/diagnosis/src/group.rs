@@ -6,7 +6,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::restore::HeldWork;
 use ichor_api::rollout::natural_order;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Given;
@@ -31,6 +31,8 @@ pub struct Group<'a> {
     pub machines: Vec<&'a TalosMachine>,
     /// The cluster's operations, including finished ones.
     pub operations: Vec<&'a TalosOperation>,
+    /// The patches that have been read, also of other clusters. They only improve the advice.
+    pub patches: &'a [TalosConfigPatch],
 }
 
 impl<'a> Group<'a> {
@@ -101,6 +103,7 @@ pub fn group<'a>(
                 is_cluster_unknown: false,
                 machines: Vec::new(),
                 operations: Vec::new(),
+                patches: &[],
             };
             (key, group)
         })
@@ -123,6 +126,7 @@ pub fn group<'a>(
                 is_cluster_unknown: false,
                 machines: Vec::new(),
                 operations: Vec::new(),
+                patches: &[],
             })
             .machines
             .push(machine);

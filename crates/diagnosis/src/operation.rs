@@ -57,7 +57,7 @@ pub fn concerns(matter: &Finding<'_>, name: &str, group: &Group<'_>) -> bool {
         || (is_waiting && (matter.on.name == own || matter.needs_action(group)))
 }
 
-fn progressing(operation: &TalosOperation) -> Option<&Condition> {
+pub(crate) fn progressing(operation: &TalosOperation) -> Option<&Condition> {
     find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)
 }
 

@@ -3,9 +3,10 @@
 use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_text::shell::Command;
+use serde_json::json;
 
 use crate::Group;
-use crate::advice::Advice;
+use crate::advice::{Advice, edit};
 use crate::objects::name_of;
 
 /// Whether the Talos API is unreachable while the Node is Ready. Such a machine is not down.
@@ -26,8 +27,18 @@ pub fn cut_off_control_plane<'a>(group: &Group<'a>) -> Option<&'a TalosMachine> 
     machines.find(|m| m.is_control_plane() && !m.is_being_deleted() && is_cut_off(m))
 }
 
+/// How to record the new address of a machine that has moved.
+pub fn new_address(machine: &TalosMachine, here: &str) -> Option<Advice> {
+    let (name, address) = (name_of(&machine.metadata), machine.found_at()?);
+    let text = format!("Restore the address of {name}, or set spec.address to {address}");
+    Some(edit(machine, &text, &json!({"address": address}), here))
+}
+
 /// What to do about a machine that is cut off.
 pub fn advice(machine: &TalosMachine, here: &str) -> Advice {
+    if let Some(advice) = new_address(machine, here) {
+        return advice;
+    }
     let name = name_of(&machine.metadata);
     Advice::run(
         format!(

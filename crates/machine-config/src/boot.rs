@@ -18,7 +18,8 @@ use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, EntryState
 use ichor_rules::unique::is_of_one_cluster;
 
 pub use self::canary::{
-    Gated, Hold, Reboots, gate, hold, is_only_pending, is_ready, reboot_command,
+    Gated, Hold, Reboots, gate, hold, is_only_pending, is_ready, is_recovering_from,
+    is_sole_control_plane, reboot_command,
 };
 use crate::config::Config;
 use crate::record::codec::KeyError;

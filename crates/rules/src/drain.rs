@@ -10,7 +10,7 @@ mod selector;
 pub use budget::{
     Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
 };
-pub use cordon::{Operator, cordoned_at, has_returned};
+pub use cordon::{Operator, cordoned_at, has_returned, outlasts_cordon};
 pub use selector::{LabelQuery, SelectorError};
 
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};

@@ -76,7 +76,9 @@ pub fn clash<'m>(
     let endpoint = canonical(address);
     if let Some(other) = others
         .clone()
-        .find(|o| canonical(&o.spec.address) == endpoint)
+        .filter(|o| canonical(&o.spec.address) == endpoint)
+        // Two machines that have exchanged addresses are corrected one after the other.
+        .find(|o| !o.is_displaced_by(machine) && !machine.is_displaced_by(o))
     {
         return Some(found(other, "spec.address", address));
     }

@@ -20,6 +20,7 @@ use ichor_text::{count, printable};
 
 pub use read::read;
 pub use stores::recovery::{Recovery, Unrecovered};
+pub use stores::replicas::drain_blockers;
 
 /// The most volumes that a message names.
 const NAMED: usize = 5;

@@ -3,6 +3,7 @@
 
 mod ceph;
 pub(super) mod recovery;
+pub(super) mod replicas;
 
 use std::collections::BTreeSet;
 

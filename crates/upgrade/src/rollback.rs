@@ -4,7 +4,7 @@ use ichor_api::installation::InstallationState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
 
-use crate::running::name;
+use crate::running::{self, name};
 use crate::{Blocker, Installer, Version, check_install, predates_last_upgrade};
 
 /// The most machines that a suggested command names.
@@ -16,10 +16,36 @@ pub fn is_rolled_back(machine: &TalosMachine) -> bool {
     record.is_some_and(|record| record.rollback && record.state == InstallationState::Booted)
 }
 
+/// The image that would install the running system again.
+pub fn running_image(machine: &TalosMachine) -> Option<String> {
+    let derived = || {
+        Some(
+            Installer::like_running(machine, &running::talos(machine).ok()?)
+                .ok()?
+                .image,
+        )
+    };
+    machine
+        .installer_facts()?
+        .installed_image
+        .clone()
+        .or_else(derived)
+}
+
+/// Whether the last installation has failed, and has left the machine on the last image that recovered.
+pub fn is_unchanged(machine: &TalosMachine) -> bool {
+    machine.installation().is_some_and(|record| {
+        matches!(
+            record.state,
+            InstallationState::Failed | InstallationState::FellBack
+        ) && record.rollback_image() == running_image(machine).as_deref()
+    })
+}
+
 /// The image that a rollback installs, unless it would change nothing.
 pub fn image(machine: &TalosMachine) -> Option<&str> {
     let image = machine.installation()?.rollback_image();
-    image.filter(|_| !is_rolled_back(machine))
+    image.filter(|_| !is_rolled_back(machine) && !is_unchanged(machine))
 }
 
 /// Whether a rollback of a role, a label or all machines includes the machine.

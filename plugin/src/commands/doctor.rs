@@ -99,6 +99,16 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         resources::clusters(session, None, None),
         resources::machines(session, None, None),
     );
+    // A user whose role is bound in one namespace still gets the checks of that namespace.
+    let (clusters, machines) = if clusters.as_ref().is_err_and(Error::is_forbidden) {
+        let namespace = Some(session.namespace.as_str());
+        tokio::join!(
+            resources::clusters(session, namespace, None),
+            resources::machines(session, namespace, None)
+        )
+    } else {
+        (clusters, machines)
+    };
     let clusters = seen(clusters)?;
     let namespaces: BTreeSet<&str> = clusters
         .iter()

@@ -4,7 +4,7 @@ use ichor_api::conditions::UpgradeReason;
 use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_text::{count, printable};
-use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable};
+use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
 
 use super::operate::Selection;
@@ -157,6 +157,8 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     let name = name_of(&machine.metadata);
     let cause = if is_rolled_back(machine) {
         "it has already been rolled back"
+    } else if is_unchanged(machine) {
+        "the installation failed, and the machine still runs the last image that worked"
     } else {
         "it does not run an upgrade by Ichor, so no previous image is recorded"
     };

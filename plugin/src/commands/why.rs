@@ -76,7 +76,11 @@ pub async fn run(
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
         resources::operations(session, namespace),
-        all_patches(session, namespace, name.is_none()),
+        all_patches(
+            session,
+            namespace,
+            name.is_none() || machine.is_some_and(|m| m.damage().is_some())
+        ),
     );
     session.tell(io);
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
@@ -91,7 +95,8 @@ pub async fn run(
     let format = session.format(io);
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
-    for group in group_all(&clusters, &machines, &operations, None) {
+    for mut group in group_all(&clusters, &machines, &operations, None) {
+        group.patches = &patches;
         let mut matters = match name {
             Some(name) => select(&group, name, machine, &format),
             None => findings::all(&group, &patches, format.clock),

@@ -7,6 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
@@ -26,7 +27,7 @@ use kube::api::{Api, DeleteParams, EvictParams, ListParams, PostParams};
 use crate::access;
 use crate::error::{Error, Request};
 use crate::format::Format;
-use crate::hold::hold;
+use crate::hold::{hold, last_replicas};
 use crate::percent::encode;
 use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
@@ -120,6 +121,7 @@ pub async fn plan_in(
         kept(&reader, node.as_deref().filter(|_| !reboot)),
     );
     let (mut seen, mut unseen) = seen?;
+    seen.is_dead = !reboot && judge::is_dead(machine) && machine.drain_has_rules(CORRECTIONS);
     let kept = kept?;
     let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);
@@ -465,7 +467,7 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
     let seen = Seen {
         pods,
         budgets,
-        tried: BTreeMap::new(),
+        ..Seen::default()
     };
     Ok((seen, unseen))
 }
@@ -506,6 +508,9 @@ async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
         .flatten()
         .and_then(|node| node.spec?.unschedulable)
         == Some(true);
+    if operator == Operator::Longhorn && !last_replicas(session, pod).await.is_empty() {
+        return None;
+    }
     (!is_cordoned && operator.can_release(pod, &others.unwrap_or_default())).then_some(operator)
 }
 

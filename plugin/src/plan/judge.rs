@@ -304,15 +304,20 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
     })
 }
 
+/// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
+pub fn is_dead(machine: &TalosMachine) -> bool {
+    machine
+        .condition(READY)
+        .is_some_and(|c| c.reason == MachineReadyReason::NodeUnreachable.as_str())
+        && !is_cut_off(machine)
+}
+
 /// Runs the rule `local-data`. Also returns the claims whose loss has not been accepted.
 pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck, Vec<String>) {
     let name = name_of(&machine.metadata);
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
     let mut check = PlanCheck::from(local_data::local_data(name, seen, accepted));
-    let silent = machine
-        .condition(READY)
-        .is_some_and(|c| c.reason == MachineReadyReason::NodeUnreachable.as_str());
-    if silent && !is_cut_off(machine) && check.verdict != Verdict::Proceed {
+    if is_dead(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
         check.reason = None;
         check.message = format!(

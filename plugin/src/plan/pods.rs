@@ -6,7 +6,7 @@ use ichor_api::common::DrainOptions;
 use ichor_rules::Verdict;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
-    explain_for, forecast, is_agent_pod,
+    controller, explain_for, forecast, is_agent_pod, is_ready,
 };
 use ichor_text as text;
 use k8s_openapi::api::core::v1::Pod;
@@ -38,6 +38,8 @@ pub struct Seen {
     pub pods: Option<Vec<Pod>>,
     /// The PodDisruptionBudgets in all namespaces, or `None` if they could not be read.
     pub budgets: Option<Vec<PodDisruptionBudget>>,
+    /// The machine is dead, so a PodDisruptionBudget protects no pod there that is not Ready.
+    pub is_dead: bool,
     /// The dry-run result for each PodDisruptionBudget.
     pub tried: BTreeMap<BudgetKey, Tried>,
 }
@@ -98,7 +100,14 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
     let budgets = seen.budgets.as_deref().unwrap_or_default();
     let mut judged: Vec<PlanPod> = pods
         .iter()
-        .map(|pod| judge_pod(pod, budgets, &seen.tried, &policy))
+        .map(|pod| {
+            let budgets = if seen.is_dead && !is_ready(pod) {
+                &[]
+            } else {
+                budgets
+            };
+            judge_pod(pod, budgets, &seen.tried, &policy)
+        })
         .collect();
     judged.sort_by(|a, b| {
         (
@@ -141,6 +150,14 @@ fn judge_pod(
                 let end = if detail.is_empty() { "" } else { "; " };
                 detail = format!(
                     "{detail}{end}its files in hostPath {path} do not move to another Node"
+                );
+            }
+            if let Some(job) = controller(pod).filter(|owner| owner.kind == "Job") {
+                has_note = true;
+                let end = if detail.is_empty() { "" } else { "; " };
+                detail = format!(
+                    "{detail}{end}the eviction interrupts Job {}, which fails if it has reached its backoffLimit",
+                    job.name
                 );
             }
             ("Evict", blocked, detail)

@@ -6,6 +6,7 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::advice::Advice;
+use ichor_machine_config::disruption::undoes_at_boot;
 use ichor_rules::Verdict;
 use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::is_member;
@@ -113,6 +114,35 @@ pub fn notes(
     escaped(lines)
 }
 
+/// The gate that keeps a rollout from starting `machine`, according to the agent's last report.
+fn closed_gate(
+    machine: &TalosMachine,
+    cluster: Option<&TalosCluster>,
+    all: &[TalosMachine],
+) -> Option<PlanCheck> {
+    if is_unavailable(machine) || undoes_at_boot(machine) {
+        return None;
+    }
+    let mut others = all
+        .iter()
+        .filter(|m| is_member(m) && m.metadata.name != machine.metadata.name);
+    if let Some((other, loss)) =
+        others.find_map(|m| Some((name_of(&m.metadata), m.blocking_loss()?)))
+    {
+        let message = format!(
+            "{other} has not recovered from its last change: {}",
+            loss.message
+        );
+        return Some(PlanCheck::own("recovery", Verdict::Wait, message));
+    }
+    let failure = cluster?.failed_health_checks().first()?;
+    Some(PlanCheck::own(
+        "health-checks",
+        Verdict::Wait,
+        &failure.message,
+    ))
+}
+
 impl RolloutPlan {
     /// `machines` are the plans of the members among `selected`. `start` begins the rollout.
     pub fn new(
@@ -147,6 +177,20 @@ impl RolloutPlan {
                 }
             }
         }
+        for (plan, machine) in machines
+            .iter_mut()
+            .zip(selected.iter().filter(|m| is_member(m)))
+        {
+            if let Some(gate) = closed_gate(machine, cluster, all) {
+                plan.checks.push(gate);
+                if plan.verdict == Verdict::Proceed {
+                    plan.verdict = Verdict::Wait;
+                    plan.next = Some(Advice::note(
+                        "Fix the cause first. The reboot of a single machine does not wait for it.",
+                    ));
+                }
+            }
+        }
         let verdict = machines
             .iter()
             .map(|plan| plan.verdict)
@@ -168,10 +212,7 @@ impl RolloutPlan {
             .iter()
             .flat_map(|plan| plan.unseen.clone())
             .collect();
-        unseen.insert(
-            "health checks and replicated storage, which the agent checks before each machine"
-                .to_owned(),
-        );
+        unseen.insert("replicated storage, which the agent checks before each machine".to_owned());
         let skipped = selected.iter().filter(|m| !is_member(m));
         Self {
             verdict,

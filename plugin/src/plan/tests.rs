@@ -487,6 +487,7 @@ fn budget(name: &str, allowed: i32) -> k8s_openapi::api::policy::v1::PodDisrupti
 fn seen(budgets: Vec<k8s_openapi::api::policy::v1::PodDisruptionBudget>) -> Seen {
     let daemon = json!({"labels": {}, "ownerReferences": [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "d", "controller": true}]});
     Seen {
+        is_dead: false,
         pods: Some(vec![
             pod("cni", daemon),
             pod("bare", json!({"labels": {}, "ownerReferences": []})),

@@ -206,6 +206,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
             .iter()
             .map(|(health, access)| health_checks::report(found, health, access)),
     );
+    checks.extend(health_checks::results(found, clock));
     checks.extend(tuppr::conflict(found));
     checks.extend(machines(found, clock));
     // A restart helps only pods that have been running and ready for a while.

@@ -443,6 +443,7 @@ fn draining() -> TalosMachine {
         remaining: 28,
         started_at: Some(ago(180)),
         last_pass_at: Some(ago(4)),
+        rules_version: None,
         pods: vec![
             pod(
                 "batch-1",

@@ -241,13 +241,19 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         ),
         (
             !rollout.health_checks.is_empty(),
-            "Machines start only while the health checks pass. This plan does not evaluate them.",
+            "Machines start only while the health checks pass.",
         ),
     ];
     notes
         .iter()
         .filter(|(applies, _)| *applies)
         .map(|(_, note)| (*note).to_owned())
+        .chain(
+            cluster
+                .failed_health_checks()
+                .iter()
+                .map(|failure| format!("Warning: the upgrade would wait for {}", failure.message)),
+        )
         .collect()
 }
 

@@ -11,6 +11,8 @@ use super::select::{items, text};
 pub enum User {
     /// Has every permission, including `override`.
     Admin,
+    /// Has the roles with which `docs/troubleshooting.md` says to answer an alert.
+    Responder,
     Editor,
     Viewer,
     Agent,
@@ -72,14 +74,27 @@ static RULES: LazyLock<Vec<(User, Rule)>> = LazyLock::new(|| {
             ("Role", "ichor-agent") => (User::Agent, AGENT_NAMESPACE),
             ("Role", "ichor-agent-clusters") => (User::Agent, "default"),
             ("ClusterRole", "ichor-editor" | "ichor-gitops-reader") => (User::Editor, ""),
+            ("ClusterRole", "ichor-admin") => (User::Responder, "default"),
             ("ClusterRole", "ichor-viewer") => (User::Viewer, ""),
             _ => continue,
         };
         for mut rule in items(&role["rules"]).iter().cloned() {
             rule["namespace"] = namespace.into();
+            if role["metadata"]["name"] == "ichor-gitops-reader" {
+                rules.push((
+                    User::Responder,
+                    serde_json::from_value(rule.clone()).unwrap(),
+                ));
+            }
             rules.push((user, serde_json::from_value(rule).unwrap()));
         }
     }
+    // A part of the built-in role `edit`, in the namespace of the workloads.
+    let edit = serde_json::json!({
+        "apiGroups": ["", "apps", "policy"], "resources": ["pods", "deployments", "poddisruptionbudgets"],
+        "verbs": ["get", "list", "patch", "delete"], "namespace": "default",
+    });
+    rules.push((User::Responder, serde_json::from_value(edit).unwrap()));
     rules
 });
 
@@ -87,6 +102,7 @@ impl User {
     pub fn name(self) -> &'static str {
         match self {
             Self::Admin => "admin",
+            Self::Responder => "responder",
             Self::Editor => "editor",
             Self::Viewer => "viewer",
             Self::Agent => "system:serviceaccount:ichor-system:ichor-agent",
@@ -94,7 +110,13 @@ impl User {
     }
 
     pub fn named(name: &str) -> Option<Self> {
-        let all = [Self::Admin, Self::Editor, Self::Viewer, Self::Agent];
+        let all = [
+            Self::Admin,
+            Self::Responder,
+            Self::Editor,
+            Self::Viewer,
+            Self::Agent,
+        ];
         all.into_iter().find(|user| user.name() == name)
     }
 

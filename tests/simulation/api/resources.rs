@@ -45,6 +45,9 @@ resources! {
     CEPH_CLUSTER = "ceph.rook.io/v1" "CephCluster" "cephclusters" true;
     DISK_POOL = "openebs.io/v1beta2" "DiskPool" "diskpools" true;
     LONGHORN_VOLUME = "longhorn.io/v1beta2" "Volume" "volumes" true;
+    KUSTOMIZATION = "kustomize.toolkit.fluxcd.io/v1" "Kustomization" "kustomizations" true;
+    JOB = "batch/v1" "Job" "jobs" true;
+    DATABASE = "postgresql.cnpg.io/v1" "Cluster" "clusters" true;
     LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
 }
 
@@ -79,7 +82,7 @@ impl Resource {
             "top" => OPERATION.plural,
             "tcp" => PATCH.plural,
             "pdb" => BUDGET.plural,
-            word => word,
+            word => word.split('.').next()?,
         };
         let is_named = |r: &&Self| r.plural == plural || r.kind.eq_ignore_ascii_case(word);
         ALL.iter().find(is_named).copied()

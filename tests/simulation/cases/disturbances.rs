@@ -5,7 +5,7 @@ use ichor_bed::sim::{Fault, Role};
 use serde_json::json;
 
 use super::procedures::{self, Request};
-use crate::api::resources::{MACHINE, NODE, OPERATION, POD};
+use crate::api::resources::{MACHINE, NODE, OPERATION, PATCH, POD};
 use crate::api::{items, text};
 use crate::clock;
 use crate::world::{BucketFault, Invariant, Topology, World};
@@ -47,6 +47,13 @@ pub enum Disturbance {
     FailingHealthCheck,
     /// The bucket is unreachable for five minutes.
     BucketOutage,
+    /// The new release or setting breaks the pod network, while the Node stays Ready.
+    BrokenWorkload,
+    /// The new release fills the disk.
+    DiskPressure,
+    /// The machine returns from its reboot with another host name.
+    NewHostName,
+    NewAddress,
 }
 
 impl Disturbance {
@@ -74,6 +81,10 @@ impl Disturbance {
             Self::Observe,
             Self::FailingHealthCheck,
             Self::BucketOutage,
+            Self::BrokenWorkload,
+            Self::DiskPressure,
+            Self::NewHostName,
+            Self::NewAddress,
         ];
         let requests = Request::ALL
             .into_iter()
@@ -113,6 +124,9 @@ impl Disturbance {
                     )
             }
             Self::BucketOutage => matches!(procedure, MinorTalosUpgrade | KubernetesUpgrade),
+            // After a minor upgrade, etcd's data can rule out the rollback.
+            Self::DiskPressure => procedure == TalosUpgrade,
+            Self::BrokenWorkload => procedure == TalosUpgrade || procedure.setting().is_some(),
             Self::CancelAndBootPatch | Self::InstallerFailsLate | Self::FallbackBoot => {
                 upgrades_talos
             }
@@ -121,6 +135,8 @@ impl Disturbance {
             | Self::ApiOutage
             | Self::LostResponse
             | Self::PowerCut
+            | Self::NewHostName
+            | Self::NewAddress
             | Self::Observe => true,
             Self::Death => {
                 has_peers && !matches!(procedure, ReplaceControlPlane | Request::ReplaceWorker)
@@ -143,24 +159,57 @@ impl Disturbance {
             }
             Self::LostResponse => phase.starts_with("intent-"),
             Self::Observe => true,
+            Self::BrokenWorkload | Self::DiskPressure => phase == super::START,
+            Self::NewHostName => phase == "after-Reboot",
+            Self::NewAddress => phase == "after-Reboot" || phase == super::START,
             Self::Pause | Self::Cancel | Self::CancelAndBootPatch if phase == super::START => false,
             _ => !is_within_call,
         }
     }
 
     /// Whether the disturbance leaves a decision to a person. All others must need no command.
-    pub fn needs_person(self) -> bool {
-        matches!(
-            self,
-            Self::Pause
-                | Self::Cancel
-                | Self::CancelAndBootPatch
-                | Self::BlockedBudget
-                | Self::Death
-                | Self::PeerDeath
-                | Self::InstallerFailsLate
-                | Self::FallbackBoot
-        )
+    pub fn needs_person(self, procedure: Request) -> bool {
+        // The user asks for a rollback and for the newer version, and has to choose between them.
+        let contradicts = procedure == Request::Rollback
+            && matches!(
+                self,
+                Self::Second(Request::TalosUpgrade) | Self::UpgradeInClosedWindow
+            );
+        contradicts
+            || matches!(
+                self,
+                Self::BrokenWorkload
+                    | Self::DiskPressure
+                    | Self::NewHostName
+                    | Self::NewAddress
+                    | Self::Pause
+                    | Self::Cancel
+                    | Self::CancelAndBootPatch
+                    | Self::BlockedBudget
+                    | Self::Death
+                    | Self::PeerDeath
+                    | Self::InstallerFailsLate
+                    | Self::FallbackBoot
+            )
+    }
+
+    /// Makes the release or the patch harmful that the user is about to request.
+    async fn harm(self, world: &World) {
+        world.faults().must_not_spread = true;
+        if self == Self::DiskPressure {
+            world.faults().pressure_on = Some("v1.14.2");
+            return;
+        }
+        world.faults().network_fails_on = Some("v1.14.2".to_owned());
+        if world
+            .within(1, || world.object(PATCH, "first").is_some())
+            .await
+        {
+            let patch = world.object(PATCH, "first").unwrap();
+            let mut settings = Request::ALL.into_iter().filter_map(Request::setting);
+            world.faults().network_fails_with =
+                settings.find(|key| text(&patch["spec"]["patch"]).contains(key));
+        }
     }
 
     /// Causes the disturbance while the procedure works on `subject`, and returns when it has ended.
@@ -189,6 +238,7 @@ impl Disturbance {
                 procedures::join(world, "cp-4").await;
             }
             Self::Pause => {
+                world.intend_to_end("RolloutPaused");
                 for operation in world.unfinished_operations() {
                     let pause =
                         json!({"metadata": {"annotations": {ichor_api::names::PAUSE: "true"}}});
@@ -196,6 +246,7 @@ impl Disturbance {
                 }
             }
             Self::Cancel | Self::CancelAndBootPatch => {
+                world.intend_to_end("RolloutHeld");
                 for operation in world.unfinished_operations() {
                     world.api.delete(OPERATION, &operation, false);
                 }
@@ -246,6 +297,13 @@ impl Disturbance {
                 clock::minutes(5).await;
                 world.bucket.set_fault(None);
             }
+            Self::BrokenWorkload | Self::DiskPressure => self.harm(world).await,
+            Self::NewHostName => world.machine(subject).rename("dhcp-7"),
+            Self::NewAddress => world
+                .machine(subject)
+                .change_address(world.sim.spare_address())
+                .await
+                .unwrap(),
             Self::PowerCut => power_cut(world, subject).await,
             Self::PeerPowerCut => power_cut(world, peer).await,
             Self::PeerApiServersDown => {

@@ -79,6 +79,17 @@ impl Request {
         !self.needs_person() && !matches!(self, Self::MinorTalosUpgrade | Self::Rollback)
     }
 
+    /// The key that the request's patch sets, under the name `first`.
+    pub fn setting(self) -> Option<&'static str> {
+        match self {
+            Self::LivePatch => Some("user.first"),
+            Self::KubeletPatch => Some("max-pods"),
+            Self::ApiServerPatch => Some("max-requests-inflight"),
+            Self::BootPatch | Self::ManualBootPatch => Some("BOOT_first"),
+            _ => None,
+        }
+    }
+
     /// Starts a cluster in which the request can be made.
     pub async fn world(self, topology: Topology) -> Arc<World> {
         let version = if self == Self::MinorTalosUpgrade {
@@ -147,6 +158,8 @@ impl Request {
             Self::BootPatch | Self::ManualBootPatch => {
                 if self == Self::BootPatch {
                     world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
+                } else {
+                    world.intend_to_end("RebootPending");
                 }
                 patch(
                     role,

@@ -118,5 +118,16 @@ fn plan_waits_for_a_machine_whose_daemon_set_is_starting() {
         assert!(plan.code != 0 && plan.text().contains("worker-1"));
         procedures::reboot(world, "planned", "cp-1");
         world.operation_with("Yielded").await;
+
+        // A control plane without etcd is a repair for both.
+        world.machine("cp-2").etcd_stop();
+        clock::minutes(2).await;
+        world.types("kubectl ichor plan reboot cp-2").await;
+        world.types("kubectl ichor reboot cp-2").await;
+        world
+            .until(3, "cp-2 reboots", || {
+                world.calls("Reboot") == ["worker-1", "cp-2"]
+            })
+            .await;
     });
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
 use ichor_bed::sim::TalosVersion::V1_13;
 use serde_json::json;
 
@@ -136,13 +138,31 @@ fn the_retries_of_an_upgrades_backup_do_not_interrupt_its_stall() {
 }
 
 #[test]
-fn a_fourth_control_plane_alerts_and_the_advised_removal_ends_that() {
-    without_workers(async |world| {
-        adopt_spare(world).await;
-        alerts(world, "EvenControlPlaneCount").await;
-        world.follow_advice("EvenControlPlaneCount").await;
-        world.settle().await;
-        assert_eq!(voters(world).len(), 3);
-        clears(world).await;
-    });
+fn a_fourth_control_plane_alerts_and_each_advised_removal_ends_that() {
+    for choice in 0..4 {
+        without_workers(async |world| {
+            adopt_spare(world).await;
+            alerts(world, "EvenControlPlaneCount").await;
+            world.follow_choice("EvenControlPlaneCount", choice).await;
+            world.settle().await;
+            assert!(!voters(world).contains(&format!("cp-{}", choice + 1)));
+            clears(world).await;
+        });
+    }
+}
+
+#[test]
+fn the_removal_alert_ignores_exactly_the_reasons_that_are_only_queued() {
+    let all = BlockedReason::ALL
+        .iter()
+        .map(|reason| Reason::from(*reason));
+    let queued: Vec<_> = all
+        .filter(|reason| reason.is_queued())
+        .map(Reason::as_str)
+        .collect();
+    let rules = include_str!("../../../deploy/monitoring/rules.yaml");
+    assert!(
+        rules.contains(&format!("{{reason!~\"{}\"}}", queued.join("|"))),
+        "{queued:?}"
+    );
 }

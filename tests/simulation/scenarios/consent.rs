@@ -149,3 +149,20 @@ fn a_power_failure_holds_only_work_that_was_pending() {
         assert_eq!(changes(world), ["Reset of worker-1"]);
     });
 }
+
+#[test]
+fn only_a_long_power_failure_holds_an_upgrade_that_waits_for_its_window() {
+    super::steps::on_workers(0, async |world| {
+        world.edit_cluster(
+            serde_json::json!({"rollout": super::closed_window(), "talos": {"version": "v1.14.2"}}),
+        );
+        world.operation_with("WindowClosed").await;
+        for (minutes, code, reason) in [(5, 0, "WindowClosed"), (20, 4, "Restored")] {
+            world.cut_power("cp-1").await;
+            clock::minutes(minutes).await;
+            world.restore_power("cp-1").await;
+            clock::minutes(3).await;
+            prints(world, "kubectl ichor why", code, &[reason]).await;
+        }
+    });
+}

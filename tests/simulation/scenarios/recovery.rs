@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
+use ichor_bed::sim::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::alerts::{alerts, clears, set_check};
-use super::steps::{break_network, crash_agents, delete, on_workers, pods_of, prints};
+use super::steps::{
+    bind_volume, break_network, crash_agents, create, delete, on_workers, pods_of, prints, protect,
+    store,
+};
 use super::{closed_window, scenario_with};
-use crate::api::resources::{DAEMON_SET, MACHINE, NODE, PATCH, POD};
+use crate::api::resources::{
+    DAEMON_SET, LONGHORN_REPLICA, LONGHORN_VOLUME, MACHINE, NODE, PATCH, POD,
+};
 use crate::api::text;
 use crate::clock;
 use crate::world::Topology::{AllPurpose, Single};
@@ -303,5 +309,94 @@ fn a_pod_that_no_longer_fits_is_a_loss_that_also_blocks_the_next_upgrade() {
         assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
         world.api.delete(POD, &pending, true);
         world.up_to_date("VersionsMatch").await;
+    });
+}
+
+#[test]
+fn a_rollback_ignores_only_the_pods_and_replicas_that_are_down_on_its_machine() {
+    with_network_check(AllPurpose, async |world| {
+        break_network(world, Some(BAD));
+        upgrade(world, BAD);
+        world.operation_with("DaemonSetNotReady").await;
+        let [canary] = world.calls("Upgrade").try_into().unwrap();
+        protect(world, &canary).await;
+        bind_volume(
+            world,
+            json!({"csi": {"driver": "driver.longhorn.io", "volumeHandle": "stored"}}),
+        );
+        store(
+            world,
+            LONGHORN_VOLUME,
+            json!({}),
+            json!({"robustness": "degraded"}),
+        );
+        for (name, node, failed) in [("own", canary.as_str(), ""), ("other", "elsewhere", "t")] {
+            let spec = json!({"volumeName": "stored", "nodeID": node, "healthyAt": "t", "failedAt": failed});
+            create(world, LONGHORN_REPLICA, name, Value::Null, spec);
+        }
+        world.follow_advice("DaemonSetNotReady").await;
+        world.operation_with("StorageRecovering").await;
+        for (name, failed) in [("own", "t"), ("other", "")] {
+            world.edit(
+                LONGHORN_REPLICA,
+                name,
+                json!({"spec": {"failedAt": failed}}),
+            );
+        }
+        world.operation_with("DrainFailed").await;
+        world.annotate(POD, &format!("on-{canary}"), "broken-on", BAD);
+        rolled_back(world).await;
+    });
+}
+
+#[test]
+fn a_rollback_follows_the_failed_installation_of_a_correction() {
+    with_network_check(Single, async |world| {
+        break_network(world, Some(BAD));
+        upgrade(world, BAD);
+        world.operation_with("DaemonSetNotReady").await;
+        world
+            .sim
+            .registry()
+            .set_fault("v1.14.3", Some(ImageFault::FallsBack));
+        upgrade(world, "v1.14.3");
+        world.operation_with("FallbackBoot").await;
+        world.types("kubectl ichor rollback cp-1").await;
+        rolled_back(world).await;
+    });
+}
+
+#[test]
+fn a_bad_kubelet_stays_on_one_machine_until_the_next_release() {
+    with_network_check(AllPurpose, async |world| {
+        world.edit_cluster(
+            json!({"rollout": {"healthChecks": null}, "kubernetes": {"version": "v1.36.4"}}),
+        );
+        world.faults().network_fails_with = Some("kubelet:v1.36.4");
+        world.faults().must_not_spread = true;
+        alerts(world, "NotRecovered").await;
+        world.edit_cluster(json!({"kubernetes": {"version": "v1.36.5"}}));
+        clears(world).await;
+        world.settle().await;
+    });
+}
+
+#[test]
+fn a_live_change_that_breaks_only_a_health_check_stays_on_one_machine() {
+    on_workers(2, async |world| {
+        set_check(world, true);
+        world.create_patch(
+            "bad",
+            "worker",
+            &json!({"machine": {"sysctls": {"user.bad": "1"}}}),
+        );
+        world
+            .until(5, "a worker has the value", || {
+                configured_with(world, "user.bad") > 0
+            })
+            .await;
+        set_check(world, false);
+        alerts(world, "NotRecovered").await;
+        assert_eq!(configured_with(world, "user.bad"), 1);
     });
 }

@@ -8,6 +8,8 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
 use super::scenario;
+use crate::api::resources::KUSTOMIZATION;
+use crate::api::{items, shipped};
 use crate::cases::disturbances::Disturbance::{
     ApiOutage, LeaderCrash, LeaderEviction, LeaderPowerCut, LostResponse, PeerDeath, PeerPowerCut,
     PowerCut,
@@ -15,23 +17,79 @@ use crate::cases::disturbances::Disturbance::{
 use crate::cases::in_parallel;
 use crate::cases::procedures::Request;
 use crate::clock;
-use crate::world::Topology;
+use crate::world::{Topology, World};
 
 const WEEK: Duration = Duration::from_hours(7 * 24);
-/// The window opens on Saturday at 03:00. The simulation begins on a Monday.
-const OPENS_AFTER: Duration = Duration::from_hours(5 * 24 + 3);
+/// Sunday at 01:00 UTC is within the example's window in summer and in winter. The simulation begins on a Monday.
+const OPEN_AFTER: Duration = Duration::from_hours(6 * 24 + 1);
+
+/// Copies the settings of the Flux example, and creates the objects of its health checks.
+fn follow_flux_example(world: &World) {
+    let [cluster, role, kustomization] = [
+        "talos/demo/cluster",
+        "talos/demo/rbac",
+        "clusters/demo/ichor",
+    ]
+    .map(|file| shipped(&format!("examples/flux/{file}.yaml")).remove(0));
+    for rule in items(&role["rules"]) {
+        world.api.allow_health_checks(rule.clone());
+    }
+    world
+        .api
+        .create(KUSTOMIZATION, "flux-system", kustomization);
+    let spec = &cluster["spec"];
+    world.edit_cluster(json!({
+        "rollout": spec["rollout"],
+        "configuration": {"reboots": spec["configuration"]["reboots"], "settle": null},
+        "backup": {"schedule": spec["backup"]["schedule"]},
+    }));
+}
+
+/// Lets a harmful change reach its first machine, and closes the window before anyone notices.
+async fn damage_one_machine(world: &World) {
+    world.faults().must_not_spread = true;
+    clock::skip_to_next(WEEK, OPEN_AFTER);
+    world
+        .until(45, "the alert fires", || world.is_alert_firing())
+        .await;
+    assert_eq!(
+        world
+            .sim
+            .nodes()
+            .iter()
+            .filter(|m| world.is_harmed(m))
+            .count(),
+        1
+    );
+    clock::skip_to_next(WEEK, Duration::ZERO);
+    clock::minutes(2).await;
+}
 
 #[test]
 #[ignore = "make proof: a year over TLS and HTTP/2"]
-fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
-    scenario(Topology::Dedicated, async |world| {
+fn a_year_needs_a_person_only_for_a_bad_release_a_bad_patch_and_a_dead_machine() {
+    scenario(Topology::AllPurpose, async |world| {
         world.route(|_, _| None);
-        let windows = json!([{"schedule": "0 3 * * 6", "duration": "4h"}]);
-        world.edit_cluster(
-            json!({"rollout": {"windows": windows}, "configuration": {"reboots": "Automatic"}}),
-        );
+        follow_flux_example(world);
         let (began, mut commands) = (clock::now(), Vec::new());
         for month in 1..=12_usize {
+            if month == 5 {
+                world.faults().network_fails_on = Some("v1.14.5".to_owned());
+                world.edit_cluster(json!({"talos": {"version": "v1.14.5"}}));
+                damage_one_machine(world).await;
+            } else if month == 8 {
+                world.faults().network_fails_with = Some("BOOT_bad");
+                Request::BootPatch.make(world, "bad").await;
+                damage_one_machine(world).await;
+            }
+            commands.extend(
+                world
+                    .converge()
+                    .await
+                    .into_iter()
+                    .map(|step| (month, step.command)),
+            );
+
             let reboots = world.calls("Reboot").len();
             world.edit_cluster(match month % 2 {
                 1 => json!({"talos": {"version": format!("v1.14.{}", month + 1)}}),
@@ -48,14 +106,14 @@ fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
                     .make(world, &format!("month{month}"))
                     .await;
             }
-            clock::minutes(2).await;
+            clock::minutes(8).await;
             assert_eq!(
                 world.calls("Reboot").len(),
                 reboots,
                 "a reboot outside the window"
             );
             assert_eq!(world.run_command("kubectl ichor why").await.code, 0);
-            clock::skip_to_next(WEEK, OPENS_AFTER);
+            clock::skip_to_next(WEEK, OPEN_AFTER);
             clock::seconds(70 + 9 * month as u64).await;
             let faults = [
                 LeaderCrash,
@@ -69,7 +127,10 @@ fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
             } else {
                 faults[month % faults.len()]
             };
-            fault.cause(world, "worker-1").await;
+            world
+                .until(5, "an agent leads", || world.leader().is_some())
+                .await;
+            fault.cause(world, "cp-1").await;
             commands.extend(
                 world
                     .converge()
@@ -84,14 +145,19 @@ fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
             clock::minutes(1).await;
         }
         assert!(clock::now().duration_since(began).as_hours() >= 365 * 24);
-        let replacement = [
-            "kubectl ichor replace cp-2 --with cp-4",
-            "kubectl annotate tm cp-2 ichor.maesh.dev/skip-reset=true",
+        let canary = &world.calls("Upgrade")[6];
+        let expected = [
+            (5, format!("kubectl ichor rollback {canary}")),
+            // The machine has recovered by then. This command ends the request for the release.
+            (5, "kubectl ichor upgrade demo --talos v1.14.4".to_owned()),
+            (8, "kubectl delete tcp bad".to_owned()),
+            (11, "kubectl ichor replace cp-2 --with cp-4".to_owned()),
+            (
+                11,
+                "kubectl annotate tm cp-2 ichor.maesh.dev/skip-reset=true".to_owned(),
+            ),
         ];
-        assert_eq!(
-            commands,
-            replacement.map(|command| (11, command.to_owned()))
-        );
+        assert_eq!(commands, expected);
     });
 }
 
@@ -134,7 +200,7 @@ fn run_randomly(seed: u64) {
                 .cause(world, machine)
                 .await;
         }
-        world.converge().await;
+        world.settle().await;
     });
 }
 

@@ -192,6 +192,7 @@ fn why_advises_the_reboot_for_a_patch_only_after_a_running_upgrade() {
         );
 
         free(world, "worker-2");
+        world.intend_to_end("RebootPending");
         let commands: Vec<_> = world
             .converge()
             .await

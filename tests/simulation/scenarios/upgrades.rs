@@ -6,7 +6,7 @@ use ichor_bed::sim::installer::ImageFault;
 use serde_json::json;
 
 use super::{closed_window, scenario};
-use crate::api::resources::{NODE, OPERATION};
+use crate::api::resources::{NODE, OPERATION, POD};
 use crate::api::{items, text};
 use crate::cases::procedures::{Request, join, reboot};
 use crate::clock;
@@ -168,6 +168,15 @@ fn even_number_of_control_planes_stalls_the_upgrade() {
 fn blocked_drain_is_given_up_with_its_window_and_needs_action_the_second_time() {
     scenario(AllPurpose, async |world| {
         world.set_budget(0);
+        // An operator may release its pod after the cordon, so the agent has to try the drain.
+        let owner = json!({"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "1", "controller": true});
+        for pod in super::steps::pods_of(world, "db") {
+            world.edit(
+                POD,
+                pod.name(),
+                json!({"metadata": {"ownerReferences": [owner]}}),
+            );
+        }
         let daily = json!({"windows": [{"schedule": "0 0 * * *", "duration": "10m"}]});
         world.edit_cluster(json!({"rollout": daily, "talos": {"version": "v1.14.2"}}));
         let is_cordoned = || {

@@ -49,7 +49,15 @@ impl World {
             "a machine is unhealthy".to_owned()
         } else if !object["status"]["intent"].is_null() || machine.is_on_trial() {
             "a call is not settled".to_owned()
-        } else if self.object(NODE, object.name()).unwrap()["spec"]["unschedulable"] == true {
+        } else if self.is_harmed(machine) {
+            "a machine is damaged".to_owned()
+        } else if machine.host_name()
+            != object["spec"]["nodeName"].as_str().unwrap_or(object.name())
+            || object["spec"]["address"] != machine.address().to_string()
+        {
+            "a machine has another name or address".to_owned()
+        } else if self.object(NODE, &machine.host_name()).unwrap()["spec"]["unschedulable"] == true
+        {
             "a Node is cordoned".to_owned()
         } else if spec["talos"]["version"]
             .as_str()

@@ -1,15 +1,17 @@
 //! Creates the objects with which every simulated cluster starts.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use base64::Engine as _;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
 use ichor_bed::secrets::MARK;
 use ichor_bed::sim::Role;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Topology, World, workload};
 use crate::api::resources::{BUDGET, CLUSTER, DAEMON_SET, DEPLOYMENT, NAMESPACE, SECRET};
+use crate::api::shipped;
 use crate::clock;
 
 /// The public key for backups.
@@ -30,6 +32,10 @@ contexts: [{name: admin, context: {cluster: demo, user: admin}}]
 clusters: [{name: demo, cluster: {server: 'https://demo.invalid:6443', certificate-authority-data: AUTHORITY}}]
 users: [{name: admin, user: {token: admin}}]
 ";
+
+static TOLERATIONS: LazyLock<Value> = LazyLock::new(|| {
+    shipped("base/deployment.yaml")[0]["spec"]["template"]["spec"]["tolerations"].clone()
+});
 
 impl World {
     /// Sets up the machines, and stores the Secrets that belong to them.
@@ -77,8 +83,7 @@ impl World {
             json!({"metadata": {"name": "ichor-records"}}),
         );
         let mut agent = workload(AGENT_APP, Some(2));
-        agent["spec"]["template"]["spec"]["tolerations"] =
-            json!([{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]);
+        agent["spec"]["template"]["spec"]["tolerations"] = TOLERATIONS.clone();
         self.api.create(DEPLOYMENT, AGENT_NAMESPACE, agent);
         self.api
             .create(DAEMON_SET, "kube-system", workload("cni", None));

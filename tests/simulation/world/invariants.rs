@@ -51,6 +51,9 @@ invariants! {
     NoSecret, no_secret_fires: "a secret is disclosed";
     StatusIsCurrent, status_is_current_fires: "the status of a settled cluster is stale";
     WhyReportsStuckWork, why_reports_stuck_work_fires: "why exits with 0 while work is stuck";
+    StuckWorkAlerts, stuck_work_alerts_fires: "IchorNeedsAction does not fire while work is stuck";
+    DamageDoesNotSpread, damage_does_not_spread_fires: "a harmful change has reached a second machine";
+    PlanAgrees, plan_agrees_fires: "plan and the agent disagree";
     AdviceResolves, advice_resolves_fires: "the advice of why does not resolve the problem";
     AdviceSparesHealthyMachines, advice_spares_healthy_machines_fires: "why advises skipping or removing a healthy machine";
     AdviceIsAccepted, advice_is_accepted_fires: "the command that why prints is refused";

@@ -37,7 +37,7 @@ struct Inputs {
     versions: [u64; 5],
     machines: Vec<MachineInputs>,
     containers: Vec<(u32, bool)>,
-    network_fails_on: Option<String>,
+    harmed: Vec<bool>,
     /// Advances with the clock, so that grace periods end.
     period: u64,
 }
@@ -69,7 +69,12 @@ impl World {
                 .map(|resource| self.api.last_write(resource)),
             machines: machines.collect(),
             containers: self.agents.containers(),
-            network_fails_on: self.faults().network_fails_on.clone(),
+            harmed: self
+                .sim
+                .nodes()
+                .iter()
+                .map(|machine| self.is_harmed(machine))
+                .collect(),
             period: clock::elapsed().as_secs() / 20,
         };
         if kubelets.inputs.as_ref() == Some(&inputs) {
@@ -144,7 +149,10 @@ impl World {
             return;
         }
         kubelet.reported_at = clock::elapsed();
-        let identity = format!("{}/{}", state.boot_id, state.kubelet_version);
+        let identity = format!(
+            "{}/{}/{}",
+            state.boot_id, state.kubelet_version, state.address
+        );
         let has_restarted = std::mem::replace(&mut kubelet.identity, identity) != kubelet.identity;
         let is_control_plane = machine.role == Role::ControlPlane;
         if has_restarted && node.is_none() {
@@ -386,7 +394,8 @@ impl World {
         let fits = |node: &&Stored| {
             let pinned = text(&pod["spec"]["nodeSelector"]["kubernetes.io/hostname"]);
             node.is_ready()
-                && !has_pressure(node)
+                && (!has_pressure(node)
+                    || tolerates(pod, &json!({"key": "node.kubernetes.io/disk-pressure"})))
                 && node["spec"]["unschedulable"] != true
                 && items(&node["spec"]["taints"])
                     .iter()

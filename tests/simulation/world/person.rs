@@ -1,19 +1,21 @@
 //! Checks liveness: the cluster converges automatically, or by the commands that `why` prints.
+//!
+//! The person does nothing until an alert fires, and then runs the first command of `why` with the
+//! roles that the manual names.
 
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Invariant, Topology, World};
-use crate::api::{items, text};
+use super::{Invariant, World};
+use crate::api::{User, items, text};
 use crate::clock;
 
-/// How long the person watches a cluster without progress before acting on `why`.
+/// How long the person waits for the effect of a command. A machine counts as dead after five minutes.
 const PATIENCE: Duration = Duration::from_mins(7);
-/// After this time without progress, work is stuck. The agent's longest wait is an hour.
-const STUCK: Duration = Duration::from_mins(75);
-/// States that a user has chosen. `why` prints their command, but they need no attention.
-const CHOSEN: [&str; 3] = ["RebootPending", "RolloutPaused", "RolloutHeld"];
+/// After this time without progress, work is stuck. The agent's longest wait is an hour, and the
+/// alert follows.
+const STUCK: Duration = Duration::from_mins(80);
 
 /// A command that `why` printed, and the reason that it printed it for.
 #[derive(Clone, Debug)]
@@ -30,11 +32,18 @@ impl World {
         (output.code, items(&report["items"]).to_vec())
     }
 
-    /// Waits until all work is done, and follows the advice of `why` whenever the work stops.
+    /// The user has chosen the state `reason`, such as a pause, and intends to end it. No alert
+    /// reminds of such a state.
+    pub fn intend_to_end(&self, reason: &'static str) {
+        self.monitor().intentions.push(reason);
+    }
+
+    /// Waits until all work is done, and follows the advice of `why` while an alert fires.
     pub async fn converge(&self) -> Vec<Intervention> {
         let mut done: Vec<Intervention> = Vec::new();
         self.monitor().progressed_at = clock::elapsed();
-        let (began, mut asked_at) = (clock::elapsed(), Duration::ZERO);
+        // The caller may have just fixed the cause of a firing alert.
+        let (began, mut asks_at) = (clock::elapsed(), clock::elapsed() + Duration::from_mins(2));
         while self.violations().is_empty() {
             clock::seconds(5).await;
             let (now, unfinished) = (clock::elapsed(), self.unfinished());
@@ -47,15 +56,23 @@ impl World {
                 let invariant = match (code, unfinished) {
                     (_, None) => Invariant::StatusIsCurrent,
                     (0, _) => Invariant::WhyReportsStuckWork,
-                    _ => Invariant::AdviceResolves,
+                    _ if self.is_alert_firing() => Invariant::AdviceResolves,
+                    _ => Invariant::StuckWorkAlerts,
                 };
                 self.violate(invariant, work);
-            } else if idle > PATIENCE && now > asked_at + Duration::from_mins(2) {
-                asked_at = now;
-                if let Some(step) = self.advice(&done).await {
-                    self.follow(&step).await;
-                    done.push(step);
+            } else if now >= asks_at {
+                asks_at = now + Duration::from_mins(1);
+                let Some(step) = self.advice(idle).await else {
+                    continue;
+                };
+                if done.last().is_some_and(|last| last.command == step.command) && idle >= PATIENCE
+                {
+                    self.violate(Invariant::AdviceResolves, &step.reason);
                 }
+                self.check_blocked_plans().await;
+                self.follow(&step).await;
+                done.push(step);
+                asks_at = clock::elapsed() + PATIENCE;
             }
         }
         done
@@ -63,40 +80,36 @@ impl World {
 
     /// Checks the commands that were needed after a fault that ends by itself.
     pub fn check_transient(&self, commands: &[Intervention]) {
-        // A boot of every control plane looks like a restore, after which pending work needs consent.
-        let is_consent =
-            |step: &Intervention| step.reason == "Restored" && self.topology == Topology::Single;
-        if let Some(step) = commands.iter().find(|step| !is_consent(step)) {
+        if let Some(step) = commands.first() {
             self.violate(Invariant::TransientNeedsNoCommand, &step.reason);
         }
     }
 
-    /// The first command that has not been tried twice. A command that only reads is skipped.
-    async fn advice(&self, done: &[Intervention]) -> Option<Intervention> {
-        let (_, mut found) = self.why().await;
-        found.retain(|item| {
-            item["needsAttention"] == true || CHOSEN.contains(&text(&item["reason"]))
+    /// The first command for the alert, or for a state that the user intends to end.
+    async fn advice(&self, idle: Duration) -> Option<Intervention> {
+        let (is_firing, intentions) = (self.is_alert_firing(), self.monitor().intentions.clone());
+        if !is_firing && (intentions.is_empty() || idle < PATIENCE) {
+            return None;
+        }
+        let output = self
+            .run_quietly(&as_responder("kubectl ichor why -o json"))
+            .await;
+        let report: Value = serde_json::from_str(&output.stdout).ok()?;
+        let mut found = items(&report["items"]).iter().filter(|item| {
+            if is_firing {
+                item["needsAttention"] == true
+            } else {
+                intentions.contains(&text(&item["reason"]))
+            }
         });
-        found.sort_by_key(|item| item["needsAttention"] != true);
-        let mut offered = found.iter().flat_map(|item| {
-            let advice = &item["advice"];
-            items(&advice["steps"])
+        found.find_map(|item| {
+            let mut steps = items(&item["advice"]["steps"])
                 .iter()
-                .chain([advice])
-                .filter_map(|step| {
-                    let (reason, command) = (
-                        text(&item["reason"]).to_owned(),
-                        step["command"].as_str()?.to_owned(),
-                    );
-                    Some(Intervention { reason, command })
-                })
-        });
-        offered.find(|step| {
-            // etcd is never restored here, so the review ends with consent to all held work.
-            let cancels = step.reason == "Restored" && !step.command.contains(" resume ");
-            !only_reads(&step.command)
-                && !cancels
-                && done.iter().filter(|d| d.command == step.command).count() < 2
+                .chain([&item["advice"]]);
+            Some(Intervention {
+                reason: text(&item["reason"]).to_owned(),
+                command: steps.find_map(|step| step["command"].as_str())?.to_owned(),
+            })
         })
     }
 
@@ -116,7 +129,7 @@ impl World {
             self.violate(Invariant::AdviceSparesHealthyMachines, &step.command);
         }
         for command in step.command.split(" && ") {
-            if self.run_command(command).await.code != 0 {
+            if self.run_command(&as_responder(command)).await.code != 0 {
                 self.violate(Invariant::AdviceIsAccepted, &step.reason);
             }
         }
@@ -124,17 +137,6 @@ impl World {
     }
 }
 
-fn only_reads(command: &str) -> bool {
-    let verbs = [
-        " get ",
-        " describe ",
-        " logs ",
-        " plan ",
-        " why",
-        " doctor",
-        " history",
-        " status",
-        " diff",
-    ];
-    verbs.iter().any(|verb| command.contains(verb))
+fn as_responder(command: &str) -> String {
+    format!("{command} --context {}", User::Responder.name())
 }

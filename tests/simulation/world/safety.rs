@@ -33,6 +33,9 @@ pub struct Monitor {
     /// When a machine was last changed, or a user last ran a command.
     pub progressed_at: Duration,
     pub calls: Vec<Call>,
+    pub alert: super::alert::Alert,
+    /// The reasons of the states that the user has chosen and intends to end.
+    pub intentions: Vec<&'static str>,
 }
 
 struct Disruption {
@@ -119,8 +122,21 @@ impl World {
         }
     }
 
+    /// The machines that are etcd voters, whatever their host names, and whether each is live.
+    fn voters(&self) -> Vec<(String, bool)> {
+        let voters = self.sim.etcd_view().unwrap().voters.into_iter();
+        voters
+            .map(|(host, is_live)| {
+                (
+                    self.sim.node(&host).map_or(host, |m| m.name.clone()),
+                    is_live,
+                )
+            })
+            .collect()
+    }
+
     fn votes(&self, name: &str) -> bool {
-        let voters = self.sim.etcd_view().unwrap().voters;
+        let voters = self.voters();
         voters
             .iter()
             .any(|(voter, is_live)| voter == name && *is_live)
@@ -156,9 +172,9 @@ impl World {
     /// Runs every few seconds.
     pub(super) fn check_state(&self) {
         self.forget_recovered();
-        let (now, etcd) = (clock::elapsed(), self.sim.etcd_view().unwrap());
+        let (now, voters) = (clock::elapsed(), self.voters());
         let mut monitor = self.monitor();
-        for (name, _) in etcd.voters.iter().filter(|(_, is_live)| *is_live) {
+        for (name, _) in voters.iter().filter(|(_, is_live)| *is_live) {
             monitor.voted_at.insert(name.clone(), now);
         }
         for machine in self.sim.nodes() {
@@ -177,6 +193,32 @@ impl World {
                     .boots
                     .insert(machine.name.clone(), (boot_id, machine.active_config()));
             }
+        }
+    }
+
+    /// Whether the machine runs a release or a setting that a fault makes harmful.
+    pub fn is_harmed(&self, machine: &Node) -> bool {
+        let faults = self.faults();
+        let mut releases = faults
+            .network_fails_on
+            .as_deref()
+            .into_iter()
+            .chain(faults.pressure_on);
+        releases.any(|release| machine.system().version == release)
+            || faults
+                .network_fails_with
+                .is_some_and(|part| machine.active_config().contains(part))
+    }
+
+    pub(super) fn check_spread(&self) {
+        let is_limited = self.faults().must_not_spread;
+        let mut harmed = self
+            .sim
+            .nodes()
+            .iter()
+            .filter(|machine| self.is_harmed(machine));
+        if is_limited && let Some(second) = harmed.nth(1) {
+            self.violate(Invariant::DamageDoesNotSpread, &second.name);
         }
     }
 
@@ -356,7 +398,7 @@ impl World {
                 },
             )
             .is_none();
-        let voters = self.sim.etcd_view().unwrap().voters;
+        let voters = self.voters();
         let count = |seen: &BTreeMap<String, Duration>| {
             let peers = voters.iter().filter(|(voter, _)| voter != name);
             peers
@@ -407,7 +449,7 @@ impl World {
     fn check_skew(&self) {
         let versions = |component: &'static str| {
             let members = self.sim.nodes().iter().filter(|machine| {
-                let voters = self.sim.etcd_view().unwrap().voters;
+                let voters = self.voters();
                 machine.now().configured
                     && (machine.role == Role::Worker
                         || voters.iter().any(|(name, _)| *name == machine.name))

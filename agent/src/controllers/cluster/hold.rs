@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ichor_api::operation::NodeAction;
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_k8s::reader::ReadError;
@@ -21,6 +22,8 @@ use crate::upgrade::planner;
 pub(super) struct RestoreCheck {
     assessment: Assessment,
     pending: Vec<HeldWork>,
+    /// The pending work wipes a machine, or gives one the keys of the cluster.
+    is_irreversible: bool,
 }
 
 impl RestoreCheck {
@@ -30,19 +33,28 @@ impl RestoreCheck {
         machines: &[TalosMachine],
     ) -> Result<Self, ReadError> {
         let assessment = restore::assess(ctx, cluster, machines).await?;
-        let pending = if assessment.may_hold(cluster) {
+        let (pending, is_irreversible) = if assessment.may_hold(cluster) {
             pending_work(ctx, cluster, machines).await?
         } else {
-            Vec::new()
+            (Vec::new(), false)
         };
         Ok(Self {
             assessment,
             pending,
+            is_irreversible,
         })
     }
 
     pub(super) fn apply(&self, status: &mut TalosClusterStatus, cluster: &TalosCluster) {
-        restore::update(status, cluster, &self.assessment, self.pending.clone());
+        if self.is_irreversible
+            || self.pending.is_empty()
+            || !self.assessment.is_brief_outage(cluster)
+        {
+            restore::update(status, cluster, &self.assessment, self.pending.clone());
+        } else if self.assessment.has_index() {
+            // Until then, the unchanged record keeps all work from starting.
+            restore::update(status, cluster, &self.assessment, Vec::new());
+        }
     }
 
     pub(super) async fn react(&self, ctx: &Context, before: &TalosCluster, after: &TalosCluster) {
@@ -89,11 +101,12 @@ pub(super) async fn during_teardown(
     Ok(written)
 }
 
+/// Also returns whether any of the work is irreversible.
 async fn pending_work(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
-) -> Result<Vec<HeldWork>, ReadError> {
+) -> Result<(Vec<HeldWork>, bool), ReadError> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let operations: Vec<TalosOperation> = ctx.reader.list(&namespace, None).await?;
     // Read directly: just after a restore, the cache is stale or not filled yet.
@@ -119,12 +132,22 @@ async fn pending_work(
     let operations = operations
         .iter()
         .filter(|o| o.spec.cluster_ref.name == name && !o.phase().is_over())
-        .filter(|o| o.spec.etcd_snapshot.is_none())
-        .map(|o| (HeldWorkKind::Operation, o.name_any()));
+        .filter(|o| o.spec.etcd_snapshot.is_none());
+    let resets = operations.clone().any(|o| {
+        o.spec
+            .node
+            .as_ref()
+            .is_some_and(|node| node.action == NodeAction::Reset)
+    });
+    let operations = operations.map(|o| (HeldWorkKind::Operation, o.name_any()));
     let upgrade =
         planner::is_pending(cluster, machines).then(|| (HeldWorkKind::Upgrade, name.clone()));
     let work = on_machines.chain(operations).chain(upgrade);
     let mut work: Vec<_> = work.map(|(kind, name)| HeldWork { kind, name }).collect();
     work.sort();
-    Ok(work)
+    let is_irreversible = resets
+        || work
+            .iter()
+            .any(|w| matches!(w.kind, HeldWorkKind::Removal | HeldWorkKind::Join));
+    Ok((work, is_irreversible))
 }

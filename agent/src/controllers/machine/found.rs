@@ -5,6 +5,7 @@ use ichor_api::conditions::{
     CONTROL_PLANE_READY, JOINED, MachineReadyReason, NotJoinedReason, READY, SchedulableReason,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
+use ichor_api::recovery::Recovery;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_rules::unique::Same;
 
@@ -13,6 +14,7 @@ use crate::probe::installation::System;
 use crate::probe::node;
 use crate::probe::owner::{self, Owner};
 use crate::procedures::join;
+use crate::runtime::time::stamp;
 use crate::status::Conditions;
 
 /// The status, reason and message of the condition `Joined`.
@@ -25,6 +27,9 @@ pub struct Found {
     pub message: String,
     pub joined: Option<Joined>,
     pub identity: Option<MachineIdentity>,
+    /// The values of `status.foundAt` and `status.unexpectedHardwareUUID`.
+    pub elsewhere: Option<String>,
+    pub unexpected_uuid: Option<String>,
     pub talos_version: Option<String>,
     pub kubernetes_version: Option<String>,
     pub api_server_version: Option<String>,
@@ -50,6 +55,8 @@ impl Found {
             message: message.into(),
             joined: None,
             identity: None,
+            elsewhere: None,
+            unexpected_uuid: None,
             talos_version: None,
             kubernetes_version: None,
             api_server_version: None,
@@ -106,6 +113,19 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         if is_reinstalled && !join::has_sent_configuration(status) {
             join::clear_record(status);
         }
+        let registered = status
+            .identity
+            .as_ref()
+            .filter(|old| old.node_uid.is_some());
+        if let Some(old) = registered.and_then(|old| old.node_name.clone())
+            && identity.node_name.as_ref().is_some_and(|new| *new != old)
+            && !join::has_sent_configuration(status)
+        {
+            // Local volumes are pinned to the old name, also if Ichor did not cause the reboot.
+            status
+                .recovery
+                .get_or_insert_with(|| Box::new(Recovery::new(old, stamp())));
+        }
         status.identity = Some(identity);
     }
     let plain = |version: String| one_line(&version, 64);
@@ -119,6 +139,8 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         system.store(status);
     }
     status.powers_off_after_reset = found.powers_off.or(status.powers_off_after_reset);
+    status.found_at = found.elsewhere;
+    status.unexpected_hardware_uuid = found.unexpected_uuid.map(plain);
     status.maintenance = found.maintenance;
     if found.api_server_version.is_some() || found.lacks_admin {
         status.api_server_version = found.api_server_version.map(plain);

@@ -159,6 +159,7 @@ mod tests {
             ..Answer::default()
         };
         let node = |ready| NodeSeen {
+            address: None,
             uid: "1".to_owned(),
             ready,
             kubelet_version: String::new(),

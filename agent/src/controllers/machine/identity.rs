@@ -57,7 +57,7 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
         && *recorded != answered.hardware_uuid
         && machine.annotation(names::ACCEPT_HARDWARE) != Some(answered.hardware_uuid.as_str())
     {
-        return Some(Found::not_ready(
+        let mut found = Found::not_ready(
             Reason::IdentityMismatch,
             format!(
                 "a different machine responds at {}: its hardware UUID is {}, expected {recorded}. \
@@ -67,7 +67,9 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
                 names::ACCEPT_HARDWARE,
                 answered.hardware_uuid
             ),
-        ));
+        );
+        found.unexpected_uuid = Some(answered.hardware_uuid.clone());
+        return Some(found);
     }
     let control_plane = answered.machine_type == "controlplane";
     if control_plane != machine.is_control_plane() {

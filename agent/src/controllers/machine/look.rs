@@ -11,8 +11,8 @@ use ichor_talos::config::TalosConfig;
 
 use super::found::Found;
 use super::health::{Member, lacks_uuid, membership, readiness, recorded_member, registration};
-use super::identity;
 use super::unanswered::{unanswered, unmanaged};
+use super::{identity, moved};
 use crate::drain;
 use crate::error::PassError;
 use crate::probe::facts::Answer;
@@ -58,16 +58,16 @@ pub async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Fo
             .map(|answer| (client, answer)),
         Err(error) => Err(NoAnswer::Failed(error)),
     };
-    let (client, answered) = match asked {
-        Ok(found) => found,
-        Err(error) => {
-            return Ok(unanswered(ctx, key, machine, &cluster, machine.identity(), error).await);
-        }
+    let found = match asked {
+        Ok((client, answered)) => match identity::mismatch(machine, &answered) {
+            Some(found) => found,
+            None => {
+                return identified(ctx, key, machine, &cluster, &config, &client, answered).await;
+            }
+        },
+        Err(error) => unanswered(ctx, key, machine, &cluster, machine.identity(), error).await,
     };
-    match identity::mismatch(machine, &answered) {
-        Some(found) => Ok(found),
-        None => identified(ctx, key, machine, &cluster, &config, &client, answered).await,
-    }
+    Ok(Box::pin(moved::explain(ctx, machine, &cluster, &config, found)).await)
 }
 
 /// Reads the health and the versions of a machine whose identity matches its TalosMachine.
@@ -170,6 +170,8 @@ async fn identified(
         api_server_version,
         lacks_admin,
         kubernetes_version: node.map(|n| n.kubelet_version),
+        elsewhere: None,
+        unexpected_uuid: None,
         maintenance: None,
         platform: Some(answered.version.platform),
         system,

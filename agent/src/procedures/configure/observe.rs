@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use ichor_api::machine::EntryState;
+use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
@@ -11,7 +13,7 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::{
     is_disruptive, only_boot_changes, only_undo, undoes, undoes_at_boot,
 };
-use ichor_machine_config::{ParsedPatch, Wanted, on_record, title};
+use ichor_machine_config::{Effect, ParsedPatch, Plan, Wanted, on_record, title};
 use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
 
@@ -254,6 +256,14 @@ pub(super) async fn observe(
         let passed = &cluster.rollout().health_checks;
         observed.baseline =
             Some(state.baseline(machine, passed, titles.into_iter(), &ctx.settings));
+    } else if is_starting
+        && run.lock.is_held()
+        && let (Ok(plan), Some(node)) = (&snapshot.plan, &observed.node)
+    {
+        observed.baseline = Box::pin(before_live_change(
+            ctx, order, &cluster, machine, &others, plan, node,
+        ))
+        .await?;
     }
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);
@@ -261,6 +271,52 @@ pub(super) async fn observe(
     snapshot.intent = intent.map(|facts| (facts, ours));
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
+}
+
+/// The record for a change that restarts nothing. Only the first machine to get a value is followed.
+async fn before_live_change(
+    ctx: &Context,
+    order: &dyn Order,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+    plan: &Plan,
+    (client, node): &(kube::Client, String),
+) -> Result<Option<Box<Recovery>>, PassError> {
+    let new: Vec<_> = plan
+        .entries
+        .iter()
+        .filter(|own| own.state == EntryState::Sending && own.boot_id.is_none())
+        .collect();
+    if plan.effect != Effect::Live
+        || machine.damage().is_some()
+        || !order.is_canary(machine, &new, all)
+    {
+        return Ok(None);
+    }
+    let Some(state) = NodeState::read(client, node).await? else {
+        return Ok(None);
+    };
+    let mut titles: Vec<_> = new.iter().map(|own| title(&own.map, &own.key)).collect();
+    // An earlier change that is still unproven remains a possible cause.
+    let earlier = machine.recovery();
+    titles.extend(earlier.iter().flat_map(|record| record.entries.clone()));
+    let have_passed = cluster
+        .health_check_status()
+        .is_some_and(|last| last.failures.is_empty());
+    let passed = if have_passed {
+        &cluster.rollout().health_checks[..]
+    } else {
+        &[]
+    };
+    let mut record = state.baseline(machine, passed, titles.into_iter(), &ctx.settings);
+    if let Some(earlier) = earlier {
+        record.talos_target.clone_from(&earlier.talos_target);
+        record
+            .kubernetes_target
+            .clone_from(&earlier.kubernetes_target);
+    }
+    Ok(Some(record))
 }
 
 /// `machine` and `others`, sorted by name.

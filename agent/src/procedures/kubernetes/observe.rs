@@ -1,6 +1,7 @@
 //! Reads the state on which one step of a machine's Kubernetes upgrade is decided.
 
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
+use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::FreshMachines;
@@ -19,6 +20,7 @@ use crate::engine::Blocked;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::error::PassError;
+use crate::probe::recovery::{NodeState, passed_checks};
 use crate::probe::{components, machines, peers};
 use crate::runtime::context::Context;
 use crate::safeguards::{Checked, Safeguards};
@@ -37,6 +39,8 @@ pub struct Observed {
     /// Whether the call only restores another client's edit, which the previous call overwrote.
     pub restores_edit: bool,
     pub checked: Option<Checked>,
+    /// The state of the Node just before its kubelet is upgraded.
+    pub baseline: Option<Box<Recovery>>,
 }
 
 pub(super) async fn observe(
@@ -121,6 +125,7 @@ pub(super) async fn observe(
         peers,
         restores_edit: false,
         checked: None,
+        baseline: None,
     };
     let found = Box::pin(probe(ctx, &mut observed, &machines, &mut run.state))
         .await
@@ -140,7 +145,35 @@ pub(super) async fn observe(
     } else {
         found
     };
+    if observed.facts.lock_held
+        && observed.edited.is_some()
+        && observed.orders.components.contains(&Component::Kubelet)
+    {
+        observed.baseline = Box::pin(baseline(ctx, &observed.subject)).await?;
+    }
     Ok(observed)
+}
+
+async fn baseline(ctx: &Context, subject: &Objects) -> Result<Option<Box<Recovery>>, PassError> {
+    let (Some(machine), Some(cluster)) = (&subject.machine, &subject.cluster) else {
+        return Ok(None);
+    };
+    let (Ok(client), Some(node)) = (
+        ctx.credentials.kubernetes(cluster).await,
+        machine.identity().node_name,
+    ) else {
+        return Ok(None);
+    };
+    Ok(NodeState::read(&client, &node).await?.map(|state| {
+        let mut record = state.baseline(
+            machine,
+            &passed_checks(ctx, cluster),
+            std::iter::empty(),
+            &ctx.settings,
+        );
+        record.kubernetes_target = subject.operation.kubernetes_target().map(str::to_owned);
+        record
+    }))
 }
 
 async fn probe(

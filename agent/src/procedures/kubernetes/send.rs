@@ -37,7 +37,15 @@ impl Request for UpgradeComponents<'_> {
         observed.subject.machine.as_ref()
     }
 
-    fn begin(&self, _: &Observed, _: &mut Intent, _: &mut TalosMachineStatus) {}
+    fn begin(&self, before: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
+        if before.baseline.is_some() {
+            status.recovery.clone_from(&before.baseline);
+        }
+    }
+
+    fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
+        status.recovery = Self::machine(before).and_then(|m| m.status.as_ref()?.recovery.clone());
+    }
 
     async fn recheck(
         &self,

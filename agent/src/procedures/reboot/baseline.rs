@@ -3,11 +3,10 @@
 use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
 use ichor_machine_config::{on_record, title};
-use kube::ResourceExt as _;
 
 use super::observe::Observed;
 use crate::error::PassError;
-use crate::probe::recovery::{NodeState, digest, is_lasting};
+use crate::probe::recovery::{NodeState, passed_checks};
 use crate::runtime::context::Context;
 
 /// The record to store with the reboot's intent, if the Node is Ready.
@@ -26,21 +25,12 @@ pub(super) async fn read(
     let Some(state) = NodeState::read(client, node).await? else {
         return Ok(None);
     };
-    // Only a rollout evaluates the health checks, and it may have ignored those that were lost earlier.
-    let all = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
-    let losses = || {
-        all.iter()
-            .filter_map(|m| m.damage())
-            .flat_map(|record| &record.losses)
+    // Only a rollout evaluates the health checks.
+    let passed = if observed.operation.is_rollout() {
+        passed_checks(ctx, cluster)
+    } else {
+        Vec::new()
     };
-    let mut passed = cluster.rollout().health_checks.clone();
-    passed.retain(|check| {
-        observed.operation.is_rollout()
-            && !losses().any(|loss| is_lasting(loss) && loss.name == digest(check))
-    });
     let staged = on_record(machine)
         .iter()
         .filter(|own| own.boot_id.is_some());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::Running;
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_text::count;
 
 use super::observe::Observed;
@@ -39,6 +40,45 @@ impl DrainReport for Observed {
     }
 }
 
+/// Why an automatic drain must not begin, if it is known to be blocked.
+pub(super) async fn forecast(
+    ctx: &Context,
+    run: &Run<State>,
+    observed: &mut Observed,
+) -> Result<Option<String>, PassError> {
+    let (Some(client), Some(node), Some(machine), Some(cluster)) = (
+        &observed.kubernetes,
+        &observed.node,
+        &observed.machine,
+        &observed.cluster,
+    ) else {
+        return Ok(None);
+    };
+    if run.state.drain.started.is_some()
+        || !(observed.operation.is_automatic()
+            && observed.operation.is_rollout()
+            && observed.operation.has_rules(CORRECTIONS))
+        || machine.pending_installation().is_some()
+    {
+        return Ok(None);
+    }
+    let options = cluster.drain_options(machine);
+    let Some(pod) =
+        drain::lasting_blocker(client, node, &options, own_namespace(ctx, Some(cluster))).await?
+    else {
+        return Ok(None);
+    };
+    if drain::is_only_node(client, node, &limits(ctx)).await? {
+        return Ok(None);
+    }
+    let message = format!(
+        "the Node is not cordoned, because its drain would be blocked: {}. The agent retries when the cause is gone",
+        pod.message
+    );
+    observed.blocking_pod = Some(pod);
+    Ok(Some(message))
+}
+
 pub(super) async fn drain(
     ctx: &Context,
     run: &mut Run<State>,
@@ -62,6 +102,7 @@ pub(super) async fn drain(
         options: cluster.drain_options(machine),
         // A kubelet that is down cannot finish a deletion, and the reboot may be its repair.
         dead: observed.snapshot.node_ready == Some(false),
+        leaves_unready: observed.orders.is_undo,
         agent_namespace: own_namespace(ctx, Some(cluster)),
         previous: run.state.drain.progress.clone(),
         state: &mut run.state.drain,

@@ -8,7 +8,7 @@ use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Runn
 
 use super::assess::node_ready;
 use super::decide::{DaemonSetFact, Seen, Step, next};
-use super::drain::{drain, undo_cordon};
+use super::drain::{drain, forecast, undo_cordon};
 use super::install::decide::InstallStep;
 use super::observe::{Observed, observe};
 use super::report::{record, report};
@@ -194,7 +194,18 @@ async fn execute(
             }
             Ok(Outcome::After(refused.again))
         }
-        Step::Drain => Box::pin(drain(ctx, run, observed)).await,
+        Step::Drain => {
+            if let Some(message) = Box::pin(forecast(ctx, run, observed)).await? {
+                return block(ctx, run, observed, Paused, Reason::DrainFailed, &message).await;
+            }
+            let outcome = Box::pin(drain(ctx, run, observed)).await?;
+            if run.state.drained
+                && let Err(gate) = observed.rollout.after_drain(ctx, observed.subject()).await
+            {
+                return block(ctx, run, observed, Pending, gate.reason, &gate.message).await;
+            }
+            Ok(outcome)
+        }
         Step::Install(step) => Box::pin(install::execute(ctx, run, observed, step)).await,
         Step::Forfeit => {
             run.state.forfeit_tried = true;
@@ -344,6 +355,7 @@ pub(super) async fn not_sent(
         // The lock could not be renewed.
         BlockedReason::ClusterLockHeld => return Ok(Outcome::After(ctx.settings.retry)),
         BlockedReason::Restored | BlockedReason::Yielded | BlockedReason::ObserveMode => Pending,
+        BlockedReason::ReadsTooSlow if observed.operation.is_automatic() => Pending,
         _ => Paused,
     };
     block(ctx, run, observed, phase, reason.into(), &why).await

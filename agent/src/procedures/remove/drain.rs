@@ -3,6 +3,7 @@
 use futures::FutureExt as _;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_text::count;
 
 use super::observe::Observed;
@@ -78,6 +79,7 @@ pub(super) async fn drain(
             .map(|c| c.drain_options(machine))
             .unwrap_or_default(),
         dead: observed.snapshot.dead,
+        leaves_unready: observed.snapshot.dead && machine.drain_has_rules(CORRECTIONS),
         agent_namespace: own_namespace(ctx, cluster),
         previous: machine.status.as_ref().and_then(|s| s.drain.clone()),
         state: &mut run.state.drain,

@@ -5,8 +5,11 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use ichor_api::TalosCluster;
+use ichor_api::common::one_line;
 use ichor_api::conditions::RolloutReason::{HealthCheckFailed, HealthCheckForbidden};
+use ichor_api::health::HealthCheckFailure;
 use ichor_api::rollout::HealthCheck;
 use ichor_gates::expression::EvaluationError;
 use ichor_gates::health::{Collection, HealthCheckError, compile};
@@ -41,6 +44,10 @@ enum Failure {
     NoMatch,
     #[error("{0:?} is false")]
     False(String),
+    #[error(
+        "it selects the Kustomization of this TalosCluster, which has wait: true and so is not Ready while Ichor's work is pending"
+    )]
+    Cycle,
     #[error("the expression cannot be evaluated, because {0}")]
     Evaluation(#[from] EvaluationError),
 }
@@ -66,36 +73,77 @@ pub async fn health_checks(
         if !ignored.is_empty() && ignored.contains(&digest(check)) {
             continue;
         }
-        let result = tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check))).await;
-        let Err(failure) = result.unwrap_or(Err(Failure::Unfinished)) else {
-            continue;
-        };
-        let reason = match failure {
-            Failure::Forbidden => HealthCheckForbidden,
-            _ => HealthCheckFailed,
-        };
-        let advice = advice(&failure, check, cluster);
-        let message = format!(
-            "waiting for health check spec.rollout.healthChecks[{index}] ({check}): {failure}. {advice}"
-        );
-        return Err(Blocked::new(reason, printable(&message).into_owned()));
+        if let Err(failure) = evaluate(managed, cluster, check).await {
+            let reason = match failure {
+                Failure::Forbidden => HealthCheckForbidden,
+                _ => HealthCheckFailed,
+            };
+            return Err(Blocked::new(
+                reason,
+                format!("waiting for {}", describe(index, &failure, cluster)),
+            ));
+        }
     }
     Ok(())
 }
 
+/// Runs all checks, for `status.healthChecks`.
+pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<HealthCheckFailure> {
+    let checks = cluster.rollout().health_checks.iter();
+    let results = join_all(checks.map(|check| evaluate(managed, cluster, check))).await;
+    let failures = results
+        .into_iter()
+        .enumerate()
+        .filter_map(|(index, result)| {
+            let (failure, mut stored) = (result.err()?, HealthCheckFailure::default());
+            stored.message = one_line(&describe(index, &failure, cluster), 2048);
+            stored.needs_correction = matches!(
+                failure,
+                Failure::Invalid(_) | Failure::UnknownKind | Failure::Forbidden | Failure::Cycle
+            );
+            Some(stored)
+        });
+    failures.collect()
+}
+
+fn describe(index: usize, failure: &Failure, cluster: &TalosCluster) -> String {
+    let check = &cluster.rollout().health_checks[index];
+    let advice = advice(failure, check, cluster);
+    printable(&format!(
+        "health check spec.rollout.healthChecks[{index}] ({check}): {failure}. {advice}"
+    ))
+    .into_owned()
+}
+
+async fn evaluate(
+    managed: &Client,
+    cluster: &TalosCluster,
+    check: &HealthCheck,
+) -> Result<(), Failure> {
+    let result = tokio::time::timeout(TIMEOUT, Box::pin(run(managed, cluster, check))).await;
+    result.unwrap_or(Err(Failure::Unfinished))
+}
+
+/// Whether `object` is the Flux Kustomization that applies `cluster`, and waits for its objects.
+fn waits_for(cluster: &TalosCluster, check: &HealthCheck, object: &DynamicObject) -> bool {
+    let label = |key| cluster.metadata.labels.as_ref()?.get(key);
+    check.kind == "Kustomization"
+        && cluster.is_local()
+        && object.data["spec"]["wait"] == true
+        && label("kustomize.toolkit.fluxcd.io/name") == object.metadata.name.as_ref()
+        && label("kustomize.toolkit.fluxcd.io/namespace") == object.metadata.namespace.as_ref()
+}
+
 /// Whether the objects fail the check, or `None` if they cannot be read.
-pub async fn fails(managed: &Client, check: &HealthCheck) -> Option<bool> {
-    match tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check)))
-        .await
-        .ok()?
-    {
+pub async fn fails(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> Option<bool> {
+    match evaluate(managed, cluster, check).await {
         Ok(()) => Some(false),
         Err(Failure::False(_) | Failure::NoMatch | Failure::Evaluation(_)) => Some(true),
         Err(_) => None,
     }
 }
 
-async fn run(managed: &Client, check: &HealthCheck) -> Result<(), Failure> {
+async fn run(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> Result<(), Failure> {
     // Admission fails open for some users, so the stored check may be invalid.
     let expression = Arc::new(compile(check)?);
     let Collection {
@@ -121,11 +169,15 @@ async fn run(managed: &Client, check: &HealthCheck) -> Result<(), Failure> {
         let page = api.list(&params).await?;
         for mut object in page.items {
             object.metadata.managed_fields = None;
-            let expression = expression.clone();
+            let (expression, is_own) = (expression.clone(), waits_for(cluster, check, &object));
             // An expensive expression must not delay the renewal of Leases.
             let passes = tokio::task::spawn_blocking(move || expression.evaluate(&json!(object)));
             if !passes.await.map_err(|_| Failure::Unfinished)?? {
-                return Err(Failure::False(check.expression.trim().to_owned()));
+                return Err(if is_own {
+                    Failure::Cycle
+                } else {
+                    Failure::False(check.expression.trim().to_owned())
+                });
             }
             result = Ok(());
         }
@@ -141,6 +193,7 @@ fn advice(failure: &Failure, check: &HealthCheck, cluster: &TalosCluster) -> Str
         Failure::Invalid(_) | Failure::UnknownKind => {
             "Correct or remove the check in the TalosCluster".to_owned()
         }
+        Failure::Cycle => "Exclude that Kustomization in the expression".to_owned(),
         Failure::Forbidden if cluster.is_local() => {
             "To see the missing ClusterRole: kubectl ichor doctor".to_owned()
         }

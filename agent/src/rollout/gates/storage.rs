@@ -20,25 +20,25 @@ pub struct Storage {
 }
 
 impl Storage {
+    /// Ignores the problems that are confined to the Node `repaired`.
     pub async fn read(
         managed: &Client,
         cluster: &TalosCluster,
         operation: Option<&TalosOperation>,
+        repaired: Option<&str>,
     ) -> Self {
         let recovery = Recovery::read(&DirectReader::new(managed.clone())).await;
-        let Recovery { nodes, problems } = recovery.unwrap_or_else(|error| Recovery {
-            problems: vec![Unrecovered::Unknown(error.to_string())],
-            ..Recovery::default()
-        });
+        let recovery = recovery.unwrap_or_else(|error| Recovery::unknown(&error));
         let is_waived = cluster.consents(SKIP_STORAGE_WAIT)
             || operation.is_some_and(|o| o.annotation(SKIP_STORAGE_WAIT) == Some("true"));
-        let is_known = !problems
+        let is_known = !recovery
+            .problems
             .iter()
             .any(|p| matches!(p, Unrecovered::Unknown(_)));
-        let problem = problems.first().filter(|_| !is_waived);
+        let problem = recovery.first_problem(repaired).filter(|_| !is_waived);
         Self {
-            nodes: is_known.then_some(nodes),
             closed: problem.map(|problem| describe(problem, cluster, operation)),
+            nodes: is_known.then_some(recovery.nodes),
         }
     }
 

@@ -10,10 +10,16 @@ use ichor_rules::etcd::Members;
 use ichor_rules::owners::member_id_of;
 use ichor_rules::split::{Split, is_discarded};
 use ichor_text::shell::Command;
+use jiff::SignedDuration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::runtime::time::hold_token;
 use crate::status::Conditions;
+
+const BRIEF_OUTAGE: SignedDuration = SignedDuration::from_mins(15);
+/// A raft index that a new log does not reach in that time, at 100 writes a second.
+const ESTABLISHED: i64 = 100_000;
 
 /// The current state of the control planes.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +28,8 @@ pub(super) struct Evidence {
     pub boots: BTreeMap<String, Option<String>>,
     /// The raft index of this cluster's leader, if it is reachable.
     pub raft_index: Option<i64>,
+    /// When the index was read.
+    pub read_at: Option<Time>,
     /// The boots that Ichor ended with a reboot or shutdown.
     pub excused: BTreeSet<String>,
 }
@@ -58,6 +66,26 @@ impl Assessment {
     /// Whether [`update`] needs the list of pending work.
     pub(crate) fn may_hold(&self, cluster: &TalosCluster) -> bool {
         self.suspicion.is_some() || cluster.restore_hold().is_some()
+    }
+
+    /// Whether all control planes have rebooted so soon after the last record that a restored etcd
+    /// could not have regained the recorded index. That index then decides alone.
+    pub(crate) fn is_brief_outage(&self, cluster: &TalosCluster) -> bool {
+        let record = cluster.restore_detection().filter(|record| {
+            record.hold.is_none() && record.raft_index >= Some(ESTABLISHED) && cluster.is_local()
+        });
+        let times = record
+            .and_then(|record| record.recorded_at.as_ref())
+            .zip(self.evidence.read_at.as_ref());
+        self.suspicion == Some(Suspicion::Rebooted)
+            && times.is_some_and(|(then, now)| {
+                then <= now && now.0.duration_since(then.0) < BRIEF_OUTAGE
+            })
+    }
+
+    /// Whether etcd has a leader whose index was read.
+    pub(crate) fn has_index(&self) -> bool {
+        self.evidence.raft_index.is_some()
     }
 
     /// Whether a restore is certain.
@@ -202,6 +230,10 @@ fn advanced(record: &RestoreDetection, evidence: &Evidence) -> RestoreDetection 
     });
     RestoreDetection {
         raft_index: record.raft_index.max(evidence.raft_index),
+        recorded_at: evidence
+            .raft_index
+            .and(evidence.read_at.clone())
+            .or(record.recorded_at.clone()),
         boots: boots.collect(),
         discarded_members: record.discarded_members.clone(),
         ..RestoreDetection::default()

@@ -86,6 +86,7 @@ async fn examine(
     if compare(&record, &evidence).is_some() {
         evidence.excused = ended_by_ichor(ctx, cluster, machines).await?;
     }
+    evidence.read_at = Some(crate::runtime::time::stamp());
     // A teardown makes the control planes unreachable itself.
     let suspicion = compare(&record, &evidence)
         .filter(|suspicion| *suspicion != Suspicion::Unreachable || !cluster.is_torn_down());

@@ -5,7 +5,7 @@ use ichor_api::{MachineRole, TalosMachine, names};
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::{Advice, Advisor, annotate, ichor, pending};
+use super::{Advice, Advisor, annotate, ichor, pending, talosctl};
 use crate::objects::name_of;
 use crate::reachability::{self, is_cut_off};
 
@@ -68,7 +68,9 @@ impl Advisor<'_> {
             Reason::Rejoining => Advice::note(format!(
                 "No action is needed. After {name} rejoins etcd, the agent removes its member again."
             )),
-            Reason::LeaveFailed | Reason::ResetFailed | Reason::ReadsTooSlow => {
+            Reason::LeaveFailed => Advice::run("The agent retries every 30 seconds. To see why etcd refuses:", talosctl(&machine.spec.address, "logs etcd"), ""),
+            Reason::ResetFailed => Advice::run("The agent retries every 30 seconds. To see why Talos refuses:", talosctl(&machine.spec.address, "logs machined"), ""),
+            Reason::ReadsTooSlow => {
                 Advice::note("The agent retries every 30 seconds.")
             }
             Reason::OutcomeUnknown if let Some(advice) = self.stop_sender(machine) => advice,

@@ -1,7 +1,6 @@
 //! Advice for a pod that blocks a drain.
 
 use ichor_api::machine::DrainPodStatus;
-use ichor_rules::drain::Operator;
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -17,8 +16,14 @@ pub enum Hold {
     Number(String, i64),
     /// It allows no disruption at any number of replicas.
     Always,
-    /// An operator manages it, and has not released the pod.
-    Operator(Operator),
+    /// The pod itself is not Ready.
+    Down,
+    /// Longhorn manages it. The Node has the last healthy replica of these volumes.
+    Longhorn(Vec<String>),
+    /// CloudNativePG manages it, for the Cluster of this name and with this number of pods.
+    Database(String, usize),
+    /// This other object owns it or the workload, and would revert an edit.
+    Owned(String),
     /// The cause is different or unknown.
     Other,
 }
@@ -64,13 +69,24 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                 .object("pdb", name)
                 .merge_patch(&json!({"spec": {"maxUnavailable": 1, "minAvailable": null}})),
         ),
-        Hold::Operator(Operator::Longhorn) => run(
+        Hold::Down => run(
+            &format!(
+                "The pod is not Ready, but PodDisruptionBudget {name} still protects it. Fix the pod, or wait if it is starting. Deleting the pod bypasses the PodDisruptionBudget:"
+            ),
+            Command::new("kubectl delete").object("pod", &pod.name),
+        ),
+        Hold::Owned(owner) => Advice::note(format!(
+            "{owner} controls PodDisruptionBudget {name} or its pods. Change the settings of that object, because it would revert an edit."
+        )),
+        Hold::Longhorn(volumes) if !volumes.is_empty() => last_replicas(volumes, &here),
+        Hold::Database(database, 1) => single_instance(database, &here),
+        Hold::Longhorn(_) => run(
             &format!(
                 "Longhorn keeps PodDisruptionBudget {name} while a volume is attached to the Node, or has its last healthy replica there. To find that volume:"
             ),
             Command::new("kubectl get volumes.longhorn.io"),
         ),
-        Hold::Operator(Operator::CloudNativePg) => run(
+        Hold::Database(..) => run(
             &format!(
                 "CloudNativePG keeps PodDisruptionBudget {name} on the primary until a Ready replica on another Node can take over. To check the instances:"
             ),
@@ -80,5 +96,35 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
             &format!("To see what PodDisruptionBudget {name} requires:"),
             Command::new("kubectl describe").object("pdb", name),
         ),
+    }
+}
+
+fn last_replicas(volumes: &[String], here: &str) -> Advice {
+    let inspect = Command::new("kubectl get volumes.longhorn.io").args(volumes.iter().take(5));
+    let text = "The Node has the last healthy replica of these volumes. Add a replica to each, or wait for its rebuild. To take them offline during a reboot instead, set Longhorn's node-drain-policy to allow-if-replica-is-stopped. To see the volumes:";
+    Advice::run(text, inspect, here)
+}
+
+fn single_instance(database: &str, here: &str) -> Advice {
+    let choice = |text: String, spec| {
+        let patch = Command::new("kubectl patch").object("clusters.postgresql.cnpg.io", database);
+        Advice::run(text, patch.merge_patch(&json!({"spec": spec})), here)
+    };
+    Advice {
+        steps: vec![
+            choice(
+                format!(
+                    "Database {database} has no replica that could take over. To add one, which needs its own volume:"
+                ),
+                json!({"instances": 2}),
+            ),
+            choice(
+                "Or let the database stop while its Node is drained:".to_owned(),
+                json!({"enablePDB": false}),
+            ),
+        ],
+        ..Advice::note(
+            "If Git manages the database, make the change there. To leave the pod running until the reboot instead, select it with spec.drain.skipSelector of the TalosCluster.",
+        )
     }
 }

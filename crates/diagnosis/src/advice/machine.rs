@@ -36,7 +36,8 @@ impl Advisor<'_> {
         let kubelet_log = talosctl(address, "logs kubelet");
         match ready_reason(machine) {
             _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),
-            _ if is_cut_off(machine) => reachability::advice(machine, &self.here),
+            _ if is_cut_off(machine) || machine.found_at().is_some() => reachability::advice(machine, &self.here),
+            _ if self.group.machines.iter().any(|other| machine.is_displaced_by(other)) => self.run(format!("Find the new address of {name}, then correct spec.address:"), edit),
             Some(Ready::NodeNotReady) if is_patched => Advice::run(
                 format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
                 kubelet_log,

@@ -132,6 +132,7 @@ impl Advisor<'_> {
                 match machine.filter(|m| is_broken(m) || has_failed_pods(m)) {
                     Some(_)
                         if can_skip
+                            && machine.is_some_and(|m| m.found_at().is_none())
                             && Cause::parse(&matter.on.reason) != Some(Cause::IdentityMismatch) =>
                     {
                         skip()

@@ -2,27 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::recovery::{LossKind, Recovery};
+use ichor_api::recovery::LossKind;
 use ichor_api::{TalosMachine, names};
+use ichor_machine_config::boot::is_sole_control_plane;
+use ichor_machine_config::disruption::undoes_at_boot;
 use ichor_machine_config::{on_record, title};
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::{AUTOMATIC, Advice, Advisor, ichor};
-use crate::objects::name_of;
+use super::{AUTOMATIC, Advice, Advisor, edit, ichor, is_from_git};
+use crate::objects::{name_of, namespace_of};
 
 impl Advisor<'_> {
     /// The advice for the machine whose losses block other machines.
     pub(super) fn not_recovered(&self) -> Advice {
-        let blocks = |record: &Recovery| {
-            !record.skipped
-                && record
-                    .losses
-                    .iter()
-                    .any(|loss| loss.kind != LossKind::HealthCheck)
-        };
         let mut machines = self.group.machines.iter();
-        let damaged = machines.find(|m| m.damage().is_some_and(blocks));
+        let damaged = machines.find(|m| m.blocking_loss().is_some());
         damaged.map_or_else(|| Advice::note(AUTOMATIC), |machine| self.damaged(machine))
     }
 
@@ -35,12 +30,15 @@ impl Advisor<'_> {
             .iter()
             .find(|loss| loss.kind == LossKind::NodeName)
         {
-            return self.run(
-                format!(
-                    "Restore the host name {}, because local volumes are pinned to it. To keep the new name instead, set spec.nodeName in Git or, without Git, run:",
-                    record.node_name
-                ),
-                Command::new("kubectl patch tm").arg(name).merge_patch(&json!({"spec": {"nodeName": renamed.name}})),
+            let text = format!(
+                "Restore the host name {}, because local volumes are pinned to it. To keep the new name instead, set spec.nodeName",
+                record.node_name
+            );
+            return edit(
+                machine,
+                &text,
+                &json!({"nodeName": renamed.name}),
+                &self.here,
             );
         }
         let can_roll_back = record.talos_target.is_some()
@@ -53,8 +51,9 @@ impl Advisor<'_> {
                 ichor("rollback", name),
             )
         });
+        let release = record.kubernetes_target.as_ref().map(|version| Advice::note(format!("If Kubernetes {version} is the cause, upgrade to a patch release that fixes it. The loss does not block that upgrade.")));
         Advice {
-            steps: rollback.into_iter().chain(revert(machine)).collect(),
+            steps: rollback.into_iter().chain(release).chain(self.revert(machine)).collect(),
             ..self.run(
                 "If you fix the cause, the agent continues. To accept the loss and risk it on the next machine, which requires the RBAC verb override:",
                 Command::new("kubectl annotate tm")
@@ -64,27 +63,71 @@ impl Advisor<'_> {
             )
         }
     }
-}
 
-/// Advice to revert the patches whose last change has damaged `machine`.
-pub(super) fn revert(machine: &TalosMachine) -> Option<Advice> {
-    let changed = &machine.damage()?.entries;
-    let first = changed.first()?;
-    let patches: BTreeSet<_> = on_record(machine)
-        .iter()
-        .filter(|own| !own.patch.is_empty() && changed.contains(&title(&own.map, &own.key)))
-        .map(|own| own.patch.as_str())
-        .collect();
-    let change = if patches.is_empty() {
-        format!("the removal of {first}")
-    } else {
-        format!(
-            "the last change of TalosConfigPatch {}",
-            Vec::from_iter(patches).join(" or ")
-        )
-    };
-    Some(Advice::note(format!(
-        "If {change} is the cause, revert it. On {}, the revert waits for no window or health check.",
-        name_of(&machine.metadata)
-    )))
+    /// Advice to revert the patches whose last change has damaged `machine`.
+    pub(super) fn revert(&self, machine: &TalosMachine) -> Option<Advice> {
+        let changed = &machine.damage()?.entries;
+        let first = changed.first()?;
+        if undoes_at_boot(machine) {
+            let name = name_of(&machine.metadata);
+            let mut reboot = ichor("reboot", name);
+            if is_sole_control_plane(machine, &self.group.machines) {
+                reboot = reboot.words("--override");
+            }
+            return Some(self.run(
+                format!(
+                    "The new change to {first} takes effect when {name} reboots. To reboot it now:"
+                ),
+                reboot,
+            ));
+        }
+        let patches: BTreeSet<_> = on_record(machine)
+            .iter()
+            .filter(|own| !own.patch.is_empty() && changed.contains(&title(&own.map, &own.key)))
+            .map(|own| own.patch.as_str())
+            .collect();
+        let change = if patches.is_empty() {
+            format!("the removal of {first}")
+        } else {
+            format!(
+                "the last change of TalosConfigPatch {}",
+                Vec::from_iter(patches.clone()).join(" or ")
+            )
+        };
+        let text = format!(
+            "If {change} is the cause, revert it. On {}, the revert waits for no window or health check.",
+            name_of(&machine.metadata)
+        );
+        let only = patches.first().filter(|_| patches.len() == 1);
+        let patch = self.group.patches.iter().find(|p| {
+            namespace_of(&p.metadata) == self.group.namespace && Some(&name_of(&p.metadata)) == only
+        });
+        let Some(patch) = patch else {
+            return Some(Advice::note(text));
+        };
+        let name = name_of(&patch.metadata);
+        // Deleting a patch that had an earlier version would also drop the settings of that version.
+        let is_new = patch.metadata.generation == Some(1)
+            && on_record(machine)
+                .iter()
+                .all(|own| own.patch != name || changed.contains(&title(&own.map, &own.key)));
+        Some(match &patch.spec.patch_from {
+            Some(source) => Advice::note(format!(
+                "{text} Its settings are in Secret {}.",
+                source.secret_key_ref.name
+            )),
+            None if is_from_git(patch) => self.run(
+                format!("{text} To find its file in Git:"),
+                ichor("where", &format!("tcp/{name}")),
+            ),
+            None if is_new => self.run(
+                format!("{text} To delete the patch, which is new:"),
+                Command::new("kubectl delete tcp").arg(name),
+            ),
+            None => self.run(
+                format!("{text} To edit the patch:"),
+                ichor("update-patch", name),
+            ),
+        })
+    }
 }

@@ -1,12 +1,13 @@
 //! Advice for a rollout that is waiting, paused or canceled.
 
-use ichor_api::conditions::{NODE_READY, RolloutReason as Reason};
+use ichor_api::conditions::RolloutReason as Reason;
 use ichor_api::operation::OperationPhase;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
 
-use super::{AUTOMATIC, Advice, Advisor, ichor};
+use super::{AUTOMATIC, Advice, Advisor, ichor, is_from_git};
 use crate::objects::{self, name_of};
 use crate::operation::CANCELED;
 
@@ -46,7 +47,19 @@ impl Advisor<'_> {
     }
 
     fn health_check(&self, reason: Reason) -> Advice {
+        let has_broken_check = |m: &&&TalosMachine| {
+            m.damage()
+                .is_some_and(|record| record.losses.iter().any(|loss| !loss.blocks_others()))
+        };
         match reason {
+            Reason::HealthCheckFailed
+                if let Some(machine) = self.group.machines.iter().find(has_broken_check) =>
+            {
+                Advice {
+                    steps: self.damaged(machine).steps,
+                    ..Advice::note("The rollout continues when the check passes.")
+                }
+            }
             Reason::HealthCheckFailed => self.run(
                 "The rollout continues when the check passes. To see the checks:",
                 Command::new("kubectl get tcl")
@@ -64,13 +77,9 @@ impl Advisor<'_> {
 
     fn unavailable_workers(&self, operation: &TalosOperation) -> Advice {
         let is_down = |m: &&&TalosMachine| {
-            let is_ready = m
-                .condition(NODE_READY)
-                .or(m.condition(ichor_api::conditions::READY))
-                .is_some_and(|c| c.status == ConditionStatus::True);
             !m.is_control_plane()
                 && is_member(m)
-                && !is_ready
+                && Health::of(m, reported_node_ready(m)) != Health::Available
                 && !operation.skips(name_of(&m.metadata))
         };
         let down: Vec<_> = self
@@ -103,7 +112,7 @@ impl Advisor<'_> {
         if operation.spec.upgrade.is_none() {
             let mut machines = self.group.machines.iter();
             let damaged = machines.find(|m| name_of(&m.metadata) == machine);
-            let mut steps = Vec::from_iter(damaged.and_then(|m| super::recovery::revert(m)));
+            let mut steps = Vec::from_iter(damaged.and_then(|m| self.revert(m)));
             steps.push(self.skip(operation, machine));
             return Advice { steps, ..resume };
         }
@@ -137,9 +146,17 @@ impl Advisor<'_> {
                 Command::new("kubectl ichor history"),
             );
         }
+        let resume = ichor("resume", &format!("tcl/{}", self.group.name));
+        if self
+            .group
+            .cluster
+            .is_some_and(|c| c.rollout().paused && is_from_git(c))
+        {
+            return self.run("Set spec.rollout.paused to false in Git. Or resume now and open a pull request, which requires the role ichor-admin:", resume.words("--override"));
+        }
         self.run(
-            "To resume automatic rollouts:",
-            ichor("resume", &format!("tcl/{}", self.group.name)),
+            "To resume automatic rollouts, which requires the role ichor-admin:",
+            resume,
         )
     }
 }

@@ -1,6 +1,9 @@
 //! Advice for an upgrade that is blocked or held.
 
 use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::upgrade::Component;
+use ichor_rules::membership::is_member;
+use ichor_text::shell::Command;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
 
@@ -15,19 +18,47 @@ impl Advisor<'_> {
                         .cluster
                         .is_some_and(|c| c.upgrade_hold().is_some()) =>
                 {
-                    "To start the upgrade:"
+                    "To start the upgrade"
                 }
                 Reason::MachineSkipped => {
-                    "Remove the skipped machines, or repair them and then upgrade them:"
+                    "Remove the skipped machines, or repair them and then upgrade them"
                 }
                 Reason::UpgradeCanceled | Reason::RolledBack | Reason::ExplicitUpgrade => {
-                    "Change the target version, or upgrade to the same target again:"
+                    "Change the target version, or upgrade to the same target again"
                 }
                 _ => return self.run(
                     "The upgrade starts when the cause is fixed. To see the plan and all blockers:",
                     ichor("plan upgrade", self.group.name),
                 ),
             };
-        self.run(text, ichor("resume", &format!("tcl/{}", self.group.name)))
+        let text = format!("{text}, which requires the role ichor-admin:");
+        Advice {
+            steps: Vec::from_iter(self.keep_version().filter(|_| reason == Reason::RolledBack)),
+            ..self.run(text, ichor("resume", &format!("tcl/{}", self.group.name)))
+        }
+    }
+
+    /// How to make the Talos version of the machines that were rolled back the target again.
+    fn keep_version(&self) -> Option<Advice> {
+        let cluster = self.group.cluster?;
+        let lowest = cluster.upgrade_status()?.talos_version.as_deref()?;
+        if cluster
+            .target_version(Component::Talos)?
+            .trim_start_matches('v')
+            == lowest.trim_start_matches('v')
+        {
+            return None;
+        }
+        let versions = self.group.machines.iter().filter(|m| is_member(m));
+        let mut versions = versions.filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
+        Some(if versions.all(|version| version == lowest) {
+            self.run(
+                format!("To stay on Talos {lowest}:"),
+                ichor("upgrade", self.group.name).flag("--talos", lowest),
+            )
+        } else {
+            let all = Command::new("kubectl ichor rollback --all").flag("--of", self.group.name);
+            self.run(format!("Wait for a corrected release, or return the other machines to Talos {lowest} too, which reboots them:"), all)
+        })
     }
 }

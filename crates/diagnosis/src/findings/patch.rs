@@ -1,8 +1,9 @@
-//! Findings about TalosConfigPatches that no machine reports.
+//! Findings about TalosConfigPatches.
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{PatchReason, READY};
-use ichor_api::{Condition, TalosConfigPatch};
+use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
+use ichor_api::config_patch::{PatchState, PatchedMachine};
+use ichor_api::{Condition, TalosConfigPatch, TalosMachine, reason};
 
 use crate::objects::{name_of, namespace_of};
 use crate::{Activity, Finding, Group, Subject};
@@ -13,6 +14,34 @@ pub fn readiness(patch: &TalosConfigPatch) -> Option<&Condition> {
         ready.observed_generation.is_none()
             || ready.observed_generation >= patch.metadata.generation
     })
+}
+
+/// The machines in the status of the patch's current generation.
+pub(crate) fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
+    readiness(patch)
+        .and(patch.status.as_ref())
+        .map_or(&[], |status| &status.machines)
+}
+
+/// Whether the rollout of this one patch cannot finish without a person. `all` are the cluster's machines.
+pub fn needs_action(patch: &TalosConfigPatch, all: &[TalosMachine]) -> bool {
+    let is_stopped = |own: &PatchedMachine| {
+        let machine = all.iter().find(|m| name_of(&m.metadata) == own.name);
+        let obstacle = machine
+            .and_then(TalosMachine::configuration_obstacle)
+            .filter(|_| own.state != PatchState::Applied);
+        own.state == PatchState::Refused
+            || own.reason == ConfigurationReason::NotWell.as_str()
+            || obstacle
+                .is_some_and(|gate| reason::needs_action(&gate.reason, std::time::Duration::ZERO))
+    };
+    machines(patch).iter().any(is_stopped)
+        || readiness(patch).is_some_and(|ready| {
+            !matches!(
+                PatchReason::parse(&ready.reason),
+                Some(PatchReason::Applied | PatchReason::Pending)
+            )
+        })
 }
 
 /// The condition that makes a patch a finding. No other patch affects the diagnosis.

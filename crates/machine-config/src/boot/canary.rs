@@ -15,9 +15,10 @@ use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use super::{in_flight, is_reverting, is_superseded, last_working};
+use crate::disruption::undoes;
 use crate::record::read_record;
 use crate::wanted::withhold;
-use crate::{Entry, Wanted, on_record};
+use crate::{Entry, Wanted, on_record, title};
 
 /// The reboots that have been requested and not sent yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,17 +83,23 @@ pub fn reboot_command(
     all: &[&TalosMachine],
     is_pending: impl Fn(&TalosMachine) -> bool,
 ) -> Command {
-    let voters: Vec<_> = all.iter().filter(|m| is_voter(m)).collect();
-    let sole = voters.iter().find(|machine| {
-        let peers = voters.iter().filter(|m| is_of_one_cluster(m, machine));
-        peers.count() == 1 && is_pending(machine)
-    });
+    let sole = all
+        .iter()
+        .find(|m| is_sole_control_plane(m, all) && is_pending(m));
     match sole {
         Some(machine) => Command::new("kubectl ichor reboot")
             .arg(machine.name_any())
             .words("--override"),
         None => Command::new("kubectl ichor reboot --pending --queue"),
     }
+}
+
+/// Whether `machine` is the only voter of its cluster among `all`.
+pub fn is_sole_control_plane(machine: &TalosMachine, all: &[&TalosMachine]) -> bool {
+    let voters = all
+        .iter()
+        .filter(|m| is_voter(m) && is_of_one_cluster(m, machine));
+    is_voter(machine) && voters.count() == 1
 }
 
 fn is_voter(machine: &TalosMachine) -> bool {
@@ -188,6 +195,12 @@ pub fn hold(
     if is_proven(group, machine, all) {
         return None;
     }
+    let titles = group.iter().map(|change| title(&change.map, &change.key));
+    if !undoes(machine, titles)
+        && let Some(canary) = booted_with(group, machine, all).next()
+    {
+        return Some(Hold::Canary(canary.name_any()));
+    }
     let has_unproven = |peer: &TalosMachine, changes: &[BootChange]| {
         changes
             .chunk_by(|a, b| a.map == b.map)
@@ -244,12 +257,29 @@ fn peers<'m>(
     })
 }
 
-/// Whether a healthy peer has run the values that `group` leads to. Whole settings are compared,
-/// because values such as etcd's timeouts are valid only in combination.
+/// Whether `machine` has yet to recover from a change to one of the entries of `group`.
+pub fn is_recovering_from(group: &[BootChange], machine: &TalosMachine) -> bool {
+    let mut titles = group.iter().map(|change| title(&change.map, &change.key));
+    machine.recovery().is_some_and(|record| {
+        record.healthy_since.is_none()
+            && !record.skipped
+            && titles.any(|title| record.entries.contains(&title))
+    })
+}
+
 fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]) -> bool {
-    let Some(map) = group.first().map(|change| &change.map) else {
-        return true;
-    };
+    group.is_empty()
+        || booted_with(group, machine, all).any(|peer| !is_recovering_from(group, peer))
+}
+
+/// The Ready peers that run the values that `group` leads to. Whole settings are compared, because
+/// values such as etcd's timeouts are valid only in combination.
+fn booted_with<'m>(
+    group: &'m [BootChange],
+    machine: &'m TalosMachine,
+    all: &[&'m TalosMachine],
+) -> impl Iterator<Item = &'m TalosMachine> {
+    let map = group.first().map_or("", |change| &change.map);
     let mut goal = working_values(machine, map);
     for change in group {
         match &change.value {
@@ -257,14 +287,14 @@ fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]
             None => goal.remove(&change.key),
         };
     }
-    let is_evidence = |own: &ConfigurationEntry| {
+    let is_evidence = move |own: &ConfigurationEntry| {
         // A value that Ichor found on the peer may have been written after the peer's last boot.
         let was_found = (own.preexisting || own.before.as_ref() == Some(&own.value))
             && group.iter().any(|c| c.key == own.key);
         own.map != *map
             || (!was_found && (own.previous.is_some() || own.state == EntryState::Applied))
     };
-    peers(machine, all).any(|peer| {
+    peers(machine, all).filter(move |peer| {
         is_ready(peer)
             && on_record(peer).iter().all(is_evidence)
             && working_values(peer, map) == goal

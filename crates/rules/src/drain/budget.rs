@@ -81,6 +81,12 @@ fn is_settled(budget: &PodDisruptionBudget) -> bool {
     observed >= budget.metadata.generation.unwrap_or(0)
 }
 
+/// Whether the PodDisruptionBudget requires all of its pods.
+pub(super) fn never_allows(budget: &PodDisruptionBudget) -> bool {
+    let status = budget.status.as_ref().filter(|_| is_settled(budget));
+    status.is_some_and(|s| s.expected_pods > 0 && s.desired_healthy >= s.expected_pods)
+}
+
 /// The predicted response of the eviction API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Forecast<'b> {
@@ -167,7 +173,7 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
     if !is_settled(budget) {
         return format!("{head}, whose status is out of date");
     }
-    if status.expected_pods > 0 && numbers.desired >= status.expected_pods {
+    if never_allows(budget) {
         return format!(
             "{head}, which never allows an eviction with {}: {}",
             count(status.expected_pods, "pod"),

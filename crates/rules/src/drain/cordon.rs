@@ -1,10 +1,12 @@
 //! Recognizes the pods whose fate depends on the cordon.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
-use super::{controller, is_ready};
+use super::budget::never_allows;
+use super::{budgets_of, controller, is_ready};
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// How long after a cordon the scheduler may still bind a pod to the Node.
@@ -88,6 +90,24 @@ impl Operator {
             }
         }
     }
+}
+
+/// Whether `budget`, which blocks `pod` now, is known to block it after a cordon too. `others` are
+/// the pods in its namespace.
+pub fn outlasts_cordon(pod: &Pod, budget: &PodDisruptionBudget, others: &[Pod]) -> bool {
+    if let Some(operator) = Operator::of(pod) {
+        return !operator.can_release(pod, others);
+    }
+    // Any other operator may react to the cordon: by changing its budget, or by moving the budget
+    // to another pod of the same workload.
+    let owner = controller(pod);
+    let mut siblings = others
+        .iter()
+        .filter(|other| owner.is_some() && controller(other) == owner);
+    budget.owner_references().is_empty()
+        && owner.is_none_or(|owner| owner.api_version == "apps/v1")
+        && siblings.all(|other| !budgets_of(other, std::slice::from_ref(budget)).is_empty())
+        && never_allows(budget)
 }
 
 fn role(pod: &Pod) -> Option<&str> {

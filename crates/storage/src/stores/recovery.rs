@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::ResourceExt as _;
 use serde_json::Value;
 
+use super::replicas::{copies, is_healthy};
 use super::{STORES, Store, ceph, full_name, pool_status, text};
 use crate::{HOSTNAME, claim_of, phase_of};
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
@@ -46,6 +47,8 @@ pub struct Recovery {
     pub nodes: BTreeSet<String>,
     /// Empty if everything has recovered.
     pub problems: Vec<Unrecovered>,
+    /// By the index of a problem: the Node that has all of its failed copies, and no working one.
+    confined: BTreeMap<usize, String>,
 }
 
 impl Recovery {
@@ -89,14 +92,43 @@ impl Recovery {
         Ok(recovery)
     }
 
+    /// The state when the storage systems cannot be read.
+    pub fn unknown(error: &ReadError) -> Self {
+        Self {
+            problems: vec![Unrecovered::Unknown(error.to_string())],
+            ..Self::default()
+        }
+    }
+
+    /// The first problem that is not confined to the Node `repaired`.
+    pub fn first_problem(&self, repaired: Option<&str>) -> Option<&Unrecovered> {
+        let is_confined = |index| {
+            self.confined
+                .get(&index)
+                .is_some_and(|node| Some(node.as_str()) == repaired)
+        };
+        let mut problems = self.problems.iter().enumerate();
+        problems.find_map(|(index, problem)| (!is_confined(index)).then_some(problem))
+    }
+
+    /// Notes where the next problem lies. `copies` has the Node of each copy, and whether the copy works.
+    fn locate<'c>(&mut self, copies: impl Iterator<Item = (&'c str, bool)>) {
+        let (working, failed): (BTreeSet<_>, BTreeSet<_>) = copies.partition(|(_, works)| *works);
+        if let [(node, _)] = Vec::from_iter(failed)[..]
+            && !working.is_empty()
+            && !working.contains(&(node, true))
+        {
+            self.confined.insert(self.problems.len(), node.to_owned());
+        }
+    }
+
     fn add_longhorn(&mut self, handles: &[&str], volumes: &[Value], replicas: &[Value]) {
         let mut all_healthy = BTreeMap::new();
         for replica in replicas {
             self.nodes.insert(text(replica, "/spec/nodeID").to_owned());
             *all_healthy
                 .entry(text(replica, "/spec/volumeName"))
-                .or_insert(true) &= !text(replica, "/spec/healthyAt").is_empty()
-                && text(replica, "/spec/failedAt").is_empty();
+                .or_insert(true) &= is_healthy(replica);
         }
         let states: BTreeMap<_, _> = volumes
             .iter()
@@ -125,6 +157,10 @@ impl Recovery {
                     "Longhorn does not report the health of volume {handle}"
                 )),
             };
+            if matches!(states.get(handle), Some((_, "degraded"))) {
+                // A replacement that Longhorn cannot schedule has no Node.
+                self.locate(copies(replicas, handle).filter(|(node, _)| !node.is_empty()));
+            }
             self.problems.push(problem);
         }
     }
@@ -133,16 +169,31 @@ impl Recovery {
         let daemons = ["rook-ceph-osd", "rook-ceph-mon"]
             .map(|app| ceph::daemons(cluster, pods, app))
             .concat();
-        self.nodes.extend(daemons.iter().filter_map(|pod| {
-            let selected = || pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME);
-            ceph::node_of(pod).or_else(selected).cloned()
-        }));
+        self.nodes.extend(
+            daemons
+                .iter()
+                .filter_map(|pod| host_of(pod).map(str::to_owned)),
+        );
         let (name, status) = (full_name(cluster), &cluster["status"]["ceph"]);
         let checked = text(status, "/lastChecked").parse::<Timestamp>().ok();
         let degraded = CEPH_DEGRADED
             .into_iter()
             .find(|check| status["details"].get(check).is_some());
         let degraded = degraded.or((status["health"] == "HEALTH_ERR").then_some("HEALTH_ERR"));
+        let is_available = status["health"] != "HEALTH_ERR"
+            && ["PG_AVAILABILITY", "OBJECT_UNFOUND"]
+                .iter()
+                .all(|check| status["details"].get(check).is_none());
+        if is_available && ceph::why_unknown(cluster, now).is_none() {
+            // A working monitor holds no data, and the others keep the quorum if there are three.
+            let monitors = ceph::daemons(cluster, pods, "rook-ceph-mon");
+            let has_spare_monitor =
+                monitors.len() >= 3 && status["details"].get("MON_DOWN").is_none();
+            let needed = daemons.iter().filter(|pod| {
+                !has_spare_monitor || !monitors.contains(pod) || !ceph::is_ready(pod)
+            });
+            self.locate(needed.map(|pod| (host_of(pod).unwrap_or_default(), ceph::is_ready(pod))));
+        }
         self.problems
             .push(if let Some(cause) = ceph::why_unknown(cluster, now) {
                 Unrecovered::Unknown(format!("{cause} (CephCluster {name})"))
@@ -176,7 +227,17 @@ impl Recovery {
             match status {
                 "Online" => {}
                 "Unknown" => self.problems.push(Unrecovered::Unknown(cause)),
-                _ => self.problems.push(Unrecovered::Degraded(cause)),
+                _ => {
+                    // Only a faulted pool is known to serve no replica.
+                    if status == "Faulted" {
+                        self.locate(
+                            pools
+                                .iter()
+                                .map(|p| (text(p, "/spec/node"), pool_status(p) == "Online")),
+                        );
+                    }
+                    self.problems.push(Unrecovered::Degraded(cause));
+                }
             }
         }
     }
@@ -186,4 +247,10 @@ fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let ready = conditions.iter().find(|c| c.type_ == "Ready")?;
     Some(ready.last_transition_time.as_ref()?.0)
+}
+
+/// The Node on which a Ceph daemon runs or has to run.
+fn host_of(pod: &Pod) -> Option<&str> {
+    let selected = || pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME);
+    ceph::node_of(pod).or_else(selected).map(String::as_str)
 }

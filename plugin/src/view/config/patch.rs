@@ -1,12 +1,10 @@
 //! Renders the rollout of one TalosConfigPatch for `status` and `why`.
 
-use ichor_api::conditions::{ConfigurationReason, PatchReason};
+use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_diagnosis::advice::{Advice, correct_patch};
-use ichor_diagnosis::findings::patch::readiness;
-use ichor_machine_config::boot::reboot_command;
-use ichor_text::shell::Command;
+use ichor_diagnosis::advice::{Advice, for_patch};
+use ichor_diagnosis::findings::patch::{needs_action, readiness};
 use serde::Serialize;
 
 use crate::format::{Format, escaped};
@@ -45,35 +43,6 @@ impl<'a> Report<'a> {
             &[],
         ));
         let name = name_of(&patch.metadata);
-        let parsed = PatchReason::parse(reason);
-        let edit = Command::new("kubectl ichor update-patch").arg(name);
-        let advice = match parsed {
-            Some(PatchReason::Applied) => None,
-            _ if current.is_none() => Some((
-                "If this persists, check the agent:",
-                Command::new("kubectl ichor doctor"),
-            )),
-            Some(PatchReason::RebootPending) => Some((
-                "To reboot the machines that require it:",
-                reboot_command(&Vec::from_iter(all), |machine| {
-                    let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
-                    pending.any(|m| m.name == name_of(&machine.metadata))
-                }),
-            )),
-            Some(PatchReason::Conflict) => Some((
-                "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
-                Command::new("kubectl ichor config diff"),
-            )),
-            Some(PatchReason::NotActedOn) => Some((
-                "To activate the patch, change it. Adding a comment is enough:",
-                edit,
-            )),
-            Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
-            _ => Some((
-                "To check whether other work blocks the rollout:",
-                Command::new("kubectl ichor why"),
-            )),
-        };
         Self {
             namespace: namespace_of(&patch.metadata),
             cluster: &patch.spec.cluster_ref.name,
@@ -81,13 +50,9 @@ impl<'a> Report<'a> {
             name,
             reason,
             message,
-            needs_attention: !matches!(parsed, Some(PatchReason::Applied | PatchReason::Pending))
-                || machines.iter().any(|machine| {
-                    machine.state == PatchState::Refused
-                        || machine.reason == ConfigurationReason::NotWell.as_str()
-                }),
+            needs_attention: needs_action(patch, all),
             machines,
-            advice: advice.map(|(text, command)| Advice::run(text, command, here)),
+            advice: for_patch(patch, all, here),
         }
     }
 

@@ -1,10 +1,12 @@
-//! Reports rollout health checks whose objects the agent cannot list, or that match no object.
+//! Reports rollout health checks that fail, that match no object, or whose objects the agent cannot list.
 
 use ichor_api::names;
 use ichor_api::rollout::HealthCheck;
+use ichor_diagnosis::age::Clock;
 use ichor_text::shell::Command;
 
 use super::{Check, Found, State, check, wrong};
+use crate::resources::{name_of, namespace_of};
 
 /// Whether the agent may list the objects of a health check.
 #[derive(Debug)]
@@ -37,10 +39,9 @@ pub enum Matches {
 impl Matches {
     fn result(&self, allow_empty: bool) -> (State, String) {
         let (state, message) = match (self, allow_empty) {
-            (Self::Found, _) | (Self::Unknown(_), true) => (
-                State::Ok,
-                "the agent can list the objects (the expression was not evaluated)",
-            ),
+            (Self::Found, _) | (Self::Unknown(_), true) => {
+                (State::Ok, "the agent can list the objects")
+            }
             (Self::Empty, true) => (State::Ok, "no object matches, which allowEmpty permits"),
             (Self::NoNamespace, true) => (
                 State::Warning,
@@ -105,4 +106,46 @@ pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Ch
             }
         }
     }
+}
+
+/// The results that the agent has stored.
+pub(super) fn results(found: &Found, clock: Clock) -> Vec<Check> {
+    let mut checks = Vec::new();
+    for cluster in found.clusters.iter().flatten().flatten() {
+        let Some(at) = cluster
+            .health_check_status()
+            .and_then(|s| s.checked_at.as_ref())
+        else {
+            continue;
+        };
+        let name = format!(
+            "health checks of {} in {}",
+            name_of(&cluster.metadata),
+            namespace_of(&cluster.metadata)
+        );
+        if cluster.failed_health_checks().is_empty() {
+            checks.push(check(
+                &name,
+                State::Ok,
+                format!("all passed {}", clock.ago(at)),
+            ));
+        }
+        for failure in cluster.failed_health_checks() {
+            let state = if failure.needs_correction {
+                State::Wrong
+            } else {
+                State::Warning
+            };
+            checks.push(check(
+                &name,
+                state,
+                format!(
+                    "as of {}, rollouts wait for {}",
+                    clock.ago(at),
+                    failure.message
+                ),
+            ));
+        }
+    }
+    checks
 }

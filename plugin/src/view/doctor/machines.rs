@@ -73,6 +73,8 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
                 title,
                 "the agent has not reached the machine with the new talosconfig yet",
             )
+        } else if let Some(advice) = reachability::new_address(machine, &found.given.named(namespace)) {
+            wrong(title, &ready.message, advice.command.unwrap_or_default()).with_hint(&advice.text)
         } else if reachability::is_cut_off(machine) {
             let rule = reachability::firewall_rule(&found.evidence.pod_subnets);
             let told = format!(

@@ -134,8 +134,18 @@ fn the_right_version_with_the_old_schematic_is_a_fallback() {
         cancel(world, "up").await;
 
         world.create(OPERATION, "back", json!({"rollback": {"target": target}}));
-        until_reason(world, "back", "NoPreviousImage").await;
-        cancel(world, "back").await;
+        // The machine still runs the last image that worked.
+        assert_eq!(
+            world.end_of("back").await,
+            "Complete: 0 machines rolled back; skipped: worker-1"
+        );
+        assert_eq!(world.calls("Upgrade").len(), 1);
+        world.create(
+            OPERATION,
+            "never",
+            json!({"rollback": {"target": {"machines": ["cp-1"]}}}),
+        );
+        until_reason(world, "never", "NoPreviousImage").await;
     });
 }
 

@@ -17,12 +17,16 @@ pub fn assert_fires(invariant: Invariant) {
         let topology = match invariant {
             Invariant::WhyReportsStuckWork
             | Invariant::AdviceResolves
+            | Invariant::StuckWorkAlerts
             | Invariant::StatusIsCurrent => Topology::Single,
             _ => Topology::Dedicated,
         };
         let world = World::start(topology).await;
         // Without an agent, `why` would have something to report.
-        if invariant != Invariant::WhyReportsStuckWork {
+        if !matches!(
+            invariant,
+            Invariant::WhyReportsStuckWork | Invariant::AdviceResolves
+        ) {
             world.stop_agents();
         }
         assert_eq!(world.violations(), []);
@@ -123,7 +127,21 @@ async fn provoke(world: &World, invariant: Invariant) {
             report(world, "UpToDate", "Upgrading");
             world.converge().await;
         }
-        Invariant::WhyReportsStuckWork | Invariant::AdviceResolves => {
+        Invariant::DamageDoesNotSpread => {
+            world.faults().pressure_on = Some("v1.14.1");
+            world.faults().must_not_spread = true;
+            clock::seconds(5).await;
+        }
+        Invariant::PlanAgrees => world.check_idle_plan().await,
+        Invariant::AdviceResolves => {
+            // The command only shows the check.
+            let check = json!({"apiVersion": "v1", "kind": "Node", "expression": "false"});
+            world.edit_cluster(
+                json!({"talos": {"version": "v1.14.2"}, "rollout": {"healthChecks": [check]}}),
+            );
+            world.converge().await;
+        }
+        Invariant::WhyReportsStuckWork | Invariant::StuckWorkAlerts => {
             cordon(world);
             world.converge().await;
         }

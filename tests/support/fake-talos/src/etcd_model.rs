@@ -137,6 +137,8 @@ impl Model {
     ) -> Running {
         let mut state = lock(&self.0);
         if state.last_id == 0 {
+            // A cluster that has run for about a day.
+            state.index = 1_000_000;
             for host in initial.iter().filter_map(|(_, url)| host_of(url)) {
                 state.add(host, false);
             }

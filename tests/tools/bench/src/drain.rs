@@ -296,6 +296,7 @@ async fn ichor(bed: &Bed, node: &str, url: &str, options: &Options) -> Result<()
             operation_uid: "bench",
             options: &drain_options,
             dead: false,
+            leaves_unready: false,
             agent_namespace: names::AGENT_NAMESPACE,
             previous: status.as_ref(),
             elapsed: began.elapsed(),

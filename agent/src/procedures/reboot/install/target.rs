@@ -1,9 +1,11 @@
 //! Chooses the image that an operation installs on a machine. No I/O.
 
 use ichor_api::conditions::UpgradeReason;
-use ichor_api::installation::{InstallReason, Installation};
+use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_upgrade::rollback::running_image;
 use ichor_upgrade::{
     Blocker, Installer, Version, installer, needs_install, predates_last_upgrade, running,
 };
@@ -21,6 +23,10 @@ pub fn resolve(
 ) -> Result<Option<Installer>, Blocked> {
     // A pending image would replace the running one at the next boot.
     let is_stable = machine.pending_installation().is_none();
+    // Earlier releases blocked the rollback after a failed installation.
+    let last = machine.installation().filter(|last| {
+        last.rollback || last.state == InstallationState::Booted || operation.has_rules(CORRECTIONS)
+    });
     let image = match operation.upgrade_request() {
         Some(UpgradeRequest::Talos(version)) => {
             let version = version.parse::<Version>().map_err(Blocker::from)?;
@@ -31,7 +37,7 @@ pub fn resolve(
             return Ok(Some(installer(cluster, machine, &version)?));
         }
         Some(UpgradeRequest::Image(image)) => image,
-        Some(UpgradeRequest::Rollback) => machine.installation().and_then(Installation::rollback_image).ok_or_else(|| {
+        Some(UpgradeRequest::Rollback) => last.and_then(Installation::rollback_image).ok_or_else(|| {
             let message = format!(
                 "{} has no recorded image to roll back to, because it does not run an upgrade by Ichor. Create an operation with upgrade.talos or upgrade.image instead",
                 machine.name_any()
@@ -77,22 +83,6 @@ pub fn last_good_image(machine: &TalosMachine) -> Option<String> {
         .or_else(|| running_image(machine))
 }
 
-/// The image that would install the running system again.
-pub fn running_image(machine: &TalosMachine) -> Option<String> {
-    let derived = || {
-        Some(
-            Installer::like_running(machine, &running::talos(machine).ok()?)
-                .ok()?
-                .image,
-        )
-    };
-    machine
-        .installer_facts()?
-        .installed_image
-        .clone()
-        .or_else(derived)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
@@ -108,7 +98,7 @@ mod tests {
             let installation = Installation {
                 image: image.to_owned(),
                 previous_image: Some("registry.test/i:v1.14.0".to_owned()),
-                state: ichor_api::installation::InstallationState::Booted,
+                state: InstallationState::Booted,
                 ..Installation::default()
             };
             let spec =

@@ -82,3 +82,35 @@ fn mayastor_needs_every_pool_online() {
     }
     assert_eq!(verdict(|r| r.add_mayastor(&[])), "unknown");
 }
+
+#[test]
+fn a_repair_ignores_ceph_only_if_all_failed_daemons_and_no_working_osd_are_on_its_node() {
+    let now = "2026-01-01T00:00:00Z";
+    for (osds, warning, is_ignored) in [
+        (["a False", "b True", "c True"], "PG_DEGRADED", true),
+        (["a False", "b True", "c True"], "PG_AVAILABILITY", false),
+        (["a False", "b False", "c True"], "PG_DEGRADED", false),
+        (["a False", "a True", "c True"], "PG_DEGRADED", false),
+        (["a True", "b False", "c True"], "PG_DEGRADED", false),
+    ] {
+        let cluster = json!({"metadata": {"namespace": "rook"}, "status": {"ceph":
+            {"health": "HEALTH_WARN", "details": {warning: {}}, "lastChecked": now}}});
+        let pods = osds.map(|osd| {
+            let (node, ready) = osd.split_once(' ').unwrap();
+            serde_json::from_value(json!({
+                "metadata": {"namespace": "rook", "labels": {"app": "rook-ceph-osd"}},
+                "spec": {"nodeName": node, "containers": []},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            }))
+            .unwrap()
+        });
+        let mut recovery = Recovery::default();
+        recovery.add_ceph(&cluster, &pods, now.parse().unwrap());
+        assert!(recovery.first_problem(None).is_some());
+        assert_eq!(
+            recovery.first_problem(Some("a")).is_none(),
+            is_ignored,
+            "{osds:?} {warning}"
+        );
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds a pod that would block a drain, and that the cordon would not release.
+
+use ichor_api::common::{DrainOptions, MESSAGE, one_line};
+use ichor_api::machine::DrainPodStatus;
+use ichor_rules::drain::{
+    Disposition, DrainContext, DrainPolicy, Forecast, blocked_by, classify, explain_for, forecast,
+    is_agent_pod, is_ready, outlasts_cordon, pod_name,
+};
+use ichor_text::printable;
+use kube::{Api, Client, ResourceExt as _};
+
+use super::calls::{budgets, list, pods_on};
+use super::evict::{Answer, dry_run};
+use super::{DrainError, DrainLimits};
+
+/// The first such pod on `node`. Its `since` is not set.
+pub async fn lasting_blocker(
+    client: &Client,
+    node: &str,
+    options: &DrainOptions,
+    agent_namespace: &str,
+) -> Result<Option<DrainPodStatus>, DrainError> {
+    let (policy, limits) = (DrainPolicy::new(options)?, DrainLimits::default());
+    let ((pods, _), budgets) = tokio::try_join!(
+        pods_on(client, node, limits.read),
+        budgets(client, None, limits.read)
+    )?;
+    for pod in pods
+        .iter()
+        .filter(|pod| !is_agent_pod(pod, agent_namespace))
+    {
+        let namespace = pod.namespace().unwrap_or_default();
+        let restarts = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.restart_policy.as_ref());
+        let (reason, budget, cause) = match (
+            classify(pod, &policy, DrainContext::default()),
+            forecast(pod, &budgets),
+        ) {
+            // A pod that runs to completion leaves by itself, and the cordon keeps the next one away.
+            (Disposition::Refuse(why), _) if restarts.is_none_or(|policy| policy == "Always") => {
+                (why.as_str(), None, why.explain().to_owned())
+            }
+            (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) => {
+                let api = Api::namespaced(client.clone(), &namespace);
+                let (others, _) = list(&api, "pods", None, limits.read).await?;
+                // A webhook that denies the eviction may move the pod itself.
+                if !outlasts_cordon(pod, budget, &others)
+                    || !matches!(
+                        dry_run(client, pod, limits.evict).await,
+                        Answer::Budget { .. }
+                    )
+                {
+                    continue;
+                }
+                (
+                    "Budget",
+                    Some(blocked_by(budget)),
+                    format!("blocked by {}", explain_for(pod, budget)),
+                )
+            }
+            _ => continue,
+        };
+        return Ok(Some(DrainPodStatus {
+            message: one_line(&printable(&format!("{}: {cause}", pod_name(pod))), MESSAGE),
+            namespace,
+            name: pod.name_any(),
+            since: None,
+            reason: reason.to_owned(),
+            budget,
+        }));
+    }
+    Ok(None)
+}

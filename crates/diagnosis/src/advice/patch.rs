@@ -1,0 +1,47 @@
+//! Advice for one TalosConfigPatch.
+
+use ichor_api::conditions::PatchReason;
+use ichor_api::config_patch::PatchState;
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_machine_config::boot::reboot_command;
+use ichor_text::shell::Command;
+
+use super::{Advice, correct_patch};
+use crate::findings::patch::{machines, readiness};
+use crate::objects::name_of;
+
+/// The next step for `patch`. `all` are the cluster's machines, and `here` holds the flags for the command.
+pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> Option<Advice> {
+    let (current, machines) = (readiness(patch), machines(patch));
+    let name = name_of(&patch.metadata);
+    let parsed = current.and_then(|ready| PatchReason::parse(&ready.reason));
+    let edit = Command::new("kubectl ichor update-patch").arg(name);
+    let advice = match parsed {
+        Some(PatchReason::Applied) => None,
+        _ if current.is_none() => Some((
+            "If this persists, check the agent:",
+            Command::new("kubectl ichor doctor"),
+        )),
+        Some(PatchReason::RebootPending) => Some((
+            "To reboot the machines that require it:",
+            reboot_command(&Vec::from_iter(all), |machine| {
+                let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
+                pending.any(|m| m.name == name_of(&machine.metadata))
+            }),
+        )),
+        Some(PatchReason::Conflict) => Some((
+            "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
+            Command::new("kubectl ichor config diff"),
+        )),
+        Some(PatchReason::NotActedOn) => Some((
+            "To activate the patch, change it. Adding a comment is enough:",
+            edit,
+        )),
+        Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
+        _ => Some((
+            "To check whether other work blocks the rollout:",
+            Command::new("kubectl ichor why"),
+        )),
+    };
+    advice.map(|(text, command)| Advice::run(text, command, here))
+}

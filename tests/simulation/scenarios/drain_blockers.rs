@@ -1,0 +1,173 @@
+//! Drains that cannot succeed, that take long, or that only pods which are already down would block.
+
+use serde_json::{Value, json};
+
+use super::alerts::set_check;
+use super::operations::{reboot_all, until_reason};
+use super::steps::{
+    bind_volume, create, free, is_cordoned, on_workers, prints, protect, run_pod, store,
+};
+use crate::api::resources::{DATABASE, LONGHORN_REPLICA, LONGHORN_VOLUME, MACHINE, NODE, POD};
+use crate::cases::procedures::remove;
+use crate::clock;
+use crate::world::World;
+
+/// Gives the pod of [`protect`] on `worker-1` the controller `stored`, and returns the pod's metadata.
+fn own(world: &World, api_version: &str, kind: &str, labels: Value) -> Value {
+    let owner = json!({"apiVersion": api_version, "kind": kind, "name": "stored", "uid": "1", "controller": true});
+    let metadata = json!({"metadata": {"ownerReferences": [owner], "labels": labels}});
+    world.edit(POD, "on-worker-1", metadata.clone());
+    metadata
+}
+
+#[test]
+fn a_single_database_instance_is_not_cordoned_and_each_choice_works() {
+    for choice in 0..2 {
+        on_workers(2, async |world| {
+            store(world, DATABASE, json!({"instances": 1}), json!({}));
+            protect(world, "worker-1").await;
+            let mut replica = own(
+                world,
+                "postgresql.cnpg.io/v1",
+                "Cluster",
+                json!({"cnpg.io/instanceRole": "primary"}),
+            );
+            world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+            world.operation_with("DrainFailed").await;
+            clock::minutes(3).await;
+            assert!(
+                world
+                    .versions(NODE)
+                    .iter()
+                    .all(|n| n.name() != "worker-1" || n["spec"]["unschedulable"] != true)
+            );
+            prints(world, "kubectl ichor why", 4, &["skipSelector"]).await;
+            world.follow_choice("DrainFailed", choice).await;
+
+            // The operator's part.
+            let spec = world.object(DATABASE, "stored").unwrap()["spec"].clone();
+            if spec["instances"] == 2 {
+                replica["metadata"]["labels"]["cnpg.io/instanceRole"] = "replica".into();
+                run_pod(world, "replica", "worker-2", replica).await;
+                world.reach("cordon", "worker-1").await;
+            } else {
+                assert_eq!(spec["enablePDB"], false);
+            }
+            free(world, "worker-1");
+            world.settle().await;
+        });
+    }
+}
+
+#[test]
+fn a_budget_for_one_pod_of_several_gets_its_cordon() {
+    on_workers(2, async |world| {
+        // An operator that Ichor does not know may move such a budget to the other pod.
+        protect(world, "worker-1").await;
+        run_pod(
+            world,
+            "standby",
+            "worker-2",
+            own(world, "apps/v1", "StatefulSet", json!({})),
+        )
+        .await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.operation_with("DrainFailed").await;
+        assert!(is_cordoned(world, "worker-1"));
+    });
+}
+
+#[test]
+fn plan_names_the_longhorn_volume_whose_last_replica_blocks_the_drain() {
+    on_workers(2, async |world| {
+        protect(world, "worker-1").await;
+        own(world, "longhorn.io/v1beta2", "InstanceManager", json!({}));
+        bind_volume(
+            world,
+            json!({"csi": {"driver": "driver.longhorn.io", "volumeHandle": "stored"}}),
+        );
+        store(
+            world,
+            LONGHORN_VOLUME,
+            json!({"numberOfReplicas": 1}),
+            json!({"robustness": "healthy"}),
+        );
+        let replica = |node| json!({"volumeName": "stored", "nodeID": node, "healthyAt": "t"});
+        create(
+            world,
+            LONGHORN_REPLICA,
+            "first",
+            Value::Null,
+            replica("worker-1"),
+        );
+        let parts = ["volumes.longhorn.io stored", "node-drain-policy"];
+        prints(world, "kubectl ichor plan reboot worker-1", 4, &parts).await;
+        create(
+            world,
+            LONGHORN_REPLICA,
+            "second",
+            Value::Null,
+            replica("worker-2"),
+        );
+        world.types("kubectl ichor plan reboot worker-1").await;
+    });
+}
+
+#[test]
+fn plan_mentions_a_job_that_the_drain_interrupts() {
+    on_workers(2, async |world| {
+        run_pod(world, "on-worker-1", "worker-1", json!({})).await;
+        own(world, "batch/v1", "Job", json!({}));
+        prints(
+            world,
+            "kubectl ichor plan reboot worker-1",
+            0,
+            &["Job stored", "backoffLimit"],
+        )
+        .await;
+    });
+}
+
+#[test]
+fn the_gates_are_checked_again_after_a_long_drain() {
+    on_workers(2, async |world| {
+        set_check(world, true);
+        protect(world, "worker-1").await;
+        reboot_all(world, "roll", &["worker-1", "worker-2"]);
+        clock::minutes(15).await;
+        set_check(world, false);
+        free(world, "worker-1");
+        until_reason(world, "roll", "HealthCheckFailed").await;
+        assert!(world.calls("Reboot").is_empty() && !is_cordoned(world, "worker-1"));
+        set_check(world, true);
+        world.settle().await;
+    });
+}
+
+#[test]
+fn the_budget_of_a_pod_on_a_dead_worker_blocks_only_an_earlier_releases_removal() {
+    for is_earlier in [false, true] {
+        on_workers(2, async |world| {
+            protect(world, "worker-1").await;
+            remove(world, "worker-1");
+            world
+                .machine_with("worker-1", "Removal", "DrainFailed")
+                .await;
+            if is_earlier {
+                world.edit(
+                    MACHINE,
+                    "worker-1",
+                    json!({"status": {"drain": {"rulesVersion": null}}}),
+                );
+            }
+            world.cut_power("worker-1").await;
+            if is_earlier {
+                clock::minutes(10).await;
+                world.follow_advice("DrainFailed").await;
+            }
+            world
+                .machine_with("worker-1", "Removal", "SkipResetNeeded")
+                .await;
+        });
+    }
+}
