@@ -71,7 +71,14 @@ fn an_outdated_crd_cannot_disable_the_wait_for_daemon_sets() {
         };
         rename("daemonSets", "other").await;
         let broken_on = "none".to_owned();
-        start(env, Workload::Network { broken_on }).await;
+        start(
+            env,
+            Workload::Network {
+                broken_with: None,
+                broken_on,
+            },
+        )
+        .await;
         until_daemon_set_is_ready(env).await;
         let name = reboot(env, "worker-1").await;
         until_reason(env, &name, "OutcomeUnknown").await;

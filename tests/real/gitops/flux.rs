@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use ichor_bed::gitops::real::WITNESS;
-use ichor_bed::gitops::{FILE, NAME, PENDING};
+use ichor_bed::gitops::{FILE, Manager, NAME, PENDING};
+use ichor_bed::shared::SharedBed;
 use ichor_bed::wait::until;
 use jiff::Timestamp;
 use kube::Api;
-use kube::api::{DynamicObject, Patch, PatchParams};
+use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use super::scenarios::Scenarios;
@@ -339,4 +340,61 @@ fn flux_handles_overrides_as_forecast() {
 #[test]
 fn one_line_pull_request_then_override_then_merge() {
     flow::run(Controller::Flux, "Gitea, with Flux syncing from it");
+}
+
+/// The first object in a file of the shipped example.
+fn example(file: &str) -> Value {
+    let path =
+        ichor_bed::assets::workspace_root().join(format!("deploy/examples/flux/{file}.yaml"));
+    serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
+}
+
+#[test]
+fn the_example_applies_a_gated_patch_with_wait_true() {
+    static BED: SharedBed = SharedBed::own(|| super::options(Manager::Flux));
+    BED.run(async |bed| {
+        let env = &TestEnv::attach(bed).await;
+        let role =
+            ichor_bed::assets::workspace_root().join("deploy/examples/flux/talos/demo/rbac.yaml");
+        let ran = env
+            .kubectl_as("admin", &["apply", "-f", role.to_str().unwrap()])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+
+        // The machine and its credentials are the bed's, and the test cannot wait for a Sunday.
+        let mut cluster = example("talos/demo/cluster");
+        let checks = cluster["spec"]["rollout"]["healthChecks"].take();
+        let live = env
+            .kubectl_as("admin", &["get", "tcl", "demo", "-o", "jsonpath={.spec}"])
+            .await;
+        cluster["spec"] = serde_json::from_str(&live.stdout).unwrap();
+        cluster["spec"]["rollout"]["healthChecks"] = checks;
+        let live = example("talos/demo/patches");
+        let mut gated = live.clone();
+        gated["metadata"]["name"] = "pods".into();
+        gated["spec"]["patch"] = "machine: {kubelet: {extraArgs: {max-pods: '150'}}}".into();
+        gated["spec"]["target"] = json!({"machines": ["cp-1"]});
+        let gitea = env.real_git().gitea();
+        let manifests = format!("---\n{cluster}\n---\n{live}\n---\n{gated}\n");
+        gitea
+            .write("talos/demo/all.yaml", &manifests)
+            .await
+            .unwrap();
+        let head = gitea.head().await.unwrap();
+        fetched(env, &head).await;
+
+        let mut sync = example("clusters/demo/ichor");
+        sync["spec"]["sourceRef"]["name"] = NAME.into();
+        sync["spec"]["targetNamespace"] = "default".into();
+        sync["spec"]["wait"] = true.into();
+        kustomizations(env)
+            .create(
+                &PostParams::default(),
+                &serde_json::from_value(sync).unwrap(),
+            )
+            .await
+            .unwrap();
+        until_applied(env, "ichor-clusters", &head).await;
+        assert!(env.machine_of("cp-1").config().contains("max-pods"));
+    });
 }

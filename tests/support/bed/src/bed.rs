@@ -288,6 +288,7 @@ impl Bed {
                     system_uuid: uuid(),
                     boot_id: uuid(),
                     kubelet_version: KUBERNETES.to_owned(),
+                    machine: None,
                     os_image: "the test bed".to_owned(),
                 })
                 .await?;

@@ -30,6 +30,8 @@ pub(crate) use pods::{finish, has_failed, report};
 pub const READY: &str = "ichor-bed/ready";
 /// Annotation on a pod: it is not ready while its Node's OS image contains this text, such as `v1.14`.
 pub const BROKEN_ON: &str = "ichor-bed/broken-on";
+/// Annotation on a pod: it is not ready while the active configuration of its machine contains this text.
+pub const BROKEN_WITH: &str = "ichor-bed/broken-with";
 /// Annotation on a pod: `"never"` keeps it terminating forever after it is deleted.
 pub const ENDS: &str = "ichor-bed/ends";
 

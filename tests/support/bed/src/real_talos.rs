@@ -292,6 +292,7 @@ impl RealTalos {
                         system_uuid: uuid(node),
                         boot_id: boot_id.clone(),
                         kubelet_version: "v1.36.3".to_owned(),
+                        machine: None,
                         os_image: "Talos (v1.14.1)".to_owned(),
                     };
                     if kubelets.run(identity).await.is_ok() {

@@ -51,6 +51,7 @@ impl Workload {
             system_uuid: uuid(),
             boot_id: uuid(),
             kubelet_version: "v1.36.3".to_owned(),
+            machine: None,
             os_image: "Talos (v1.14.1)".to_owned(),
         };
         bed.kubelets().run(identity).await?;

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::Result;
+use crate::error::{BedError, Result};
 use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
 use crate::playground::command::{EtcdAlarm, NodeAction, Place, Uuid};
 use crate::sim::{AfterWipe, Call, Member, Node, Role};
@@ -27,7 +29,10 @@ pub(super) fn follow(
         let mut name = node.host_name();
         loop {
             let state = states.borrow_and_update().clone();
-            let kubelet = format!("{}/{}", state.boot_id, state.kubelet_version);
+            let kubelet = format!(
+                "{}/{}/{}",
+                state.boot_id, state.kubelet_version, state.address
+            );
             if name != state.name {
                 kubelets.stop(&name);
                 name.clone_from(&state.name);
@@ -51,6 +56,7 @@ pub(super) fn follow(
                     system_uuid: node.hardware_uuid.clone(),
                     boot_id: state.boot_id.clone(),
                     kubelet_version: state.kubelet_version.clone(),
+                    machine: Some(Arc::clone(&node)),
                     os_image: format!("Talos ({})", node.system().version),
                 };
                 match kubelets.run(identity).await {
@@ -126,6 +132,23 @@ impl Bed {
                 node.etcd_alarm(alarm, !disarm).await?;
             }
             NodeAction::HoldStaticPods { release } => node.hold_static_pods(!release),
+            NodeAction::DiskPressure => {
+                let api =
+                    kube::Api::<k8s_openapi::api::core::v1::Node>::all(self.client("bed").await?);
+                let full = Patch::Strategic(
+                    json!({"status": {"conditions": [{"type": "DiskPressure", "status": "True"}]}}),
+                );
+                let written = api
+                    .patch_status(&node.host_name(), &PatchParams::default(), &full)
+                    .await;
+                written.map_err(|e| BedError::api("failed to write the status of the Node", e))?;
+            }
+            NodeAction::Rename => {
+                node.power_off().await;
+                node.rename(&format!("dhcp-{}", node.name));
+                node.power_on().await;
+            }
+            NodeAction::NewAddress => node.change_address(self.sim.spare_address()).await?,
             NodeAction::DiskGone => node.disk_gone(),
             NodeAction::Uuid { uuid } => node.tell_hardware_uuid(match uuid {
                 Uuid::Own => Some(&node.hardware_uuid),

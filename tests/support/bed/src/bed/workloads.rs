@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Bed;
 use crate::error::{BedError, Result};
-use crate::kubelet::BROKEN_ON;
+use crate::kubelet::{BROKEN_ON, BROKEN_WITH};
 use crate::playground::command::Workload;
 
 /// The namespace of these workloads.
@@ -31,10 +31,24 @@ impl Bed {
             json!({"selector": {"matchLabels": {"app": name}}, "template": {"metadata": {"labels": {"app": name}}, "spec": pod}})
         };
         match workload {
-            Workload::Network { broken_on } => {
+            Workload::Network {
+                broken_on,
+                broken_with,
+            } => {
                 let mut spec = template("cni", json!({}));
                 spec["template"]["metadata"]["annotations"] = json!({BROKEN_ON: broken_on});
+                if let Some(text) = broken_with {
+                    spec["template"]["metadata"]["annotations"][BROKEN_WITH] = json!(text);
+                }
                 apply::<DaemonSet>(client, "cni", json!({"spec": spec})).await
+            }
+            Workload::Protected { node } => {
+                let name = format!("database-{node}");
+                let mut spec = template(&name, json!({"kubernetes.io/hostname": node}));
+                spec["template"]["spec"]["tolerations"] = json!([]);
+                let budget = json!({"maxUnavailable": 0, "selector": spec["selector"]});
+                apply::<PodDisruptionBudget>(client, &name, json!({"spec": budget})).await?;
+                apply::<Deployment>(client, &name, json!({"spec": spec})).await
             }
             Workload::Returning { node } => {
                 let name = format!("operator-{node}");

@@ -46,6 +46,8 @@ pub struct NodeIdentity {
     pub kubelet_version: String,
     /// `Talos (v1.14.1)`.
     pub os_image: String,
+    /// The simulated machine, whose configuration can break a pod.
+    pub machine: Option<std::sync::Arc<crate::sim::Node>>,
 }
 
 /// The taint that repels all pods except those bound to the node by name.

@@ -11,7 +11,7 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use super::{BROKEN_ON, ENDS, NodeIdentity, READY};
+use super::{BROKEN_ON, BROKEN_WITH, ENDS, NodeIdentity, READY};
 use crate::wait::bounded;
 
 /// The maximum number of concurrent requests. It makes 200 pods ready in a few seconds without
@@ -135,6 +135,9 @@ fn wants_ready(pod: &Pod, node: &NodeIdentity) -> bool {
     let annotation = |key| pod.annotations().get(key);
     annotation(READY).is_none_or(|v| v != "false")
         && annotation(BROKEN_ON).is_none_or(|part| !node.os_image.contains(part))
+        && annotation(BROKEN_WITH)
+            .zip(node.machine.as_ref())
+            .is_none_or(|(part, machine)| !machine.active_config().contains(part))
 }
 
 /// Every boot starts new containers.

@@ -86,6 +86,14 @@ pub enum Workload {
         /// Its pod is not Ready on Talos versions that contain this text, such as v1.14.
         #[arg(long, value_name = "VERSION", default_value = "none")]
         broken_on: String,
+        /// Its pod is not Ready while the machine's active configuration contains this text, such as max-pods.
+        #[arg(long, value_name = "TEXT")]
+        broken_with: Option<String>,
+    },
+    /// A Deployment with one replica, whose PodDisruptionBudget never allows an eviction.
+    Protected {
+        /// Name of the Node.
+        node: String,
     },
     /// A Deployment that tolerates the cordon, and so returns to its Node during a drain.
     Returning {
@@ -161,6 +169,12 @@ pub enum NodeAction {
         #[arg(long)]
         release: bool,
     },
+    /// Make the Node report `DiskPressure` until the machine reboots.
+    DiskPressure,
+    /// Power-cycle the machine, which returns with the host name dhcp-NAME.
+    Rename,
+    /// Move the machine's Talos API and its Node to the one unused address.
+    NewAddress,
     /// Make the machine's system disk fail.
     DiskGone,
     /// Change the hardware UUID that the machine reports.
