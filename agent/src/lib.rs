@@ -33,3 +33,8 @@ pub mod reboot {
     pub use crate::engine::rollout::BootOutcome;
     pub use crate::procedures::reboot::decide;
 }
+
+/// The decisions of a join, for the model checker.
+pub mod join {
+    pub use crate::procedures::join::decide;
+}

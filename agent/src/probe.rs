@@ -11,12 +11,14 @@ pub mod node;
 pub mod owner;
 pub mod peers;
 pub mod recovery;
+pub mod volumes;
 
 use std::pin::pin;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_k8s::DirectReader;
+use ichor_k8s::reader::ReadError;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::{self, Maintenance, ProbeError};
 use ichor_talos::model::{Platform, PlatformConfig};
@@ -229,19 +231,30 @@ pub(crate) async fn node_fact(
     machine: &TalosMachine,
     target: &TargetFact,
 ) -> NodeFact {
+    try_node_fact(client, machine, target).await.unwrap_or_else(|error| {
+        tracing::warn!(machine = machine.metadata.name, error = %error, "failed to read the Node");
+        NodeFact::Unknown { why: crate::runtime::errors::chain(&error) }
+    })
+}
+
+pub(crate) async fn try_node_fact(
+    client: &Client,
+    machine: &TalosMachine,
+    target: &TargetFact,
+) -> Result<NodeFact, ReadError> {
     let answered = target.answer().and_then(|a| a.node_name.as_deref());
     let Some(name) = node_name(machine, answered) else {
-        return NodeFact::Unknown {
+        return Ok(NodeFact::Unknown {
             why: "the machine's Node is unknown: spec.nodeName is not set, and Talos has not reported a name".into(),
-        };
+        });
     };
     if let Some(why) = names_another(machine, &name, answered) {
-        return NodeFact::Unknown { why };
+        return Ok(NodeFact::Unknown { why });
     }
     let reader = DirectReader::with_deadline(client.clone(), Duration::from_secs(10));
-    match reader.get_cluster::<Node>(&name).await {
-        Ok(None) => NodeFact::Missing { name },
-        Ok(Some(node)) => {
+    Ok(match reader.get_cluster::<Node>(&name).await? {
+        None => NodeFact::Missing { name },
+        Some(node) => {
             let ready = crate::probe::node::is_ready(&node);
             let uid = node.metadata.uid.unwrap_or_default();
             let recorded = machine.identity().node_uid;
@@ -251,14 +264,19 @@ pub(crate) async fn node_fact(
             let own = machine.identity().hardware_uuid;
             let other_machine = matches!((&system_uuid, &own),
                 (Some(node), Some(own)) if !node.is_empty() && *node != own.to_lowercase());
-            if other_machine && recorded.is_some_and(|recorded| recorded != uid) {
-                return NodeFact::Unknown {
+            // A UUID that was assigned in Talos differs from the one that the kubelet reports.
+            let is_own = recorded.map_or_else(
+                || target.answer().is_some_and(|a| a.boot_id == boot_id),
+                |recorded| recorded == uid,
+            );
+            if other_machine && !is_own {
+                return Ok(NodeFact::Unknown {
                     why: format!(
                         "Node {name} belongs to a different machine: its systemUUID is {}, expected {}. Correct spec.nodeName",
                         system_uuid.unwrap_or_default(),
                         own.unwrap_or_default()
                     ),
-                };
+                });
             }
             NodeFact::Present {
                 name,
@@ -267,13 +285,7 @@ pub(crate) async fn node_fact(
                 boot_id,
             }
         }
-        Err(error) => {
-            tracing::warn!(node = name, error = %error, "failed to read the Node");
-            NodeFact::Unknown {
-                why: crate::runtime::errors::chain(&error),
-            }
-        }
-    }
+    })
 }
 
 #[cfg(test)]

@@ -117,6 +117,7 @@ fn open(args: &RestoreArgs) -> Result<(TalosConfig, Log)> {
 }
 
 async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<()> {
+    let mut unrescued = Vec::new();
     if log.progress.is_started {
         let offline = check_resume(args, &log.progress)?;
         let time = Timestamp::from_second(log.progress.plan.confirmed_at).unwrap_or_default();
@@ -140,7 +141,7 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
             .into_iter()
             .try_for_each(|name| log.record(Entry::Offline(name)))?;
         if log.progress.bootstrap.is_none() {
-            Box::pin(source::rescue_again(
+            unrescued = Box::pin(source::rescue_again(
                 args,
                 config,
                 &plan.machines,
@@ -155,7 +156,7 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
         log.record(Entry::Planned(plan))?;
         failpoint::hit("restore-after-plan");
     }
-    let revision = Execution::new(args, config, log)?.run().await?;
+    let revision = Execution::new(args, config, log, unrescued)?.run().await?;
     let discarded = copies::mark_discarded(&args.state, revision);
     summarize(&log.progress.plan, discarded);
     log.record(Entry::Finished)

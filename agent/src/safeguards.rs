@@ -119,7 +119,10 @@ impl<'a> Safeguards<'a> {
         };
         let live = self.etcd.map_or(&no_list, |observation| &observation.live);
         let members = self.etcd.and_then(Observation::members);
-        let unhealthy_long = match self.member_id.filter(|_| disruption == Disruption::Remove) {
+        let unhealthy_long = match self
+            .member_id
+            .filter(|_| matches!(disruption, Disruption::Remove | Disruption::ReplaceMember))
+        {
             Some(id) => etcd::has_failed(ctx, &cluster.uid().unwrap_or_default(), id).await,
             None => false,
         };

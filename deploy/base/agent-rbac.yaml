@@ -63,7 +63,7 @@ rules:
     resources: [persistentvolumes]
     verbs: [list]
   - apiGroups: [longhorn.io]
-    resources: [replicas, volumes]
+    resources: [nodes, replicas, volumes]
     verbs: [list]
   - apiGroups: [ceph.rook.io]
     resources: [cephclusters]

@@ -115,6 +115,14 @@ spec:
         'setting spec.join sends the cluster keys to the address of ' + variables.what + ', so it requires the RBAC verb approve on talosmachines ' +
         variables.new.metadata.name + ' in namespace ' + request.namespace + ' (ClusterRole ichor-admin grants it) [rule: needs-approve]'
     - expression: >-
+        request.resource.resource != 'talosmachines' ||
+        variables.new.spec.?replaceMember.orValue('') in ['', variables.old.spec.?replaceMember.orValue('')] ||
+        authorizer.requestResource.check('approve').allowed()
+      reason: Forbidden
+      messageExpression: >-
+        'setting spec.replaceMember removes the etcd member of ' + variables.what + ', so it requires the RBAC verb approve on talosmachines ' +
+        variables.new.metadata.name + ' in namespace ' + request.namespace + ' (ClusterRole ichor-admin grants it) [rule: needs-approve]'
+    - expression: >-
         request.resource.resource != 'talosclusters' || variables.holder ||
         variables.new.metadata.?annotations[?'ichor.maesh.dev/resume'].orValue('') in
         ['', variables.old.metadata.?annotations[?'ichor.maesh.dev/resume'].orValue('')]

@@ -1067,6 +1067,40 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              healthChecks:
+                description: >-
+                  The last result of `spec.rollout.healthChecks`. The agent evaluates them after
+                  an edit, while one fails, and while work is pending.
+                nullable: true
+                properties:
+                  checkedAt:
+                    description: When the checks were evaluated.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  failures:
+                    description: The checks that did not pass.
+                    items:
+                      description: A health check that did not pass.
+                      properties:
+                        message:
+                          description: Names the check and the cause.
+                          type: string
+                        needsCorrection:
+                          description: >-
+                            Whether the check cannot pass until someone corrects it or the agent's
+                            permissions.
+                          type: boolean
+                      required:
+                      - message
+                      type: object
+                    type: array
+                  observedGeneration:
+                    description: The generation of the TalosCluster whose checks were evaluated.
+                    format: int64
+                    nullable: true
+                    type: integer
+                type: object
               lock:
                 description: The holder of the cluster lock. Absent while the lock is free.
                 nullable: true
@@ -1194,6 +1228,11 @@ spec:
                       description: The authenticated user who deleted the TalosMachine, if known.
                       nullable: true
                       type: string
+                    rulesVersion:
+                      description: The version of the rules with which the removal ended.
+                      format: int32
+                      nullable: true
+                      type: integer
                     uid:
                       description: The UID of the deleted TalosMachine.
                       type: string
@@ -1276,6 +1315,11 @@ spec:
                     format: int64
                     nullable: true
                     type: integer
+                  recordedAt:
+                    description: When the raft index was read.
+                    format: date-time
+                    nullable: true
+                    type: string
                 type: object
               rolloutHold:
                 description: >-
@@ -1345,6 +1389,13 @@ spec:
                           type: string
                         etcdPeerURLs:
                           description: The peer URLs of the machine's etcd member.
+                          items:
+                            type: string
+                          type: array
+                        formerNodeNames:
+                          description: >-
+                            Earlier names of the machine's Node. Volumes that are pinned to them count as
+                            local to the machine.
                           items:
                             type: string
                           type: array

@@ -174,6 +174,15 @@ spec:
                 default: false
                 description: Whether an administrator has rejected the machine.
                 type: boolean
+              replaceMember:
+                description: >-
+                  Allows the agent to remove this etcd member before the machine joins, for
+                  example after its boot disk was replaced. The value must equal
+                  `status.identity.etcdMemberID`, so it has no effect after the join. `kubectl ichor approve
+                  --replace-member` sets it. Setting this field requires the RBAC verb `approve`.
+                nullable: true
+                pattern: ^[0-9a-f]{16}$
+                type: string
               role:
                 description: The role of the machine. Immutable.
                 enum:
@@ -197,6 +206,12 @@ spec:
             description: The observed state of the machine.
             nullable: true
             properties:
+              apiServerReady:
+                description: >-
+                  Whether the API server of this control plane is ready. Absent if that is
+                  unknown.
+                nullable: true
+                type: boolean
               apiServerVersion:
                 description: The version of the API server on this control plane.
                 nullable: true
@@ -418,6 +433,11 @@ spec:
                   message:
                     description: A description of the cause.
                     type: string
+                  objects:
+                    description: The claims, CephClusters or DiskPools that cause a wait for storage.
+                    items:
+                      type: string
+                    type: array
                   reason:
                     description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
                     type: string
@@ -489,7 +509,9 @@ spec:
                             `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
                           type: string
                         since:
-                          description: When the drain started waiting for the pod.
+                          description: >-
+                            When the drain started waiting for the pod. Absent if the pod has kept the
+                            drain from starting.
                           format: date-time
                           nullable: true
                           type: string
@@ -504,6 +526,11 @@ spec:
                     description: The number of pods that remain.
                     format: int32
                     type: integer
+                  rulesVersion:
+                    description: The version of the rules with which the drain started.
+                    format: int32
+                    nullable: true
+                    type: integer
                   startedAt:
                     description: When the drain started.
                     format: date-time
@@ -515,6 +542,12 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              foundAt:
+                description: >-
+                  The address of the machine's Node, if the machine responds there and not at
+                  `spec.address`.
+                nullable: true
+                type: string
               heldChanges:
                 description: >-
                   Configuration changes that are not applied to this machine, each with its
@@ -591,6 +624,13 @@ spec:
                     type: string
                   etcdPeerURLs:
                     description: The peer URLs of the machine's etcd member.
+                    items:
+                      type: string
+                    type: array
+                  formerNodeNames:
+                    description: >-
+                      Earlier names of the machine's Node. Volumes that are pinned to them count as
+                      local to the machine.
                     items:
                       type: string
                     type: array
@@ -930,8 +970,8 @@ spec:
                 type: string
               recovery:
                 description: >-
-                  The state of the machine before its last reboot, Talos upgrade or disruptive
-                  configuration change. Removed after five minutes without a loss.
+                  The state of the machine before its last reboot, upgrade or configuration
+                  change. Removed after five minutes without a loss.
                 nullable: true
                 properties:
                   bootID:
@@ -981,6 +1021,10 @@ spec:
                   healthySince:
                     description: Since when the machine has had no losses.
                     format: date-time
+                    nullable: true
+                    type: string
+                  kubernetesTarget:
+                    description: Set if the change upgrades the kubelet. The new Kubernetes version.
                     nullable: true
                     type: string
                   losses:
@@ -1193,6 +1237,34 @@ spec:
                 required:
                 - bootID
                 type: object
+              unexpectedHardwareUUID:
+                description: >-
+                  The hardware UUID of the machine that responds at `spec.address`, if that is
+                  not the recorded UUID.
+                nullable: true
+                type: string
+              wipedVolumes:
+                description: >-
+                  The user volumes that a wipe of the system partitions would destroy. Absent
+                  until the agent has read the machine configuration.
+                items:
+                  description: A user volume that a wipe destroys.
+                  properties:
+                    cause:
+                      description: Why the wipe destroys the volume.
+                      enum:
+                      - Directory
+                      - LockedToState
+                      type: string
+                    name:
+                      description: The name of the volume in the machine configuration.
+                      type: string
+                  required:
+                  - cause
+                  - name
+                  type: object
+                nullable: true
+                type: array
             type: object
         required:
         - spec

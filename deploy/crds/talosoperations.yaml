@@ -789,7 +789,9 @@ spec:
                             `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
                           type: string
                         since:
-                          description: When the drain started waiting for the pod.
+                          description: >-
+                            When the drain started waiting for the pod. Absent if the pod has kept the
+                            drain from starting.
                           format: date-time
                           nullable: true
                           type: string
@@ -867,6 +869,11 @@ spec:
                       description: >-
                         A stable CamelCase identifier for the current step, or for the cause of a delay
                         or failure.
+                      type: string
+                    reasonSince:
+                      description: When the machine got its current reason.
+                      format: date-time
+                      nullable: true
                       type: string
                     recoveredAt:
                       description: When the machine was healthy again and the wait for its DaemonSets began.
@@ -950,6 +957,11 @@ spec:
                   message:
                     description: A description of the cause.
                     type: string
+                  objects:
+                    description: The claims, CephClusters or DiskPools that cause a wait for storage.
+                    items:
+                      type: string
+                    type: array
                   reason:
                     description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
                     type: string

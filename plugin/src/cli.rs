@@ -39,8 +39,8 @@ use self::parse::{
 };
 pub use self::upgrade::{UpgradeArgs, UpgradeWriteArgs, VersionsArgs};
 pub use self::writes::{
-    DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, RemoveArgs, RemoveWriteArgs,
-    ReplaceArgs, UpdatePatchArgs, UpdatePatchWriteArgs,
+    ApproveArgs, DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, RemoveArgs,
+    RemoveWriteArgs, ReplaceArgs, UpdatePatchArgs, UpdatePatchWriteArgs,
 };
 
 /// What `-o` takes.
@@ -357,9 +357,9 @@ pub enum Command {
     ///
     /// Opens a pull request if they are managed from Git.
     #[command(
-        after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override"
+        after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override\n  kubectl ichor approve cp-3 --replace-member"
     )]
-    Approve(GatedArgs),
+    Approve(ApproveArgs),
     /// Prevent machines from joining their cluster
     ///
     /// Opens a pull request if they are managed from Git.

@@ -90,6 +90,9 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
 
 fn owned(object: &Value) -> Option<Hold> {
     let owner = &object["metadata"]["ownerReferences"][0];
+    if owner["kind"] == "CephCluster" {
+        return Some(Hold::Ceph(owner["name"].as_str()?.to_owned()));
+    }
     Some(Hold::Owned(format!(
         "{} {}",
         owner["kind"].as_str()?,

@@ -259,6 +259,10 @@ pub async fn dispatch(
         Command::Resume(args) => Box::pin(resume::run(&session, args, output, env, io)).await,
         Command::Approve(args) => {
             let action = Action::Approve;
+            let args = &cli::GatedArgs {
+                replace_member: args.replace_member,
+                ..args.gated.clone()
+            };
             Box::pin(approve::run(&session, action, args, output, env, io)).await
         }
         Command::Reject(args) => {

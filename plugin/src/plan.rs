@@ -9,6 +9,7 @@ pub mod pods;
 pub mod render;
 pub mod reset;
 pub mod rollout;
+pub mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -141,6 +142,9 @@ pub struct Plan {
     pub checks: Vec<PlanCheck>,
     /// The pods on the machine's Node.
     pub pods: Vec<PlanPod>,
+    /// The answer of the wipe check for each volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<ichor_storage::Assessment>,
     /// Data that could not be read, for example because of missing permissions.
     #[serde(skip)]
     pub unseen: Vec<String>,
@@ -169,6 +173,7 @@ impl Plan {
             pods,
             unseen,
             lost: Vec::new(),
+            volumes: Vec::new(),
             next: None,
         }
     }

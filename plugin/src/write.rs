@@ -64,17 +64,32 @@ pub struct Wanted {
     pub is_live: bool,
 }
 
+/// What a user has confirmed about a machine in maintenance mode.
+#[derive(Clone, Copy, Debug)]
+pub struct Joining<'a> {
+    /// The value for `spec.join`.
+    pub fingerprint: &'a str,
+    /// The value for `spec.replaceMember`.
+    pub member: Option<&'a str>,
+}
+
 impl Wanted {
-    /// Also sets `spec.join`, so that the machine with `fingerprint` receives its configuration.
+    /// Also sets the fields that let the machine receive its configuration.
     #[must_use]
-    pub fn joining(mut self, fingerprint: &str, machine: &Value) -> Self {
-        let change = Change {
+    pub fn joining(mut self, joining: Joining<'_>, machine: &Value) -> Self {
+        let join = Change {
             path: &["spec", "join"],
-            value: fingerprint.into(),
+            value: joining.fingerprint.into(),
         };
-        self.is_live &= change.is_made(machine);
-        if let Write::Fields(changes) = &mut self.write {
-            changes.push(change);
+        let member = joining.member.map(|id| Change {
+            path: &["spec", "replaceMember"],
+            value: id.into(),
+        });
+        for change in [join].into_iter().chain(member) {
+            self.is_live &= change.is_made(machine);
+            if let Write::Fields(changes) = &mut self.write {
+                changes.push(change);
+            }
         }
         self
     }

@@ -3,6 +3,7 @@
 mod agent;
 mod answers;
 mod metal;
+mod new_disk;
 pub mod recovery;
 mod sides;
 mod trials;

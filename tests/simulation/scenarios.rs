@@ -13,6 +13,7 @@ mod configuration;
 mod consent;
 mod cost;
 mod crashes;
+mod data;
 mod drain_blockers;
 mod gates;
 mod health_checks;

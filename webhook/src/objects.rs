@@ -189,7 +189,10 @@ pub(crate) fn verb_of(old: &Value, new: &Value) -> &'static str {
     };
     // An approval may also set `join` and withdraw a rejection.
     for (fields, verb) in [
-        (&["approved", "join", "rejected"][..], "approve"),
+        (
+            &["approved", "join", "replaceMember", "rejected"][..],
+            "approve",
+        ),
         (&["rejected"], "reject"),
     ] {
         let sets = |field: &&str| {

@@ -89,6 +89,7 @@ pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
         entry.annotations.remove(names::ETCD_MEMBER_ID);
         entry.spec.approved = false;
         entry.spec.join = None;
+        entry.spec.replace_member = None;
         entry.identity = MachineIdentity {
             hardware_uuid: entry.identity.hardware_uuid,
             reset_by,

@@ -211,9 +211,17 @@ impl<'p> Left<'p> {
                 ". The Node is unreachable, so the pod cannot recover. Start replicas on other Nodes, set the PodDisruptionBudget's unhealthyPodEvictionPolicy to AlwaysAllow, or run: kubectl delete pod POD -n NAMESPACE --force",
             );
         }
+        // Rook allows a host's other OSDs to stop after it has seen the first one go down.
+        let is_rook = budget
+            .metadata
+            .owner_references
+            .iter()
+            .flatten()
+            .any(|owner| owner.kind == "CephCluster");
         Self {
             budget: Some(numbers),
-            moves: Operator::of(pod).is_some() && request.elapsed < request.limits.operator_wait,
+            moves: (is_rook || Operator::of(pod).is_some())
+                && request.elapsed < request.limits.operator_wait,
             ..Self::new(pod, "Budget", why)
         }
     }

@@ -10,6 +10,8 @@ use crate::runtime::time::stamp;
 pub struct Blocked {
     pub reason: Reason,
     pub message: String,
+    /// See [`Obstacle::objects`].
+    pub objects: Vec<String>,
 }
 
 impl Blocked {
@@ -17,6 +19,7 @@ impl Blocked {
         Self {
             reason: reason.into(),
             message: message.into(),
+            objects: Vec::new(),
         }
     }
 
@@ -25,12 +28,9 @@ impl Blocked {
         if !matches!(self.reason, Reason::WindowClosed | Reason::RolloutPaused) {
             self.reason.remedy()?;
         }
-        Some(Box::new(Obstacle::after(
-            earlier,
-            self.reason,
-            &self.message,
-            stamp(),
-        )))
+        let mut obstacle = Obstacle::after(earlier, self.reason, &self.message, stamp());
+        obstacle.objects.clone_from(&self.objects);
+        Some(Box::new(obstacle))
     }
 
     /// `cluster` is in `Observe` mode.

@@ -45,8 +45,8 @@ pub(super) fn admit(
     clearance: Clearance<'_>,
 ) -> Result<(), Unsent> {
     use IntentStep::{
-        Configure, Install, Join, LeaveEtcd, PinImages, Reboot, RemoveMember, Reset, RevertTrial,
-        Shutdown, Unknown, UpgradeKubernetes,
+        Configure, Install, Join, LeaveEtcd, PinImages, Reboot, RemoveMember, ReplaceMember, Reset,
+        RevertTrial, Shutdown, Unknown, UpgradeKubernetes,
     };
     let accepted: &[Disruption] = match (step, clearance) {
         (Join | RevertTrial, _)
@@ -57,6 +57,7 @@ pub(super) fn admit(
         (Configure | UpgradeKubernetes, _) => &[Disruption::Restart],
         (Reboot | Install | PinImages, _) => &[Disruption::Reboot, Disruption::RepairSoleVoter],
         (Shutdown, _) => &[Disruption::Reboot],
+        (ReplaceMember, _) => &[Disruption::ReplaceMember],
         (Unknown, _) => &[],
     };
     match clearance {
@@ -90,7 +91,8 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    const DISRUPTIONS: [(IntentStep, Disruption); 9] = [
+    const DISRUPTIONS: [(IntentStep, Disruption); 10] = [
+        (IntentStep::ReplaceMember, Disruption::ReplaceMember),
         (IntentStep::LeaveEtcd, Disruption::Remove),
         (IntentStep::RemoveMember, Disruption::Remove),
         (IntentStep::Reset, Disruption::Remove),

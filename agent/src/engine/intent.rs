@@ -124,7 +124,11 @@ impl IntentLog {
 /// Whether a late call would be harmful enough to wait until its sender is known to be gone. Any
 /// other call counts as lost after its deadline and the settle time.
 fn outlasts_sender(step: IntentStep) -> bool {
-    step.is_removal() || matches!(step, IntentStep::Install | IntentStep::Unknown)
+    step.is_removal()
+        || matches!(
+            step,
+            IntentStep::ReplaceMember | IntentStep::Install | IntentStep::Unknown
+        )
 }
 
 /// This agent's pod and container.

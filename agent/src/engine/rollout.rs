@@ -66,6 +66,13 @@ pub trait Rollout: Send + Sync {
         subject: Subject<'_>,
     ) -> Result<Result<(), Blocked>, PassError>;
 
+    /// Checks replicated storage for an operation on one machine, if that operation requests it.
+    async fn before_single(
+        &self,
+        managed: &kube::Client,
+        subject: Subject<'_>,
+    ) -> Result<(), Blocked>;
+
     /// Checks the gates again if the drain has taken long.
     async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked>;
 

@@ -114,6 +114,7 @@ pub async fn send<R: Request>(
 fn profile(settings: &Settings, step: IntentStep) -> (Duration, &'static str) {
     match step {
         IntentStep::LeaveEtcd | IntentStep::RemoveMember => (settings.leave_deadline, "leave"),
+        IntentStep::ReplaceMember => (settings.leave_deadline, "member"),
         IntentStep::Reset => (settings.reset_deadline, "reset"),
         IntentStep::Join => (settings.reset_deadline, "join"),
         IntentStep::Configure | IntentStep::RevertTrial => (settings.reset_deadline, "configure"),

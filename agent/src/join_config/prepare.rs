@@ -82,9 +82,12 @@ pub(crate) async fn configuration(
     let like = peer_configuration(ctx, machine, machines, credentials).await?;
     let others = healthy(machines)
         .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted());
+    // A machine with a new boot disk keeps its Node.
+    let kept_name =
+        ichor_rules::owners::replaced_member_id(machine).and_then(|_| node_name(machine, None));
     let fit = Fit {
         role: machine.spec.role,
-        host_name: machine.spec.node_name.as_deref(),
+        host_name: machine.spec.node_name.as_deref().or(kept_name.as_deref()),
         taken_names: others.filter_map(|other| node_name(other, None)).collect(),
         disks: &disks,
         versions: healthy(machines)

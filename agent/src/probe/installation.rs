@@ -4,6 +4,7 @@ use ichor_api::common::one_line;
 use ichor_api::installation::Installation;
 use ichor_api::installation::InstallationState::{Booted, Failed, FellBack};
 use ichor_api::upgrade::InstallerFacts;
+use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_talos::{CallError, TalosClient};
 use ichor_upgrade::compatibility::release;
@@ -45,6 +46,7 @@ pub struct System {
     pub version: String,
     pub platform: String,
     pub facts: InstallerFacts,
+    wiped: Vec<WipedVolume>,
 }
 
 impl System {
@@ -106,6 +108,7 @@ impl System {
                 version,
                 platform,
                 facts,
+                wiped: super::volumes::wiped(&documents),
             },
             active,
         ))
@@ -124,6 +127,7 @@ impl System {
                 && !facts.staged_configuration
                 // Earlier releases recorded fewer facts.
                 && facts.signed_image.is_some()
+                && machine.wiped_volumes().is_some()
                 && facts.endangered_kernel_args.is_empty()
                 && facts.outdated_etcd_args.is_empty()
                 && extensions::missing(cluster, machine).is_empty()
@@ -185,6 +189,7 @@ impl System {
                 (record.state, record.reported) = (FellBack, false);
             }
         }
+        status.wiped_volumes = Some(self.wiped.clone());
         status.set_talos_version(&self.version);
         status.platform = Some(self.platform.clone());
         status.installer = Some(InstallerFacts {
@@ -250,6 +255,7 @@ mod tests {
             ..InstallerFacts::default()
         };
         System {
+            wiped: Vec::new(),
             version: version.to_owned(),
             platform: "metal".to_owned(),
             facts,

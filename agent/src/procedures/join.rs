@@ -5,8 +5,9 @@
 //! over the same connection on which the machine presented the fingerprint in `spec.join`.
 
 mod assess;
-mod decide;
+pub mod decide;
 mod execute;
+mod member;
 mod observe;
 mod send;
 mod state;

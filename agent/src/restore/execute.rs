@@ -70,6 +70,8 @@ pub(super) struct Execution<'a> {
     sent: BTreeMap<(Call, String), Vec<(String, Instant)>>,
     /// The boot of the first machine that has the snapshot.
     uploaded_to: Option<String>,
+    /// The machines that could not be read when the restore resumed.
+    unrescued: Vec<String>,
     repairs: usize,
     last_progress: Instant,
     heading: u8,
@@ -81,6 +83,7 @@ impl<'a> Execution<'a> {
         args: &'a RestoreArgs,
         config: &'a TalosConfig,
         log: &'a mut Log,
+        unrescued: Vec<String>,
     ) -> Result<Self> {
         let (plan, now) = (&log.progress.plan, Instant::now());
         let source = Database::reopen(&args.state.join(SOURCE), &plan.source_sha256)?;
@@ -100,6 +103,7 @@ impl<'a> Execution<'a> {
             source,
             sent,
             uploaded_to: None,
+            unrescued,
             repairs: 0,
             last_progress: now,
             heading: 4,
@@ -174,6 +178,21 @@ impl<'a> Execution<'a> {
 
     async fn send(&mut self, call: Call, probe: &Probe) -> Result<()> {
         let ((client, seen), name) = (probe.reached()?, &probe.target.name);
+        if call == Call::Reset && self.unrescued.contains(name) {
+            let target = std::slice::from_ref(&probe.target);
+            let unread = Box::pin(source::rescue_again(
+                self.args,
+                self.config,
+                target,
+                &self.log.progress,
+            ))
+            .await?;
+            if unread.is_empty() {
+                self.unrescued.retain(|other| other != name);
+                self.last_progress = Instant::now();
+            }
+            return Ok(());
+        }
         let key = (call, name.clone());
         let earlier = self.sent.get(&key).map_or(&[][..], Vec::as_slice);
         if earlier.last().is_some_and(|(boot_id, at)| {

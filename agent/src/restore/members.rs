@@ -4,12 +4,12 @@
 use futures::future::join_all;
 use ichor_backup::contents::Member;
 use ichor_talos::address::NodeAddress;
-use ichor_talos::recovery::ETCD_DIRECTORY;
-use ichor_talos::{MachineType, TalosClient, TalosConfig, maintenance};
+use ichor_talos::{CallError, MachineType, TalosClient, TalosConfig, maintenance};
 use ichor_text::shell::Command;
 
 use super::error::Refusal;
 use super::journal::{Peer, Plan};
+use super::observe::observe;
 use super::survey::{Survey, Unavailable};
 
 /// The host in an address or in a peer URL.
@@ -137,17 +137,17 @@ pub(super) async fn check_offline(config: &TalosConfig, plan: &Plan) -> Result<(
     });
     let probes = addresses.map(|(name, address)| async move {
         let client = TalosClient::connect(config, address).ok()?;
-        let node_id = client.identity().await.ok()?;
+        let node_id = match client.identity().await {
+            Err(CallError::Refused { .. }) => return Some(Refusal::NotOffline(name.clone())),
+            result => result.ok()?,
+        };
         // The address may have been reused, or be a virtual IP.
         let is_harmless = plan
             .machines
             .iter()
             .any(|machine| machine.node_id == node_id)
             || client.machine_type().await == Ok(MachineType::Worker)
-            || client
-                .directory(ETCD_DIRECTORY)
-                .await
-                .is_ok_and(|names| names.is_empty());
+            || observe(&client).await.is_ok_and(|seen| seen.is_empty());
         (!is_harmless).then(|| Refusal::NotOffline(name.clone()))
     });
     join_all(probes)

@@ -18,7 +18,7 @@ use super::copies::RESCUE;
 use super::database::{Database, PARTIAL, download, keep};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Progress, Target};
-use super::observe::{Observed, connect, observe};
+use super::observe::{Observed, Service, connect, observe};
 use super::output::detail;
 
 /// Takes a snapshot of a running member, which needs no quorum.
@@ -36,7 +36,9 @@ pub(super) async fn rescue(
     state: &Path,
 ) -> Result<Option<Database>> {
     let name = name.replace('/', "_");
-    let mut interruption = None;
+    // A member that is too busy to report its status may still be writing.
+    let is_busy = observed.service == Service::Running && observed.status.is_none();
+    let mut interruption = is_busy.then_some(Error::Stalled);
     if observed.status.is_some() {
         match snapshot(&connect(config, address)?, state).await {
             Ok(database) => return save(&name, database).map(Some),
@@ -86,12 +88,14 @@ fn is_incomplete(cause: &ichor_backup::snapshot::Error) -> bool {
 }
 
 /// Saves the databases that are left when a restore resumes, because they may have accepted writes since.
+/// Returns the machines that could not be read, and that may be resetting.
 pub(super) async fn rescue_again(
     args: &RestoreArgs,
     config: &TalosConfig,
     machines: &[Target],
     progress: &Progress,
-) -> Result<()> {
+) -> Result<Vec<String>> {
+    let mut unread = Vec::new();
     let has_database = |seen: &Observed| seen.has_data && !seen.is_stopping;
     for machine in machines.iter().filter(|m| m.partition.is_some()) {
         let look = async || observe(&connect(config, &machine.address)?).await;
@@ -109,15 +113,16 @@ pub(super) async fn rescue_again(
             && !look().await.is_ok_and(|seen| has_database(&seen))
         {
             detail(format_args!(
-                "Warning: {} was not rescued again, and is assumed to be resetting: {error}",
+                "Warning: {} may be resetting, and is rescued again if it returns with its data: {error}",
                 machine.name
             ));
+            unread.push(machine.name.clone());
             continue;
         }
         let refusal = Refusal::Rescue(machine.name.clone(), Box::new(error));
         args.require(Check::Rescue, Err(refusal))?;
     }
-    Ok(())
+    Ok(unread)
 }
 
 /// A later run replaces a copy only if the data is unchanged. The hash differs every time.
@@ -153,7 +158,11 @@ pub(super) async fn fetch(args: &RestoreArgs, from: &str) -> Result<(Database, S
     let store = open_store(args, bucket)?;
     let key = if key.is_empty() || key.ends_with('/') {
         let all = catalog::snapshots(&store, key.trim_end_matches('/')).await?;
-        select(&all, bucket).ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
+        select(
+            without_misdated(&all, bucket, crate::runtime::time::now()),
+            bucket,
+        )
+        .ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
     } else {
         key.to_owned()
     };
@@ -182,6 +191,22 @@ pub(super) async fn fetch(args: &RestoreArgs, from: &str) -> Result<(Database, S
         )),
     }
     Ok((database, location))
+}
+
+/// Skips the backups that are dated in the future. If all are, this computer's clock is wrong.
+fn without_misdated<'s>(all: &'s [Stored], bucket: &str, now: jiff::Timestamp) -> &'s [Stored] {
+    let first = all
+        .iter()
+        .position(|stored| !catalog::is_misdated(stored.taken_at, now))
+        .unwrap_or(0);
+    if first > 0 {
+        detail(format_args!(
+            "Warning: skipped {} dated in the future, such as s3://{bucket}/{}. Check this computer's clock, or name the backup with --from",
+            count(first, "backup"),
+            all[0].key
+        ));
+    }
+    &all[first..]
 }
 
 /// The key of the newest backup that did not fail verification, or else of the newest upload.
@@ -228,4 +253,26 @@ fn open_store(args: &RestoreArgs, bucket: &str) -> Result<Store> {
 
 pub(super) fn read(path: &Path) -> Result<String> {
     fs::read_to_string(path).map_err(Error::file(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_future_backup_is_selected_only_if_there_is_no_other() {
+        let at = |day: i64| jiff::Timestamp::from_second(day * 86_400).unwrap();
+        let all = [9, 2, 1].map(|day| Stored {
+            key: day.to_string(),
+            size: 1,
+            taken_at: at(day),
+            has_manifest: true,
+        });
+        for (today, expected) in [(9, "9"), (3, "2"), (0, "9")] {
+            assert_eq!(
+                select(without_misdated(&all, "b", at(today)), "b").unwrap(),
+                expected
+            );
+        }
+    }
 }

@@ -210,20 +210,20 @@ fn refusal(operation: &TalosOperation, wait: &Wait) -> Blocked {
         }
         _ => wait.to_string(),
     };
-    Blocked { reason, message }
+    Blocked::new(reason, message)
 }
 
 /// A drain that was still blocked at the end of two windows needs a person.
 fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
     let mut entries = entries(operation).iter();
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
-        Some(machine) if closed.reason == Reason::WindowClosed => Blocked {
-            reason: BlockedReason::DrainFailed.into(),
-            message: format!(
+        Some(machine) if closed.reason == Reason::WindowClosed => Blocked::new(
+            BlockedReason::DrainFailed,
+            format!(
                 "the drain of {} was blocked when the last maintenance windows closed; {}",
                 machine.name, closed.message
             ),
-        },
+        ),
         _ => closed,
     }
 }

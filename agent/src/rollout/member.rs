@@ -171,6 +171,25 @@ impl Rollout for OperationState {
         Ok(Ok(()))
     }
 
+    async fn before_single(
+        &self,
+        managed: &kube::Client,
+        subject: Subject<'_>,
+    ) -> Result<(), Blocked> {
+        let operation = subject.operation;
+        let waits = !operation.is_rollout()
+            && operation.annotation(ichor_api::names::WAIT_FOR_STORAGE) == Some("true");
+        let Some(cluster) = subject.cluster.filter(|_| waits) else {
+            return Ok(());
+        };
+        let node = subject
+            .machine
+            .and_then(|machine| machine.identity().node_name);
+        super::gates::Storage::read(managed, cluster, Some(operation), node.as_deref())
+            .await
+            .recovered()
+    }
+
     async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
         let (operation, target) = (subject.operation, self.targets.get(subject.name));
         let (Some(cluster), Some(machine), Some(at)) =
@@ -281,7 +300,13 @@ impl Rollout for OperationState {
     ) -> kube::Result<TalosOperation> {
         let operation = subject.operation;
         if !operation.is_rollout() {
-            return write(&ctx.client, operation, |status| apply(status, subject, new)).await;
+            return write(&ctx.client, operation, |status| {
+                status
+                    .obstacle
+                    .take_if(|obstacle| obstacle.reason != new.reason.as_str());
+                apply(status, subject, new);
+            })
+            .await;
         }
         if new.phase == OperationPhase::Complete
             && new.reason != Reason::Skipped

@@ -97,15 +97,19 @@ fn may_start(
         hold: None,
         rival: None,
     };
-    schedule.may_start(0).map(drop).map_err(|wait| Blocked {
-        reason: match wait {
-            Wait::Unavailable(_) | Wait::ZeroLimit => Reason::MaxUnavailable,
-            _ => Reason::Waiting,
-        },
-        message: match wait {
-            Wait::Unavailable(_) => format!("{wait}. Repair or remove them, or raise the limit"),
-            _ => wait.to_string(),
-        },
+    schedule.may_start(0).map(drop).map_err(|wait| {
+        Blocked::new(
+            match wait {
+                Wait::Unavailable(_) | Wait::ZeroLimit => Reason::MaxUnavailable,
+                _ => Reason::Waiting,
+            },
+            match wait {
+                Wait::Unavailable(_) => {
+                    format!("{wait}. Repair or remove them, or raise the limit")
+                }
+                _ => wait.to_string(),
+            },
+        )
     })
 }
 

@@ -55,13 +55,13 @@ pub struct Survey {
 }
 
 pub fn unreadable(error: &dyn std::error::Error) -> Blocked {
-    Blocked {
-        reason: BlockedReason::NodeUnknown.into(),
-        message: format!(
+    Blocked::new(
+        BlockedReason::NodeUnknown,
+        format!(
             "cannot check whether another machine may restart: {}",
             chain(error)
         ),
-    }
+    )
 }
 
 impl Survey {

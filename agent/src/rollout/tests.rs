@@ -130,10 +130,7 @@ fn consent_expires_behind_a_failing_gate_but_not_while_waiting_for_a_turn() {
         (Reason::RolloutPaused, false),
     ] {
         let mut status = rollout().status.unwrap();
-        let refusal = Blocked {
-            reason,
-            message: String::new(),
-        };
+        let refusal = Blocked::new(reason, String::new());
         progress::note_refusal(&mut status, &rollout(), &refusal, Duration::ZERO);
         assert_eq!(status.hold.is_some(), pauses, "{reason}");
     }
@@ -190,10 +187,7 @@ fn a_dead_worker_neither_hides_a_closed_window_nor_pauses_the_rollout_during_it(
     assert_eq!(states(&operation)[0], State::Outside);
     report(&mut operation, "b", Complete, Reason::Complete);
     report(&mut operation, "c", Pending, Reason::NodeUnreachable);
-    let closed = Blocked {
-        reason: Reason::WindowClosed,
-        message: String::new(),
-    };
+    let closed = Blocked::new(Reason::WindowClosed, String::new());
     let mut status = operation.status.clone().unwrap();
     progress::note_refusal(&mut status, &operation, &closed, Duration::ZERO);
     progress::summarize(&mut status, &operation, Some(&closed));

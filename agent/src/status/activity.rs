@@ -14,7 +14,9 @@ pub fn needs_join(machine: &TalosMachine) -> bool {
     let intent = machine.intent();
     (waits && machine.spec.join.is_some())
         || machine.condition(JOINING).is_some()
-        || intent.is_some_and(|intent| intent.call() == IntentStep::Join)
+        || intent.is_some_and(|intent| {
+            matches!(intent.call(), IntentStep::Join | IntentStep::ReplaceMember)
+        })
 }
 
 /// Whether the machine is joining, or is waiting for the cluster lock to join.

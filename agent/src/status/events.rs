@@ -176,6 +176,26 @@ pub async fn backup_warning(ctx: &Context, cluster: &TalosCluster, reason: &str,
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
+/// Names every deleted object, in as many Events as that takes.
+pub async fn backups_pruned(ctx: &Context, cluster: &TalosCluster, keys: &[String]) {
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let longest = keys.iter().map(String::len).max().unwrap_or(0);
+    let per_event = (ichor_api::common::NOTE - 64) / (longest + 2);
+    for (index, keys) in keys.chunks(per_event.max(1)).enumerate() {
+        let event = NewEvent {
+            name: format!(
+                "ichor-pruned.{uid}.{}.{index}",
+                time::now().as_microsecond()
+            ),
+            type_: "Normal",
+            action: "Backup",
+            reason: "BackupsPruned",
+            note: &format!("deleted because of spec.backup.keep: {}", keys.join(", ")),
+        };
+        record(ctx, cluster.object_ref(&()), event).await;
+    }
+}
+
 /// Warns that work is held after a possible etcd restore.
 pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
     let status = cluster.status.as_ref();

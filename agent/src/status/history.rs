@@ -43,6 +43,8 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
         requested_at: meta.deletion_timestamp.clone().unwrap_or(now.clone()),
         finished_at: now,
         outcome,
+        rules_version: (outcome != RemovalOutcome::TakenBack)
+            .then_some(ichor_api::rules_version::CURRENT),
     });
     list.drain(..list.len().saturating_sub(KEPT));
 }
@@ -120,6 +122,7 @@ mod tests {
             requested_at: at("2026-01-01T00:00:00Z"),
             finished_at: at("2026-01-01T00:03:12.5Z"),
             outcome: RemovalOutcome::Wiped,
+            rules_version: None,
         };
         assert_eq!(
             sentence(&record),

@@ -49,10 +49,7 @@ pub async fn backup_gate(
     let Some(before) = required(operation, &machines, machine) else {
         return Ok(());
     };
-    let unavailable = |message| Blocked {
-        reason: BackupUnavailable.into(),
-        message,
-    };
+    let unavailable = |message| Blocked::new(BackupUnavailable, message);
     check_backup(cluster).map_err(|blocker| unavailable(blocker.message))?;
     match Box::pin(request(ctx, cluster, operation, before, is_ready)).await {
         Ok(closed) => closed.map_or(Ok(()), Err),
@@ -164,17 +161,17 @@ async fn request(
         .filter(|b| b.phase() == OperationPhase::Failed);
     Ok(Some(
         match failed.and_then(|backup| backup.status.as_ref()) {
-            Some(status) => Blocked {
-                reason: BackupUnavailable.into(),
-                message: format!(
+            Some(status) => Blocked::new(
+                BackupUnavailable,
+                format!(
                     "the etcd backup before the {subject} failed (retrying): {}",
                     status.message
                 ),
-            },
-            None => Blocked {
-                reason: BackingUp.into(),
-                message: format!("taking an etcd backup before the {subject}"),
-            },
+            ),
+            None => Blocked::new(
+                BackingUp,
+                format!("taking an etcd backup before the {subject}"),
+            ),
         },
     ))
 }

@@ -58,15 +58,16 @@ pub async fn check(
                 Ok(()) => {
                     passed.insert(name.clone());
                 }
-                Err(Blocked { reason, message }) if reason == Reason::PullingInstaller => {
-                    pulling.get_or_insert(Blocked {
-                        reason,
-                        message: format!("{name}: {message}"),
-                    });
+                Err(Blocked {
+                    reason, message, ..
+                }) if reason == Reason::PullingInstaller => {
+                    pulling.get_or_insert(Blocked::new(reason, format!("{name}: {message}")));
                 }
-                Err(Blocked { reason, message }) => {
+                Err(Blocked {
+                    reason, message, ..
+                }) => {
                     let message = format!("{name}: {message}. {}", skip_advice(operation, name));
-                    blocked.get_or_insert(Blocked { reason, message });
+                    blocked.get_or_insert(Blocked::new(reason, message));
                 }
             }
         }

@@ -45,6 +45,7 @@
 
 mod explore;
 mod facts;
+mod replacement;
 mod rollout;
 mod steps;
 mod world;

@@ -648,6 +648,9 @@ pub struct RemovalRecord {
     pub finished_at: Time,
     /// The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`).
     pub outcome: RemovalOutcome,
+    /// The version of the rules with which the removal ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_version: Option<i32>,
     /// The TalosOperation, if the removal was a reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,

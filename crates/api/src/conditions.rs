@@ -95,6 +95,8 @@ reasons! {
         StorageRecovering,
         /// The state of replicated storage is missing, stale or unreadable.
         StorageUnknown,
+        /// Replicated storage has a fault that does not heal by waiting.
+        StorageFaulted,
         /// Evicted pods have no Ready replacements yet.
         WorkloadsNotReady,
         /// `spec.rollout.delay` has not passed since the previous machine.
@@ -598,6 +600,8 @@ words! {
         Install,
         /// The image of a Kubernetes component is changed.
         UpgradeKubernetes,
+        /// Another control plane removes the dead etcd member of a machine that joins again.
+        ReplaceMember,
         /// A call that this release does not know. Never stored.
         Unknown,
     }

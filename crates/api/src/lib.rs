@@ -24,6 +24,7 @@ pub mod rollout;
 pub mod rules_version;
 pub mod target;
 pub mod upgrade;
+pub mod volume;
 
 pub use cluster::{TalosCluster, TalosClusterSpec, TalosClusterStatus};
 pub use common::{Condition, ConditionStatus, SecretReference};

@@ -160,6 +160,10 @@ pub struct TalosMachineSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^(Any|[A-Za-z0-9+/]{43}=)$"))]
     pub join: Option<String>,
+    /// Allows the agent to remove this etcd member before the machine joins, for example after its boot disk was replaced. The value must equal `status.identity.etcdMemberID`, so it has no effect after the join. `kubectl ichor approve --replace-member` sets it. Setting this field requires the RBAC verb `approve`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[0-9a-f]{16}$"))]
+    pub replace_member: Option<String>,
     /// Drain options for this machine. Each field overrides the same field of the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainOptions>,
@@ -216,6 +220,9 @@ pub struct MachineIdentity {
     /// The name of the machine's Node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
+    /// Earlier names of the machine's Node. Volumes that are pinned to them count as local to the machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_node_names: Vec<String>,
     /// The last address at which the machine accepted the cluster's Talos credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
@@ -520,6 +527,9 @@ pub struct TalosMachineStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub unexpected_hardware_uuid: Option<String>,
+    /// The user volumes that a wipe of the system partitions would destroy. Absent until the agent has read the machine configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wiped_volumes: Option<Vec<crate::volume::WipedVolume>>,
     /// Whether the API server of this control plane is ready. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server_ready: Option<bool>,

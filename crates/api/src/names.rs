@@ -42,6 +42,11 @@ pub const PAUSE: &str = "ichor.maesh.dev/pause";
 pub const SKIP: &str = "ichor.maesh.dev/skip";
 /// TalosOperation or TalosCluster annotation: do not wait for replicated storage (`"true"`).
 pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
+/// TalosOperation or TalosCluster annotation: do not wait for these claims, CephClusters or
+/// DiskPools (`namespace/name`, separated by commas).
+pub const IGNORE_STORAGE: &str = "ichor.maesh.dev/ignore-storage";
+/// On the reboot or shutdown of one machine: `"true"` waits for replicated storage, as a rollout does.
+pub const WAIT_FOR_STORAGE: &str = "ichor.maesh.dev/wait-for-storage";
 /// TalosOperation annotation: the agent created the operation. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
 /// On a rolling reboot: `"true"` reboots a machine only if that applies a staged configuration change.

@@ -1,13 +1,16 @@
 //! The cause of a wait, which outlasts closed windows, retries and restarts of the agent.
 
+use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::find_condition;
 use crate::conditions::PROGRESSING;
+use crate::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
 use crate::reason::Reason;
-use crate::{TalosMachine, TalosOperation};
+use crate::{TalosCluster, TalosMachine, TalosOperation};
 
 /// A check that blocks work, and that the agent has not seen pass since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -19,6 +22,9 @@ pub struct Obstacle {
     pub message: String,
     /// When this reason started blocking the work.
     pub since: Time,
+    /// The claims, CephClusters or DiskPools that cause a wait for storage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<String>,
 }
 
 impl Obstacle {
@@ -29,7 +35,40 @@ impl Obstacle {
             reason: reason.to_string(),
             message: crate::common::one_line(message, 2048),
             since: same.map_or(now, |earlier| earlier.since.clone()),
+            objects: Vec::new(),
         }
+    }
+}
+
+/// The narrowest command that ends a wait for the storage `objects`, without a namespace.
+pub fn storage_waiver(
+    cluster: &TalosCluster,
+    operation: Option<&TalosOperation>,
+    objects: &[String],
+) -> Command {
+    let (resource, name, ignored) = match operation {
+        Some(operation) => (
+            "top",
+            operation.name_any(),
+            operation.annotation(IGNORE_STORAGE),
+        ),
+        None => (
+            "tcl",
+            cluster.name_any(),
+            cluster.annotation(IGNORE_STORAGE),
+        ),
+    };
+    let annotate = Command::new("kubectl annotate").object(resource, name);
+    if objects.is_empty() {
+        annotate.arg(format_args!("{SKIP_STORAGE_WAIT}=true"))
+    } else {
+        let all: Vec<_> = ignored
+            .into_iter()
+            .chain(objects.iter().map(String::as_str))
+            .collect();
+        annotate
+            .arg(format_args!("{IGNORE_STORAGE}={}", all.join(",")))
+            .words("--overwrite")
     }
 }
 

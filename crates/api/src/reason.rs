@@ -166,7 +166,7 @@ table! {
         DowntimeNotAllowed LastWorker;
     Needs(FixGate) =>
         HealthCheckFailed HealthCheckForbidden StorageUnknown MaxUnavailable BackupUnavailable
-        DaemonSetNotReady;
+        DaemonSetNotReady StorageFaulted;
     Needs(Resume) =>
         Held Failed Paused Restored RaftIndexDecreased AllControlPlanesRebooted
         ControlPlanesUnreachable UpgradeStalled UpgradeCanceled MachineSkipped RolledBack

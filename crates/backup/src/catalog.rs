@@ -3,9 +3,10 @@
 //! The bucket is the source of truth, because a restore also rolls back the TalosCluster's status.
 
 mod failed;
+mod retention;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -23,9 +24,15 @@ const MANIFEST: &str = ".json";
 const MAX_MANIFEST: usize = 64 << 10;
 /// How long reading manifests may delay a backup.
 const READ_LIMIT: Duration = Duration::from_mins(5);
-/// An upgrade takes several backups, and only the first can undo all of it.
-const UPGRADE_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
+/// How far clocks may differ.
+const SKEW: SignedDuration = SignedDuration::from_mins(5);
 const EXTENSIONS: [&str; 4] = [".snap.zst.age", ".snap.age", ".snap.zst", ".snap"];
+
+/// Whether a wrong clock has dated a backup in the future. Such a backup is never the newest one,
+/// and is never pruned.
+pub fn is_misdated(taken_at: Timestamp, now: Timestamp) -> bool {
+    taken_at.duration_since(now) > SKEW
+}
 
 /// Describes a verified backup. It is stored unencrypted, under the backup's key plus `.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,20 +166,26 @@ pub struct Catalog {
     pub unreadable: Vec<(String, Error)>,
     /// The keys of backups of which only the manifest is left.
     deleted: Vec<String>,
-    /// The snapshot times and keys of old uploads that never got a manifest.
-    failed: Vec<(Timestamp, String)>,
+    /// The keys of the backups that are dated in the future.
+    pub misdated: Vec<String>,
+    /// The keys that pruning has deleted, or may have deleted before a response was lost.
+    pub pruned: Vec<String>,
+    /// The uploads without a manifest, newest first.
+    failed: Vec<failed::Upload>,
     sizes: BTreeMap<String, u64>,
 }
 
 impl Catalog {
     /// Reads the newest `limit` backups. Copies, and backups of other clusters, are left out.
-    pub async fn read(store: &Store, owner: &Owner, limit: usize) -> Result<Self, Error> {
+    pub async fn read(
+        store: &Store,
+        owner: &Owner,
+        limit: usize,
+        now: Timestamp,
+    ) -> Result<Self, Error> {
         let stem = owner.stem();
         let objects = store.starting_with(&stem).await?;
-        let failed = failed::uploads(owner, &objects)
-            .into_iter()
-            .map(|time| (time, owner.key(time)))
-            .collect();
+        let failed = failed::uploads(owner, &objects, now);
         let sizes: BTreeMap<_, _> = objects.into_iter().map(|o| (o.key, o.size)).collect();
         let keys: Vec<_> = sizes
             .keys()
@@ -181,6 +194,7 @@ impl Catalog {
             .filter_map(|key| key.strip_suffix(MANIFEST))
             .collect();
         let (mut backups, mut deleted, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+        let mut misdated = Vec::new();
         let deadline = Instant::now() + READ_LIMIT;
         for batch in keys.chunks(8) {
             let manifests = batch
@@ -199,6 +213,9 @@ impl Catalog {
                         && m.key == owner.key(m.taken_at)
                 };
                 match (found.filter(is_own), sizes.get(*key)) {
+                    (Some(found), Some(_)) if is_misdated(found.taken_at, now) => {
+                        misdated.push(found.key);
+                    }
                     (Some(found), Some(size)) if found.size == *size => backups.push(found),
                     (Some(found), None) => deleted.push(found.key),
                     _ => {}
@@ -212,6 +229,8 @@ impl Catalog {
             backups,
             unreadable,
             deleted,
+            misdated,
+            pruned: Vec::new(),
             failed,
             sizes,
         })
@@ -270,72 +289,33 @@ impl Catalog {
     /// The manifest goes last, so that the next run finishes an interrupted deletion.
     async fn delete(&mut self, store: &Store, key: &str) -> Result<(), Error> {
         let manifest = format!("{key}{MANIFEST}");
-        if self.failed.iter().any(|(_, failed)| failed == key) {
-            // A listing can be stale or incomplete.
-            return match store.get(&manifest, MAX_MANIFEST).await? {
-                Some(_) => Ok(()),
-                None => store.delete(key).await,
+        // A listing can be stale or incomplete, so a direct request must confirm what it lacks.
+        if self.deleted.iter().any(|gone| gone == key) {
+            let found = store.reader(key).await.map(drop);
+            return match found {
+                Err(Error::Request(_, Cause::Status(404, _))) => {
+                    self.remove(store, &manifest).await
+                }
+                found => found,
             };
         }
-        store.delete(key).await?;
+        if self.failed.iter().any(|upload| upload.key == key) {
+            return match store.get(&manifest, MAX_MANIFEST).await? {
+                Some(_) => Ok(()),
+                None => self.remove(store, key).await,
+            };
+        }
+        self.remove(store, key).await?;
         self.backups.retain(|backup| backup.key != key);
         store.delete(&manifest).await
     }
 
-    fn failed_uploads(&self, keep: usize) -> Vec<String> {
-        self.failed
-            .iter()
-            .filter(|(time, _)| keep > 0 && self.is_dispensable(*time, keep))
-            .map(|(_, key)| key.clone())
-            .collect()
-    }
-
-    /// Whether an upload without a manifest, taken at `time`, may be deleted.
-    fn is_dispensable(&self, time: Timestamp, keep: usize) -> bool {
-        if let Some(previous) = self.backups.iter().find(|backup| backup.taken_at < time) {
-            // The upload may hold the newest data from before the cluster was bootstrapped again.
-            return !self.has_lost_data(previous);
+    async fn remove(&mut self, store: &Store, key: &str) -> Result<(), Error> {
+        let result = store.delete(key).await;
+        if !matches!(result, Err(Error::Delete(_, Cause::Status(400..500, _)))) {
+            self.pruned.push(key.to_owned());
         }
-        // Lifecycle rules remove the oldest manifests first, so this may be a verified backup.
-        let newest = self.backups.first();
-        self.backups.len() >= keep
-            && self.unreadable.is_empty()
-            && newest
-                .is_some_and(|newest| newest.taken_at.duration_since(time) >= UPGRADE_RETENTION)
-    }
-
-    fn expired(&self, keep: usize) -> Vec<String> {
-        if keep == 0 {
-            return Vec::new();
-        }
-        let mut counts = HashMap::new();
-        let expired = self.backups.iter().filter(|backup| {
-            *counts
-                .entry((backup.trigger, &backup.requested_by))
-                .and_modify(|count| *count += 1)
-                .or_insert(1)
-                > keep
-        });
-        expired
-            .filter(|backup| !self.is_irreplaceable(backup))
-            .map(|backup| &backup.key)
-            .chain(&self.deleted)
-            .cloned()
-            .collect()
-    }
-
-    fn is_irreplaceable(&self, backup: &Manifest) -> bool {
-        self.has_lost_data(backup)
-            || self.backups.first().is_some_and(|newest| {
-                backup.trigger == BackupTrigger::Upgrade
-                    && newest.taken_at.duration_since(backup.taken_at) < UPGRADE_RETENTION
-            })
-    }
-
-    /// Whether the cluster was bootstrapped again with the same secrets, and lacks the backup's data.
-    fn has_lost_data(&self, backup: &Manifest) -> bool {
-        let newest = self.backups.first();
-        newest.is_some_and(|newest| backup.snapshot.revision > newest.snapshot.revision)
+        result
     }
 }
 
@@ -344,7 +324,7 @@ mod tests {
     use super::*;
 
     /// Also fixes the stored format.
-    fn backup((key, trigger): (&str, &str)) -> Manifest {
+    pub(super) fn backup((key, trigger): (&str, &str)) -> Manifest {
         serde_json::from_value(serde_json::json!({
             "version": 1, "key": key, "size": 1, "cluster": "demo", "clusterIdentity": "ca",
             "takenAt": "2026-01-01T00:00:00Z", "trigger": trigger, "operation": null, "machine": "cp-1",
@@ -417,37 +397,6 @@ mod tests {
             catalog.backups.push(manifest);
         }
         assert_eq!(catalog.expired(1), ["new1"]);
-    }
-
-    #[test]
-    fn failed_uploads_are_kept_without_retention_or_if_they_may_hold_lost_data() {
-        let at = |day: i64| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24 * day);
-        let mut catalog = Catalog {
-            failed: vec![(at(2), "before".into()), (at(4), "after".into())],
-            ..Catalog::default()
-        };
-        for (day, revision) in [(9, 300), (3, 200), (1, 9000)] {
-            let mut manifest = backup(("verified", "Scheduled"));
-            (manifest.taken_at, manifest.snapshot.revision) = (at(day), revision);
-            catalog.backups.push(manifest);
-        }
-        assert_eq!(catalog.failed_uploads(0), [""; 0]);
-        assert_eq!(catalog.failed_uploads(30), ["after"]);
-    }
-
-    #[test]
-    fn only_verified_backups_replace_an_upload_whose_manifest_may_have_expired() {
-        let at = |day: i64| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24 * day);
-        let mut catalog = Catalog {
-            failed: vec![(at(1), "old".into()), (at(5), "recent".into())],
-            ..Catalog::default()
-        };
-        assert_eq!(catalog.failed_uploads(1), [""; 0]);
-        let mut manifest = backup(("verified", "Scheduled"));
-        manifest.taken_at = at(9);
-        catalog.backups.push(manifest);
-        assert_eq!(catalog.failed_uploads(2), [""; 0]);
-        assert_eq!(catalog.failed_uploads(1), ["old"]);
     }
 
     #[test]

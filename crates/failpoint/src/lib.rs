@@ -21,6 +21,8 @@ pub enum Procedure {
     Installation,
     /// The join of a new machine.
     Join,
+    /// The removal of a dead etcd member before its machine joins again.
+    MemberReplacement,
     /// A configuration change.
     Configuration,
 }
@@ -78,6 +80,9 @@ pub const POINTS: &[(Procedure, &str)] = &[
     (Procedure::Installation, "install-after-call"),
     (Procedure::Installation, "install-after-record"),
     (Procedure::Join, "join-after-acquire"),
+    (Procedure::MemberReplacement, "member-after-intent"),
+    (Procedure::MemberReplacement, "member-after-permit"),
+    (Procedure::MemberReplacement, "member-after-call"),
     (Procedure::Join, "join-after-intent"),
     (Procedure::Join, "join-after-permit"),
     (Procedure::Join, "join-after-call"),

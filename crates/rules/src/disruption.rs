@@ -24,6 +24,8 @@ pub enum Disruption {
     RepairSoleVoter,
     /// Removes the machine from the cluster.
     Remove,
+    /// Removes the etcd member that the machine had before it lost its disk.
+    ReplaceMember,
 }
 
 /// One check in the list.
@@ -35,6 +37,8 @@ pub enum Safeguard {
     MemberOwners,
     /// etcd stays healthy after the member has left.
     LiveEtcd,
+    /// The member has failed, and etcd can accept the same machine again.
+    DeadMember,
     /// Enough control planes remain for `spec.controlPlane.count`.
     DeclaredCount,
     /// etcd keeps its quorum while the member is down.
@@ -61,6 +65,7 @@ impl Disruption {
                 Quorum,
                 MemberOwners,
                 LiveEtcd,
+                DeadMember,
                 DeclaredCount,
                 Duplicate,
                 Peers,
@@ -70,6 +75,7 @@ impl Disruption {
             (Self::Restart, true) => &[Peers, Duplicate, Alone],
             (Self::Remove | Self::Reboot, false) => &[LastWorker, Duplicate, Alone],
             (Self::Restart, false) => &[Duplicate, Alone],
+            (Self::ReplaceMember, _) => &[DeadMember, Duplicate],
             (Self::RepairSoleVoter, _) => &[Duplicate],
         }
     }

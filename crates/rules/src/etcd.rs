@@ -2,6 +2,7 @@
 //! `member-owners` and `away`.
 
 pub mod database;
+pub mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
 

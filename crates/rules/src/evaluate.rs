@@ -69,6 +69,13 @@ impl Facts<'_> {
             Safeguard::Quorum => deletion::quorum(self.counted, name),
             Safeguard::MemberOwners => etcd::member_owners(self.members()?, target, self.contested),
             Safeguard::LiveEtcd => etcd::live_etcd(self.etcd, target, declared),
+            Safeguard::DeadMember => {
+                let reinstalls = target.unhealthy_long
+                    && self.votes() == Some(false)
+                    && self.machine.consents(ichor_api::names::JOIN_AGAIN);
+                (reinstalls || !is_removal)
+                    .then(|| etcd::replacement::dead_member(self.etcd, target))?
+            }
             Safeguard::DeclaredCount => {
                 let health = if target.unhealthy_long {
                     TargetHealth::UnhealthyLong

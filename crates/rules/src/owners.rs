@@ -27,6 +27,12 @@ pub fn member_id_of(machine: &TalosMachine) -> Option<u64> {
     })
 }
 
+/// The member ID that the agent itself has recorded, if `spec.replaceMember` names that ID.
+pub fn replaced_member_id(machine: &TalosMachine) -> Option<u64> {
+    let named = machine.spec.replace_member.as_ref()?;
+    parse_etcd_id(named).filter(|_| machine.identity().etcd_member_id.as_ref() == Some(named))
+}
+
 /// A member that several machines claim. It has no owner until an administrator resolves the
 /// conflict, so that its health is never read from the wrong machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,6 +26,7 @@ pub(crate) fn control_plane(name: &str) -> TalosMachine {
             address: "192.0.2.1".into(),
             node_name: None,
             join: None,
+            replace_member: None,
             drain: None,
         },
     )

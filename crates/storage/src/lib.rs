@@ -4,23 +4,23 @@
 //! The cluster loses that data wherever it is stored, although the reset wipes only the STATE and
 //! EPHEMERAL partitions. The rule does not apply to reboots, but a rollout waits for [`Recovery`].
 
+mod affinity;
+mod assessment;
+mod drivers;
 mod read;
 mod stores;
 
-use std::collections::BTreeMap;
-
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
-use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolume, Pod};
-
-use ichor_rules::drain::claims_of;
+use ichor_api::volume::WipedVolume;
 use ichor_rules::verdict::{Check, Rule};
 use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 
+pub use assessment::{Answer, Assessment};
 pub use read::read;
-pub use stores::recovery::{Recovery, Unrecovered};
-pub use stores::replicas::drain_blockers;
+pub use stores::longhorn::drain_blockers;
+pub use stores::recovery::{Problem, Recovery, Unrecovered};
 
 /// The most volumes that a message names.
 const NAMED: usize = 5;
@@ -28,7 +28,7 @@ const NAMED: usize = 5;
 /// Data whose only known copy is on the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// The name for accepting its loss: `namespace/claim`.
+    /// The name for accepting its loss: `namespace/claim`, or `machine:volume` for a user volume.
     pub claim: String,
     /// Which volume, and what is known of other copies.
     pub what: String,
@@ -57,9 +57,32 @@ pub struct Seen {
     pub kept: Vec<Kept>,
     /// The resources that could not be read, with the cause.
     pub unseen: Vec<String>,
+    /// The volumes that are safe or not checked.
+    pub others: Vec<Assessment>,
 }
 
 impl Seen {
+    /// Adds the user volumes that the wipe of `machine` destroys.
+    pub fn add_wiped(&mut self, machine: &str, volumes: &[WipedVolume]) {
+        self.kept.extend(volumes.iter().map(|volume| Kept {
+            claim: format!("{machine}:{}", volume.name),
+            what: volume.cause.describe().to_owned(),
+            pods: Vec::new(),
+            copying: false,
+        }));
+    }
+
+    /// The answer for every volume, the worst first.
+    pub fn volumes(&self) -> Vec<Assessment> {
+        let lost = self
+            .kept
+            .iter()
+            .map(|kept| Assessment::new(&kept.claim, Answer::Lost, &kept.what));
+        let mut all: Vec<_> = lost.chain(self.others.iter().cloned()).collect();
+        all.sort_by_key(|volume| volume.verdict);
+        all
+    }
+
     /// The data whose loss is not covered by `accepted`, the annotation `accept-data-loss`.
     pub fn open(&self, accepted: &str) -> Vec<&Kept> {
         let is_open = |kept: &&Kept| {
@@ -83,12 +106,21 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     let numbers = i64::try_from(seen.kept.len()).ok().map(|n| (n, 0));
     let open = seen.open(accepted);
     if open.is_empty() {
+        let unchecked = seen
+            .others
+            .iter()
+            .filter(|volume| volume.verdict == Answer::NotChecked)
+            .count();
         let message = match seen.kept.len() {
             0 if !seen.unseen.is_empty() => {
                 format!(
                     "local data on {machine} could not be checked for this plan; the agent checks it before draining"
                 )
             }
+            0 if unchecked > 0 => format!(
+                "{} could not be checked, and may have data on {machine}",
+                count(unchecked, "volume")
+            ),
             0 => format!("no volume has its only copy on {machine}"),
             n => format!(
                 "data loss on {machine} is accepted for {}",
@@ -133,92 +165,5 @@ pub fn cannot_tell(machine: &str, seen: &Seen) -> Check {
                 .arg(format_args!("{}=*", names::ACCEPT_DATA_LOSS))
                 .words("--overwrite")
         ),
-    )
-}
-
-/// The name and labels by which volumes select the machine's Node.
-#[derive(Clone, Debug, Default)]
-struct Here {
-    name: String,
-    labels: BTreeMap<String, String>,
-}
-
-const HOSTNAME: &str = "kubernetes.io/hostname";
-
-fn phase_of(volume: &PersistentVolume) -> Option<&str> {
-    volume.status.as_ref()?.phase.as_deref()
-}
-
-/// The claim that a volume is or was bound to, if its data is kept. An unbound volume has no data,
-/// and one that is released without `Retain` is being deleted.
-fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
-    let spec = volume.spec.as_ref()?;
-    let retained = spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
-    let held = match phase_of(volume) {
-        Some("Available") => false,
-        Some("Released" | "Failed") => retained,
-        // Bound, or claimed with a status that is not written yet.
-        _ => true,
-    };
-    let claim = spec.claim_ref.as_ref().filter(|_| held)?;
-    Some((claim.namespace.as_deref()?, claim.name.as_deref()?))
-}
-
-/// Whether `volume` is accessible only from this Node, which therefore holds its data.
-///
-/// Each driver uses its own topology key, but the value is the Node's name, unlike a zone's. A
-/// local or hostPath volume may select the Node by any of its labels.
-fn only_on(volume: &PersistentVolume, here: &Here) -> bool {
-    let Some(spec) = &volume.spec else {
-        return false;
-    };
-    let is_path = spec.local.is_some() || spec.host_path.is_some();
-    let terms = spec
-        .node_affinity
-        .as_ref()
-        .and_then(|a| a.required.as_ref())
-        .map_or(&[][..], |required| &required.node_selector_terms);
-    let is_here = |term: &NodeSelectorTerm| {
-        let fields = term.match_fields.iter().flatten();
-        let all: Vec<_> = fields
-            .chain(term.match_expressions.iter().flatten())
-            .filter(|e| e.operator == "In")
-            .map(|e| (&e.key, e.values.as_deref().unwrap_or_default()))
-            .collect();
-        let named = |(_, values): &(&String, &[String])| match values {
-            [value] => *value == here.name || Some(value) == here.labels.get(HOSTNAME),
-            _ => false,
-        };
-        let labelled = |(key, values): &(&String, &[String])| {
-            let label = here.labels.get(*key);
-            label.is_some_and(|label| values.contains(label))
-        };
-        all.iter().any(named) || (is_path && !all.is_empty() && all.iter().all(labelled))
-    };
-    !terms.is_empty() && terms.iter().all(is_here)
-}
-
-/// Whether `volume` is a directory on whichever Node its pod runs on.
-fn is_anywhere(volume: &PersistentVolume) -> bool {
-    let spec = volume.spec.as_ref();
-    spec.is_some_and(|s| s.host_path.is_some() && s.node_affinity.is_none())
-}
-
-/// The names of the `pods` that use the claim, and whether one of them runs on this Node.
-fn use_of(pods: &[Pod], claim: &str, here: &Here) -> (Vec<String>, bool) {
-    let users: Vec<&Pod> = pods
-        .iter()
-        .filter(|pod| claims_of(pod).any(|name| name == claim))
-        .collect();
-    let runs_here = |pod: &&Pod| {
-        let spec = pod.spec.as_ref();
-        spec.and_then(|s| s.node_name.as_deref()) == Some(&here.name)
-    };
-    (
-        users
-            .iter()
-            .filter_map(|p| p.metadata.name.clone())
-            .collect(),
-        users.iter().any(runs_here),
     )
 }

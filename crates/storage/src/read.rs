@@ -3,99 +3,136 @@
 
 use std::collections::BTreeMap;
 
+use ichor_api::machine::MachineIdentity;
+use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kube::ResourceExt as _;
+use serde_json::Value;
 
-use super::stores::{Placement, STORES, Store};
-use super::{Here, Kept, Seen, claim_of, is_anywhere, only_on, use_of};
-use ichor_k8s::reader::{DirectReader, ReadError};
+use crate::affinity::{Here, claim_of, is_anywhere, only_on, sole_node, use_of};
+use crate::drivers::{Location, driver, location};
+use crate::stores::{Placement, STORES, Store, longhorn};
+use crate::{Answer, Assessment, Kept, Seen};
 
-/// What the Node of that name alone keeps. Resources that the reader has no permission
-/// for are listed in `unseen`. Errors: the API server does not answer as it should.
-pub async fn read(reader: &DirectReader, node: &str) -> Result<Seen, ReadError> {
+/// Assesses every volume for the wipe of the machine with this Node name and identity. Resources
+/// that the reader has no permission for are listed in `unseen`.
+pub async fn read(
+    reader: &DirectReader,
+    node: &str,
+    identity: &MachineIdentity,
+) -> Result<Seen, ReadError> {
     let mut reads = Reads {
         reader,
         pods: BTreeMap::new(),
-        unseen: Vec::new(),
+        seen: Seen::default(),
     };
-    let kept = reads.kept(node).await?;
-    Ok(Seen {
-        kept,
-        unseen: reads.unseen,
-    })
+    reads.run(node, identity).await?;
+    Ok(reads.seen)
 }
 
 struct Reads<'r> {
     reader: &'r DirectReader,
     /// By namespace.
     pods: BTreeMap<String, Vec<Pod>>,
-    unseen: Vec<String>,
+    seen: Seen,
 }
 
 impl Reads<'_> {
-    async fn kept(&mut self, node: &str) -> Result<Vec<Kept>, ReadError> {
+    async fn run(&mut self, node: &str, identity: &MachineIdentity) -> Result<(), ReadError> {
         let volumes = self.reader.list_all::<PersistentVolume>().await;
         let mut volumes = self.allowed(volumes, "persistentvolumes")?;
         volumes.retain(|volume| claim_of(volume).is_some());
         if volumes.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
-        let found = self.reader.get_cluster::<Node>(node).await;
-        let found = self.allowed(found, "nodes")?;
-        let here = Here {
-            name: node.to_owned(),
-            labels: found.and_then(|n| n.metadata.labels).unwrap_or_default(),
-        };
-        let mut kept = Vec::new();
+        let nodes = self.reader.list_all::<Node>().await.map(Some);
+        let nodes = self.allowed(nodes, "nodes")?;
+        let listed = nodes.as_deref().unwrap_or_default();
+        let here = Here::new(node, identity, listed);
         for volume in &volumes {
-            let anywhere = is_anywhere(volume);
-            if !anywhere && !only_on(volume, &here) {
-                continue;
-            }
-            let Some((namespace, claim)) = claim_of(volume) else {
-                continue;
-            };
-            let (pods, runs_here) = use_of(self.pods_in(namespace).await?, claim, &here);
-            if runs_here || !anywhere {
-                let name = volume.metadata.name.as_deref().unwrap_or_default();
-                kept.push(Kept {
-                    claim: format!("{namespace}/{claim}"),
-                    what: format!("PersistentVolume {name}"),
-                    pods,
-                    copying: false,
-                });
-            }
+            self.locate(volume, listed, &here).await?;
         }
+        volumes.retain(|volume| !only_on(volume, &here));
+        let here = here.without_successors(node, listed);
         for store in STORES {
             let made: Vec<_> = volumes.iter().filter(|v| store.made(v)).collect();
-            if !made.is_empty() {
-                kept.extend(self.ask(store, &made, &here).await?);
+            if !made.is_empty() && (nodes.is_some() || store != Store::Longhorn) {
+                self.ask(store, &made, listed, &here).await?;
             }
         }
-        Ok(kept)
+        for mut kept in std::mem::take(&mut self.seen.kept) {
+            if let Some((namespace, claim)) = kept.claim.split_once('/') {
+                kept.pods = use_of(self.pods_in(namespace).await?, claim, &here).0;
+            }
+            self.seen.kept.push(kept);
+        }
+        if !self.seen.unseen.is_empty() {
+            // These answers may rest on an object that could not be read.
+            self.seen
+                .others
+                .retain(|volume| volume.verdict != Answer::Safe);
+        }
+        Ok(())
+    }
+
+    /// Assesses a volume, unless only its store knows where the data is.
+    async fn locate(
+        &mut self,
+        volume: &PersistentVolume,
+        nodes: &[Node],
+        here: &Here,
+    ) -> Result<(), ReadError> {
+        let Some((namespace, claim)) = claim_of(volume) else {
+            return Ok(());
+        };
+        let name = format!("{namespace}/{claim}");
+        let is_here = only_on(volume, here)
+            || (is_anywhere(volume) && use_of(self.pods_in(namespace).await?, claim, here).1);
+        let driver = driver(volume).unwrap_or("this volume type");
+        let answer = |verdict, message: &str| Assessment::new(&name, verdict, message);
+        let found = match (location(volume), sole_node(volume, nodes)) {
+            _ if is_here => answer(
+                Answer::Lost,
+                &format!("PersistentVolume {}", volume.name_any()),
+            ),
+            (Location::Replicated(_), _) => return Ok(()),
+            (Location::Remote, _) => answer(Answer::Safe, "stored on a server or in a cloud"),
+            (_, Some(node)) => Assessment::on(&name, vec![node.name_any()]),
+            (Location::SomeNodes, None) => answer(
+                Answer::Lost,
+                &format!("{driver} stores data on Nodes, and Ichor cannot locate the replicas"),
+            ),
+            (Location::Local, None) => answer(
+                Answer::NotChecked,
+                "a local volume that names no existing Node",
+            ),
+            (Location::Unknown, None) => answer(
+                Answer::NotChecked,
+                &format!("Ichor does not know where {driver} stores data"),
+            ),
+        };
+        if found.verdict == Answer::Lost {
+            self.seen.kept.push(Kept {
+                claim: name,
+                what: found.message,
+                pods: Vec::new(),
+                copying: false,
+            });
+        } else {
+            self.seen.others.push(found);
+        }
+        Ok(())
     }
 
     async fn ask(
         &mut self,
         store: Store,
         volumes: &[&PersistentVolume],
+        nodes: &[Node],
         here: &Here,
-    ) -> Result<Vec<Kept>, ReadError> {
-        let kind = store.kind();
-        let found = match self.reader.list_foreign(&kind).await {
-            Ok(found) => found,
-            // A broken store must not be mistaken for one that has other copies.
-            Err(error) => {
-                let what = format!("{}.{}", kind.plural, kind.group);
-                if error.is_forbidden() {
-                    self.unseen.push(not_allowed(&what));
-                    return Ok(Vec::new());
-                }
-                let cause = format!("failed to list {what}: {}", error.cause());
-                return Ok(volumes
-                    .iter()
-                    .filter_map(|v| store.unlocated(v, &cause))
-                    .collect());
-            }
+    ) -> Result<(), ReadError> {
+        let Some(found) = self.list(store, &store.kind(), volumes).await else {
+            return Ok(());
         };
         let mut placement = Placement::default();
         match store {
@@ -107,22 +144,36 @@ impl Reads<'_> {
                 }
             }
             Store::Longhorn => {
-                let nodes = self.reader.list_all::<Node>().await.map(Some);
-                let Some(nodes) = self.allowed(nodes, "nodes")? else {
-                    return Ok(Vec::new());
+                let Some(reported) = self.list(store, &longhorn::NODES, volumes).await else {
+                    return Ok(());
                 };
-                let ready = nodes.into_iter().filter(is_ready);
-                placement.ready_nodes = ready.filter_map(|node| node.metadata.name).collect();
+                placement.disks = longhorn::Disks::new(&reported, nodes, here);
             }
             Store::Mayastor => {}
         }
-        let mut kept = store.kept(volumes, &found, &placement, here);
-        for kept in &mut kept {
-            if let Some((namespace, claim)) = kept.claim.split_once('/') {
-                kept.pods = use_of(self.pods_in(namespace).await?, claim, here).0;
+        store.assess(volumes, &found, &placement, here, &mut self.seen);
+        Ok(())
+    }
+
+    /// Lists a store's objects. A broken store must not be mistaken for one that has other copies.
+    async fn list(
+        &mut self,
+        store: Store,
+        kind: &ForeignKind,
+        volumes: &[&PersistentVolume],
+    ) -> Option<Vec<Value>> {
+        let what = format!("{}.{}", kind.plural, kind.group);
+        match self.reader.list_foreign(kind).await {
+            Ok(found) => return Some(found),
+            Err(error) if error.is_forbidden() => self.seen.unseen.push(not_allowed(&what)),
+            Err(error) => {
+                let cause = format!("failed to list {what}: {}", error.cause());
+                self.seen
+                    .kept
+                    .extend(volumes.iter().filter_map(|v| store.unlocated(v, &cause)));
             }
         }
-        Ok(kept)
+        None
     }
 
     async fn pods_in(&mut self, namespace: &str) -> Result<&[Pod], ReadError> {
@@ -142,20 +193,12 @@ impl Reads<'_> {
     ) -> Result<T, ReadError> {
         match read {
             Err(error) if error.is_forbidden() => {
-                self.unseen.push(not_allowed(what));
+                self.seen.unseen.push(not_allowed(what));
                 Ok(T::default())
             }
             read => read,
         }
     }
-}
-
-fn is_ready(node: &Node) -> bool {
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|s| s.conditions.iter().flatten());
-    conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
 fn not_allowed(what: &str) -> String {

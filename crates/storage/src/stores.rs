@@ -2,15 +2,15 @@
 //! stale status never counts as safe.
 
 mod ceph;
+pub(super) mod longhorn;
 pub(super) mod recovery;
-pub(super) mod replicas;
-
-use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
-use super::{Here, Kept, claim_of, phase_of};
+use crate::affinity::{Here, claim_of, phase_of};
+use crate::drivers::driver;
+use crate::{Answer, Assessment, Kept, Seen};
 use ichor_k8s::reader::ForeignKind;
 
 /// A store that keeps copies of a volume on several machines.
@@ -28,8 +28,7 @@ pub(super) const STORES: [Store; 3] = [Store::Longhorn, Store::Ceph, Store::Maya
 pub(super) struct Placement {
     /// Rook's pods, which show where Ceph's disks and monitors are.
     pub pods: Vec<Pod>,
-    /// The Nodes on which a Longhorn replica is usable.
-    pub ready_nodes: BTreeSet<String>,
+    pub disks: longhorn::Disks,
 }
 
 impl Store {
@@ -72,45 +71,93 @@ impl Store {
         })
     }
 
-    /// A volume that the store has no resources for. A released volume is exempt, because it
+    /// A volume that the store has no resources for. A released volume does not block, because it
     /// outlives an uninstalled store and would block every removal.
-    fn unreported(self, volume: &PersistentVolume) -> Option<Kept> {
+    fn unreported(self, volume: &PersistentVolume, seen: &mut Seen) {
+        let cause = match self {
+            Self::Ceph => "no CephCluster with OSD pods was found".to_owned(),
+            _ => format!("no {} object was found", self.kind().kind),
+        };
+        let Some(kept) = self.unlocated(volume, &cause) else {
+            return;
+        };
         if phase_of(volume) == Some("Released") {
-            return None;
+            seen.others
+                .push(Assessment::new(&kept.claim, Answer::NotChecked, kept.what));
+        } else {
+            seen.kept.push(kept);
         }
-        self.unlocated(volume, &format!("no {} object was found", self.kind().kind))
     }
 
-    /// What this Node alone keeps of `volumes`, which the store made. `found`: its objects.
-    pub(super) fn kept(
+    /// Assesses `volumes`, which the store made. `found` are its objects.
+    pub(super) fn assess(
         self,
         volumes: &[&PersistentVolume],
         found: &[Value],
         placement: &Placement,
         here: &Here,
-    ) -> Vec<Kept> {
+        seen: &mut Seen,
+    ) {
+        let mut is_endangered = false;
         match self {
-            Self::Longhorn => volumes
-                .iter()
-                .filter_map(|volume| longhorn(volume, found, &placement.ready_nodes, here))
-                .collect(),
-            // Without a CephCluster, the volumes belong to an external Ceph.
-            Self::Ceph => found
-                .iter()
-                .filter_map(|cluster| {
-                    ceph::at_risk(cluster, &placement.pods, here, ichor_clock::now())
-                })
-                .collect(),
-            Self::Mayastor if found.is_empty() => {
-                volumes.iter().filter_map(|v| self.unreported(v)).collect()
+            Self::Ceph => {
+                for cluster in found {
+                    let risk = ceph::at_risk(cluster, &placement.pods, here, ichor_clock::now());
+                    is_endangered |= risk.is_some();
+                    seen.kept.extend(risk);
+                }
             }
-            Self::Mayastor => mayastor(volumes, found, here),
+            Self::Mayastor => seen.kept.extend(mayastor(volumes, found, here)),
+            Self::Longhorn => {}
+        }
+        for volume in volumes {
+            let name = claim_name(volume);
+            let (answer, message) = match self {
+                Self::Longhorn => {
+                    longhorn::assess(volume, found, &placement.disks, here, seen);
+                    continue;
+                }
+                Self::Ceph if ceph::is_external(driver(volume).unwrap_or_default(), found) => {
+                    (Answer::Safe, "stored in an external Ceph cluster")
+                }
+                // The CephCluster is reported in place of its volumes.
+                Self::Ceph if is_endangered => continue,
+                Self::Ceph if !ceph::has_osd(found, &placement.pods, None) => {
+                    self.unreported(volume, seen);
+                    continue;
+                }
+                Self::Ceph if ceph::has_osd(found, &placement.pods, Some(here)) => (
+                    Answer::Safe,
+                    "Ceph has copies on other machines; purge this machine's OSDs unless it returns",
+                ),
+                Self::Ceph => (Answer::Safe, "stored on the Ceph OSDs of other machines"),
+                Self::Mayastor if found.is_empty() => {
+                    self.unreported(volume, seen);
+                    continue;
+                }
+                Self::Mayastor if seen.kept.iter().any(|kept| kept.claim == name) => continue,
+                Self::Mayastor if used_pool(found, here).is_some() => (
+                    Answer::NotChecked,
+                    "Mayastor does not report whether the other replicas are current",
+                ),
+                Self::Mayastor => (
+                    Answer::Safe,
+                    "stored in the Mayastor pools of other machines",
+                ),
+            };
+            seen.others.push(Assessment::new(&name, answer, message));
         }
     }
 }
 
-fn driver(volume: &PersistentVolume) -> Option<&str> {
-    Some(volume.spec.as_ref()?.csi.as_ref()?.driver.as_str())
+fn claim_name(volume: &PersistentVolume) -> String {
+    let (namespace, claim) = claim_of(volume).unwrap_or_default();
+    format!("{namespace}/{claim}")
+}
+
+fn handle(volume: &PersistentVolume) -> &str {
+    let csi = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    csi.map_or("", |csi| &csi.volume_handle)
 }
 
 fn text<'v>(value: &'v Value, path: &str) -> &'v str {
@@ -122,67 +169,24 @@ fn full_name(object: &Value) -> String {
     format!("{namespace}/{}", text(object, "/metadata/name"))
 }
 
-/// Reports a volume that has data in a replica on this Node and no healthy replica elsewhere.
-fn longhorn(
-    volume: &PersistentVolume,
-    replicas: &[Value],
-    ready_nodes: &BTreeSet<String>,
-    here: &Here,
-) -> Option<Kept> {
-    let handle = &volume.spec.as_ref()?.csi.as_ref()?.volume_handle;
-    let (namespace, claim) = claim_of(volume)?;
-    let (ours, mut others): (Vec<_>, Vec<_>) = replicas
-        .iter()
-        .filter(|r| text(r, "/spec/volumeName") == handle)
-        .partition(|r| text(r, "/spec/nodeID") == here.name);
-    if ours.is_empty() && others.is_empty() {
-        return Store::Longhorn.unreported(volume);
-    }
-    // Longhorn marks a detached volume's replica as failed only at the next attach.
-    others.retain(|r| ready_nodes.contains(text(r, "/spec/nodeID")));
-    // `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while it is stale.
-    let built = |r: &&Value| !text(r, "/spec/healthyAt").is_empty();
-    let failed = |r: &&Value| !text(r, "/spec/failedAt").is_empty();
-    let leaves = |r: &&Value| r.pointer("/metadata/deletionTimestamp").is_some();
-    if !ours.iter().any(|r| built(r) || failed(r))
-        || others.iter().any(|r| built(r) && !failed(r) && !leaves(r))
-    {
-        return None;
-    }
-    let copying = others
-        .iter()
-        .find(|r| !built(r) && !failed(r) && !leaves(r));
-    Some(Kept {
-        claim: format!("{namespace}/{claim}"),
-        what: match copying {
-            Some(r) => format!(
-                "Longhorn volume {handle}, with a replica still rebuilding on {}",
-                text(r, "/spec/nodeID")
-            ),
-            None => {
-                format!("Longhorn volume {handle}, with no healthy replica on another Ready Node")
-            }
-        },
-        pods: Vec::new(),
-        copying: copying.is_some(),
+/// A Mayastor pool of the machine that may hold data. An unreachable pool reports `used: 0`.
+fn used_pool<'p>(pools: &'p [Value], here: &Here) -> Option<&'p Value> {
+    pools.iter().find(|pool| {
+        let is_empty = pool_status(pool) == "Online" && pool["status"]["used"] == 0;
+        here.is(text(pool, "/spec/node")) && !is_empty
     })
 }
 
 /// Mayastor reports pool usage to Kubernetes, but not replica locations. This Node's pool may hold
 /// the only copy of any single-replica volume, or of any volume while another pool is not online.
 fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<Kept> {
-    // An unreachable pool reports `used: 0`.
-    let used = |pool: &&Value| {
-        let is_empty = pool_status(pool) == "Online" && pool["status"]["used"] == 0;
-        text(pool, "/spec/node") == here.name && !is_empty
-    };
-    let Some(pool) = pools.iter().find(used) else {
+    let Some(pool) = used_pool(pools, here) else {
         return Vec::new();
     };
     let name = full_name(pool);
     let offline = pools
         .iter()
-        .find(|other| text(other, "/spec/node") != here.name && pool_status(other) != "Online");
+        .find(|other| !here.is(text(other, "/spec/node")) && pool_status(other) != "Online");
     let mut kept: Vec<Kept> = volumes
         .iter()
         .filter(|volume| {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const PODS: &str = "/api/v1/namespaces/work/pods";
-const NODE: &str = "/api/v1/nodes/worker-1";
+const DISKS: &str = "/apis/longhorn.io/v1beta2/nodes";
 const NODES: &str = "/api/v1/nodes";
 const REPLICAS: &str = "/apis/longhorn.io/v1beta2/replicas";
 const CEPH: &str = "/apis/ceph.rook.io/v1/cephclusters";
@@ -34,10 +34,10 @@ impl World {
             "kubernetes.io/hostname": "rack-7", "storage/id": "seven",
             "topology.kubernetes.io/zone": "fsn1"}}});
         Self(BTreeMap::new())
-            .with(NODE, node)
+            .with(DISKS, disks("worker-2", "True", "2026-01-02T00:00:00Z"))
             .with(
                 NODES,
-                json!([{"metadata": {"name": "worker-2"}, "status": ready("True")}]),
+                json!([node, {"metadata": {"name": "worker-2"}, "status": ready("True")}]),
             )
             .with(VOLUMES, json!(volumes))
             .with(PODS, json!([]))
@@ -65,7 +65,13 @@ impl World {
             .unwrap();
         let seen = runtime.block_on(async {
             let reader = DirectReader::new(Client::new(service, "default"));
-            read(&reader, "worker-1").await
+            let identity = json!({"hardwareUUID": "abc", "formerNodeNames": ["former"]});
+            read(
+                &reader,
+                "worker-1",
+                &serde_json::from_value(identity).unwrap(),
+            )
+            .await
         });
         let calls = calls.lock().unwrap().clone();
         (seen, calls)
@@ -197,7 +203,8 @@ fn volume_is_local_if_only_this_node_can_access_it() {
     ]);
     assert_eq!(
         world.kept(),
-        ["by-hostname", "by-a-label", "topolvm", "openebs"].map(|name| format!("work/{name}"))
+        ["by-hostname", "by-a-label", "topolvm", "openebs", "of-two"]
+            .map(|name| format!("work/{name}"))
     );
 }
 
@@ -267,7 +274,7 @@ fn local_data_blocks_until_its_loss_is_accepted_by_name() {
 fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
     let replica = |node: &str, healthy: &str, failed: &str| {
         json!({"metadata": {"namespace": "longhorn-system"}, "spec": {
-            "volumeName": "db", "nodeID": node, "healthyAt": healthy, "failedAt": failed}})
+            "volumeName": "db", "nodeID": node, "diskID": node, "healthyAt": healthy, "failedAt": failed}})
     };
     let (at, no) = ("2026-01-01T00:00:00Z", "");
     let here = replica("worker-1", at, no);
@@ -407,8 +414,12 @@ fn volumes_are_listed_with_one_call_per_thousand() {
         .map(|i| local(&i.to_string(), &[("kubernetes.io/hostname", &["worker-2"])]))
         .collect();
     let (seen, calls) = World::new(&volumes).read();
-    assert_eq!(seen.unwrap(), Seen::default());
-    assert_eq!(calls, [VOLUMES, VOLUMES, VOLUMES, NODE]);
+    let seen = seen.unwrap();
+    assert_eq!(
+        (seen.kept.len(), seen.unseen.len(), seen.others.len()),
+        (0, 0, 2500)
+    );
+    assert_eq!(calls, [VOLUMES, VOLUMES, VOLUMES, NODES]);
 }
 
 /// A Rook pod of `app` on `node`, with the Ready condition `status`.
@@ -428,7 +439,7 @@ fn ceph_blocks(spec: Value, status: Value, pods: &[Value]) -> bool {
     let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
         .with(CEPH, json!([cluster]))
         .with("/api/v1/namespaces/rook-ceph/pods", json!(pods));
-    world.kept() == ["rook-ceph/rook"]
+    world.kept().contains(&"rook-ceph/rook".to_owned())
 }
 
 #[test]
@@ -506,7 +517,7 @@ fn a_mayastor_volume_has_one_replica_by_default() {
 #[test]
 fn a_longhorn_replica_counts_only_on_a_ready_node() {
     let replicas = ["worker-1", "worker-2"]
-        .map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "healthyAt": "x"}}));
+        .map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "diskID": node, "healthyAt": "x"}}));
     let world = |nodes: Value| {
         let world = World::new(&[csi("db", "driver.longhorn.io", &[])]);
         world.with(REPLICAS, json!(replicas)).with(NODES, nodes)
@@ -545,5 +556,83 @@ fn a_claimed_volume_without_a_status_may_hold_data() {
         let mut volume = local("db", &[("kubernetes.io/hostname", &["worker-1"])]);
         volume["status"] = status;
         assert_eq!(World::new(&[volume]).kept(), ["work/db"]);
+    }
+}
+
+/// Longhorn's report of one disk on worker-2.
+fn disks(uuid: &str, status: &str, since: &str) -> Value {
+    let disk = json!({"diskUUID": uuid, "conditions": [{"type": "Ready", "status": status, "lastTransitionTime": since}]});
+    json!([{"metadata": {"name": "worker-2"}, "status": {"diskStatus": {"default": disk}}}])
+}
+
+#[test]
+fn a_longhorn_replica_counts_only_on_a_disk_that_is_ready_in_this_installation() {
+    let replicas = ["worker-1", "worker-2"].map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "diskID": node, "healthyAt": "x"}}));
+    let world =
+        || World::new(&[csi("db", "driver.longhorn.io", &[])]).with(REPLICAS, json!(replicas));
+    assert_eq!(world().seen().volumes()[0].other_copies, ["worker-2"]);
+    let manager = |status: &str, minutes| {
+        let mut hosts = disks("worker-2", "True", "2026-01-02T00:00:00Z");
+        let since = Timestamp::now() - SignedDuration::from_mins(minutes);
+        hosts[0]["status"]["conditions"] =
+            json!([{"type": "Ready", "status": status, "lastTransitionTime": since.to_string()}]);
+        hosts
+    };
+    assert_eq!(world().with(DISKS, manager("True", 3)).kept(), [""; 0]);
+    for reported in [
+        disks("new", "True", "2026-01-02T00:00:00Z"),
+        disks("worker-2", "False", "2026-01-02T00:00:00Z"),
+        manager("False", 9),
+        manager("True", 1),
+        json!([]),
+        json!(503),
+    ] {
+        assert_eq!(world().with(DISKS, reported).kept(), ["work/db"]);
+    }
+    let forbidden = world().with(DISKS, 403.into()).seen();
+    assert_eq!((forbidden.unseen.len(), forbidden.volumes().len()), (1, 0));
+}
+
+#[test]
+fn volumes_of_earlier_node_names_are_local() {
+    let volumes = ["former", "stale", "other"]
+        .map(|name| local(name, &[("kubernetes.io/hostname", &[name])]));
+    let nodes = [("stale", "ABC"), ("other", "DEF")].map(|(name, uuid)| json!({"metadata": {"name": name}, "status": {"nodeInfo": {"systemUUID": uuid}}}));
+    assert_eq!(
+        World::new(&volumes).with(NODES, json!(nodes)).kept(),
+        ["work/former", "work/stale"]
+    );
+}
+
+#[test]
+fn a_rook_volume_without_a_ceph_cluster_or_any_osd_pod_blocks() {
+    let world = || World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])]);
+    assert_eq!(world().kept(), ["work/db"]);
+    let cluster = |spec: Value| json!([{"metadata": {"namespace": "work"}, "spec": spec}]);
+    assert_eq!(world().with(CEPH, cluster(json!({}))).kept(), ["work/db"]);
+    assert_eq!(
+        world()
+            .with(CEPH, cluster(json!({"external": {"enable": true}})))
+            .kept(),
+        [""; 0]
+    );
+}
+
+#[test]
+fn degraded_ceph_blocks_after_the_drain_if_another_osd_is_down() {
+    let mut evicted = rook_pod("osd", "", "False");
+    evicted["spec"] =
+        json!({"containers": [], "nodeSelector": {"kubernetes.io/hostname": "rack-7"}});
+    let mut status = ceph_status(0);
+    status["details"] = json!({"PG_DEGRADED": {}});
+    for (other, blocks) in [("True", false), ("False", true)] {
+        assert_eq!(
+            ceph_blocks(
+                json!({}),
+                status.clone(),
+                &[evicted.clone(), rook_pod("osd", "worker-2", other)]
+            ),
+            blocks
+        );
     }
 }

@@ -1,8 +1,9 @@
-# Mounts Longhorn's data directory into the kubelet. Longhorn also needs the extensions
-# iscsi-tools and util-linux-tools; see `kubectl ichor extensions add`.
+# Gives Longhorn a partition that survives a reinstallation, and mounts it into the kubelet. Select
+# your data disk, and set Longhorn's defaultDataPath to /var/mnt/longhorn. Longhorn also needs the
+# extensions iscsi-tools and util-linux-tools; see `kubectl ichor extensions add`.
 #
 # KubeletConfig has no extraMounts, so this moves the kubelet to its v1alpha1 section. Repeat any
-# other kubelet settings here. For machines that were generated for Talos 1.13, keep only extraMounts.
+# other kubelet settings here. For machines that were generated for Talos 1.13, keep only the volume and extraMounts.
 apiVersion: ichor.maesh.dev/v1alpha1
 kind: TalosConfigPatch
 metadata:
@@ -13,6 +14,15 @@ spec:
   target: {role: worker}
   patch: |
     apiVersion: v1alpha1
+    kind: UserVolumeConfig
+    name: longhorn
+    provisioning:
+      diskSelector:
+        match: disk.dev_path == '/dev/sda' && !system_disk
+      minSize: 50GiB
+      grow: true
+    ---
+    apiVersion: v1alpha1
     kind: KubeletConfig
     $patch: delete
     ---
@@ -21,7 +31,7 @@ spec:
         defaultRuntimeSeccompProfileEnabled: true
         disableManifestsDirectory: true
         extraMounts:
-          - destination: /var/lib/longhorn
+          - destination: /var/mnt/longhorn
             type: bind
-            source: /var/lib/longhorn
+            source: /var/mnt/longhorn
             options: [bind, rshared, rw]

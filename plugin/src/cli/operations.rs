@@ -45,6 +45,9 @@ pub struct OperateArgs {
     /// Queue the operation if it is blocked. It starts automatically once it is safe
     #[arg(long, alias = "wait")]
     pub queue: bool,
+    /// Wait until replicated storage is healthy, as a reboot of several machines always does. Implies --queue
+    #[arg(long)]
+    pub wait_for_storage: bool,
     /// Allow downtime of the last worker or the only control plane. Also spelled --allow-downtime, because here it does not concern Git. Requires the RBAC verb override
     #[arg(long = "override", alias = "allow-downtime")]
     pub override_: bool,

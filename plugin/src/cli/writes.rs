@@ -103,6 +103,20 @@ pub struct GatedArgs {
     /// Change a Git-managed object immediately, then open the pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
+    /// See [`ApproveArgs::replace_member`].
+    #[arg(skip)]
+    pub replace_member: bool,
+}
+
+/// Arguments of `approve`.
+#[derive(Args, Clone, Debug)]
+pub struct ApproveArgs {
+    /// The arguments that `reject` has too.
+    #[command(flatten)]
+    pub gated: GatedArgs,
+    /// For a control plane with a new or wiped boot disk: remove its old etcd member before it joins
+    #[arg(long)]
+    pub replace_member: bool,
 }
 
 /// A configuration patch and its new content.
@@ -157,6 +171,7 @@ impl DeletePatchWriteArgs {
                 dry_run: self.dry_run,
             },
             override_,
+            replace_member: false,
         }
     }
 }

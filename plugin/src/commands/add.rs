@@ -137,6 +137,7 @@ pub async fn run(
                 dry_run: DryRun::None,
             },
             override_: args.override_,
+            replace_member: false,
         };
         return Box::pin(approve::run(
             session,
@@ -216,6 +217,7 @@ fn machine(
         address: args.address.clone(),
         node_name,
         join: None,
+        replace_member: None,
         drain: None,
     };
     let mut machine = TalosMachine::new(&args.name, spec);

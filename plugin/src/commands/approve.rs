@@ -6,6 +6,7 @@ use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::session::Session;
+use crate::write::Joining;
 use crate::write::flow::{Call, Interrupt};
 use crate::write::plan::Action;
 use crate::write::words::words;
@@ -44,6 +45,12 @@ pub async fn run_until(
             silent: args.write.yes,
             dry_run: args.write.dry_run != DryRun::None,
         };
+        let member = if args.replace_member {
+            Some(join::old_member(session, name, io).await?)
+        } else {
+            None
+        };
+        let member = member.as_deref();
         let mut fingerprint = if action == Action::Approve {
             join::confirmed(session, name, &args.write, io).await?
         } else {
@@ -58,7 +65,10 @@ pub async fn run_until(
             content: None,
             versions: &[],
             base: None,
-            fingerprint: known.as_deref(),
+            joining: known.as_deref().map(|fingerprint| Joining {
+                fingerprint,
+                member,
+            }),
             override_asked: args.override_,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
@@ -73,8 +83,11 @@ pub async fn run_until(
             if needed? {
                 fingerprint = join::confirmed(session, name, &args.write, io).await?;
             }
-            if fingerprint.is_some() {
-                call.fingerprint = fingerprint.as_deref();
+            if let Some(fingerprint) = &fingerprint {
+                call.joining = Some(Joining {
+                    fingerprint,
+                    member,
+                });
                 let shown = Shown {
                     fingerprint_only: true,
                     ..shown

@@ -94,6 +94,37 @@ pub async fn confirmed(
     })
 }
 
+/// The ID of the etcd member that `--replace-member` removes.
+pub async fn old_member(session: &Session, name: &str, io: &mut Io<'_>) -> Result<String, Error> {
+    let machine = resources::machine(session, name).await?;
+    let is_empty = machine
+        .status
+        .as_ref()
+        .is_some_and(|status| status.maintenance.is_some());
+    let cluster = session
+        .reader()
+        .get::<TalosCluster>(&session.namespace, &machine.spec.cluster_ref.name)
+        .await?;
+    let cause = match machine.identity().etcd_member_id {
+        _ if cluster.is_none_or(|c| c.spec.talos.config_secret_ref.is_none()) => {
+            "its TalosCluster does not set spec.talos.configSecretRef, so the machine could not join"
+        }
+        Some(id) if is_empty => {
+            io.note(&format!(
+                "Before {name} joins, the agent removes its old etcd member {}.",
+                printable(&id)
+            ));
+            return Ok(id);
+        }
+        Some(_) => "the agent does not report the machine in maintenance mode",
+        None => "the machine has never had one",
+    };
+    Err(Error::Refused(format!(
+        "cannot replace the etcd member of {name}: {cause}. To see its state:\n  {}",
+        session.suggest("kubectl ichor why", name, "")
+    )))
+}
+
 /// How long to wait for a machine that is booting. The agent probes it at once and after 30 seconds.
 const BOOT: Duration = Duration::from_secs(45);
 

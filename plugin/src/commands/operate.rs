@@ -5,6 +5,7 @@ mod preview;
 mod progress;
 mod selection;
 
+use ichor_api::names::WAIT_FOR_STORAGE;
 use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use kube::api::{Api, PostParams};
@@ -53,7 +54,7 @@ struct OperationSummary<'a> {
 pub async fn run(
     session: &Session,
     selection: Selection<'_>,
-    args: OperateArgs,
+    mut args: OperateArgs,
     action: NodeAction,
     mode: Option<RebootMode>,
     output: Option<Output>,
@@ -61,6 +62,7 @@ pub async fn run(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, &verb(action))?;
     io.lines_to_stderr = output.is_some();
+    args.queue |= args.wait_for_storage;
     let machines = selection.machines(session).await?;
     let spec = selection.spec(session, &machines, action, mode, args.override_)?;
     let this = Operate {
@@ -81,6 +83,12 @@ pub async fn run(
     } else {
         if !args.watch {
             Box::pin(this.check_plan()).await?;
+        }
+        if let (Some(_), [machine], false) =
+            (&this.spec.node, &this.machines[..], args.wait_for_storage)
+            && let Some(warning) = crate::plan::storage::warning(session, machine).await
+        {
+            io.note(&warning);
         }
         Box::pin(this.confirm(io)).await?;
         this.create().await?
@@ -162,10 +170,19 @@ impl Operate<'_> {
         let Some(other) = found else {
             return Ok(None);
         };
+        let waits = other.annotation(WAIT_FOR_STORAGE) == Some("true");
         let difference = if self.args.override_ && !is_override(&other.spec) {
             "without --override"
         } else if is_power_cycle(&self.spec) && !is_power_cycle(&other.spec) {
             "without --mode powercycle"
+        } else if self.spec.node.is_some() && self.args.wait_for_storage && !waits {
+            "without --wait-for-storage"
+        } else if waits && !self.args.wait_for_storage && self.args.dry_run == DryRun::None {
+            // A shutdown on battery power must not inherit the wait.
+            let patch = serde_json::json!({"metadata": {"annotations": {WAIT_FOR_STORAGE: null}}});
+            return resources::patch(self.session, &other, patch)
+                .await
+                .map(Some);
         } else {
             return Ok(Some(other));
         };
@@ -190,6 +207,9 @@ impl Operate<'_> {
         if matches!(self.selection, Selection::Matching { pending: true, .. }) {
             let only_pending = (ichor_api::names::ONLY_PENDING.to_owned(), "true".to_owned());
             operation.metadata.annotations = Some([only_pending].into());
+        } else if self.args.wait_for_storage && self.spec.node.is_some() {
+            operation.metadata.annotations =
+                Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
         }
         let request = Request::many("create", OPERATIONS, Some(&session.namespace));
         let api = self.api();

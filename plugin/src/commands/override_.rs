@@ -45,6 +45,7 @@ pub async fn run(
     let args = GatedArgs {
         write: write.clone(),
         override_: true,
+        replace_member: false,
     };
     Box::pin(approve::run(session, action, &args, output, env, io)).await
 }

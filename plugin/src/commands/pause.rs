@@ -173,7 +173,7 @@ pub(super) async fn set_paused(
             action,
             name,
             content: None,
-            fingerprint: None,
+            joining: None,
             versions: &[],
             base: None,
             override_asked: true,

@@ -60,13 +60,11 @@ pub async fn run(
     };
     let machine = removal::find(session, machine).await?;
     let plan = gather::plan_for(session, &machine, action).await?;
-    print(
-        &plan,
-        render::lines(&plan, &format, wide),
-        &plan.unseen,
-        output,
-        io,
-    )?;
+    let mut lines = render::lines(&plan, &format, wide);
+    if action.is_some() {
+        lines.splice(1..1, crate::plan::storage::warning(session, &machine).await);
+    }
+    print(&plan, lines, &plan.unseen, output, io)?;
     Ok(plan.exit_code())
 }
 

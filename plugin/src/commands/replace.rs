@@ -406,6 +406,7 @@ async fn join(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
+    let machine = resources::machine(session, name).await;
     let args = GatedArgs {
         write: GatedWriteArgs {
             names: vec![name.to_owned()],
@@ -413,6 +414,8 @@ async fn join(
             dry_run: DryRun::None,
         },
         override_: false,
+        replace_member: machine
+            .is_ok_and(|m| in_maintenance(&m) && m.identity().etcd_member_id.is_some()),
     };
     let action = crate::write::plan::Action::Approve;
     Box::pin(approve::run(session, action, &args, None, env, io)).await

@@ -97,7 +97,7 @@ impl Update<'_> {
             dry_run: self.args.dry_run != DryRun::None,
         };
         let mut call = Call {
-            fingerprint: None,
+            joining: None,
             versions: &[],
             base: None,
             session: self.session,

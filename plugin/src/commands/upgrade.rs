@@ -160,7 +160,7 @@ impl Request<'_> {
             action,
             name,
             content: None,
-            fingerprint: None,
+            joining: None,
             versions: self.changes,
             base: self.base,
             override_asked: self.override_asked,

@@ -118,11 +118,11 @@ pub async fn plan_in(
     let (seen, kept) = tokio::join!(
         node_pods(session, node.as_deref()),
         // Only a removal can lose data.
-        kept(&reader, node.as_deref().filter(|_| !reboot)),
+        kept(&reader, machine, node.as_deref().filter(|_| !reboot)),
     );
     let (mut seen, mut unseen) = seen?;
     seen.is_dead = !reboot && judge::is_dead(machine) && machine.drain_has_rules(CORRECTIONS);
-    let kept = kept?;
+    let mut kept = kept?;
     let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);
     let mut cordons = None;
@@ -170,7 +170,7 @@ pub async fn plan_in(
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
     let touched = !judge::is_unadopted(machine);
     let mut pods = Vec::new();
-    let mut lost = Vec::new();
+    let (mut lost, mut volumes) = (Vec::new(), Vec::new());
     if let Some(cluster) = cluster.as_ref().filter(|_| governed && touched) {
         let options = cluster.drain_options(machine);
         let elsewhere = cluster
@@ -182,19 +182,18 @@ pub async fn plan_in(
             reboot && !elsewhere && is_only_node(session, node.as_deref(), machines.len()).await;
         if elsewhere {
             // The Node belongs to another API server. A local Node with the same name is unrelated.
-            seen = Seen::default();
+            (seen, kept) = Default::default();
             unseen =
                 vec!["pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned()];
-        } else if !undrained {
-            if let Ok(policy) = DrainPolicy::new(&options) {
-                seen.tried = try_budgets(session, &seen, &policy).await;
-            }
-            if !reboot {
-                unseen.extend_from_slice(&kept.unseen);
-                let (check, claims) = judge::local_data(machine, &kept);
-                checks.push(check);
-                lost = claims;
-            }
+        } else if !undrained && let Ok(policy) = DrainPolicy::new(&options) {
+            seen.tried = try_budgets(session, &seen, &policy).await;
+        }
+        kept.add_wiped(name, machine.wiped_volumes().unwrap_or_default());
+        if !reboot && (!elsewhere || !kept.kept.is_empty()) {
+            unseen.extend_from_slice(&kept.unseen);
+            let (check, claims) = judge::local_data(machine, &kept);
+            checks.push(check);
+            (lost, volumes) = (claims, kept.volumes());
         }
         let (check, judged) = if undrained {
             let message = format!(
@@ -262,7 +261,12 @@ pub async fn plan_in(
             .first()
             .map(|group| next(&plan, machine, group, &format)),
     };
-    Ok(Plan { lost, next, ..plan })
+    Ok(Plan {
+        volumes,
+        lost,
+        next,
+        ..plan
+    })
 }
 
 /// Whether the cluster has no Node but `node`. If Nodes cannot be listed, its machines are counted.
@@ -390,9 +394,13 @@ async fn cordoned(
 }
 
 /// Reads the data that is stored only on the Node.
-async fn kept(reader: &DirectReader, node: Option<&str>) -> Result<Kept, ReadError> {
+async fn kept(
+    reader: &DirectReader,
+    machine: &TalosMachine,
+    node: Option<&str>,
+) -> Result<Kept, ReadError> {
     match node {
-        Some(node) => local_data::read(reader, node).await,
+        Some(node) => local_data::read(reader, node, &machine.identity()).await,
         None => Ok(Kept {
             unseen: vec!["volumes (the Node name is unknown)".to_owned()],
             ..Kept::default()

@@ -3,6 +3,7 @@
 use anstyle::AnsiColor;
 use ichor_api::operation::NodeAction;
 use ichor_rules::{Rule, Verdict};
+use ichor_storage::Answer;
 use ichor_text::abridged;
 
 use crate::error::Error;
@@ -55,8 +56,13 @@ pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
 pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<String> {
     let name = &plan.machine;
     let blocking = plan.blocking();
+    let is_complete = plan.unseen.is_empty()
+        && plan
+            .volumes
+            .iter()
+            .all(|volume| volume.verdict != Answer::NotChecked);
     let (colour, word) = match plan.verdict {
-        Verdict::Proceed if plan.unseen.is_empty() => (AnsiColor::Green, "Yes"),
+        Verdict::Proceed if is_complete => (AnsiColor::Green, "Yes"),
         Verdict::Proceed => (AnsiColor::Green, "Yes, but some checks were skipped"),
         Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
         Verdict::Refuse => (AnsiColor::Red, "No"),
@@ -82,6 +88,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
             pod.blocked_by.is_some() || pod.has_note
         }));
     }
+    lines.extend(super::storage::lines(&plan.volumes, wide));
     lines.extend(
         plan.unseen
             .iter()

@@ -12,6 +12,9 @@ pub struct Reset {
     pub partitions: [&'static str; 2],
     /// The system volumes that are also wiped if they have their own partitions.
     pub partitions_if_separate: [&'static str; 4],
+    /// The user volumes that are lost with those partitions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub user_volumes: Vec<String>,
     /// Whether the machine is powered off afterwards. `None` if the agent has not reported it.
     pub powers_off: Option<bool>,
 }
@@ -28,6 +31,12 @@ impl Reset {
         (!is_untouched).then(|| Self {
             partitions: ["STATE", "EPHEMERAL"],
             partitions_if_separate: ["ETCD", "CRI", "KUBELET", "LOG"],
+            user_volumes: machine
+                .wiped_volumes()
+                .into_iter()
+                .flatten()
+                .map(|volume| volume.name.clone())
+                .collect(),
             powers_off: status.and_then(|s| s.powers_off_after_reset),
         })
     }
@@ -39,14 +48,27 @@ impl Reset {
             self.partitions_if_separate.join(", "),
         );
         [
-            format!("Wipes: the {always} partitions (and {separate} if separate). This is not a secure erase."),
-            "Keeps: Talos itself, user volume partitions and data disks, such as Ceph OSDs and Mayastor pools.".to_owned(),
+            format!(
+                "Wipes: the {always} partitions (and {separate} if separate). This is not a secure erase."
+            ),
+            if self.user_volumes.is_empty() {
+                "Keeps: Talos itself, user volume partitions and data disks, such as Ceph OSDs and Mayastor pools.".to_owned()
+            } else {
+                format!(
+                    "Destroys these user volumes: {}. Talos itself and the other volumes and disks remain.",
+                    self.user_volumes.join(", ")
+                )
+            },
             match self.powers_off {
                 Some(true) => {
-                    format!("Afterwards: {name} is POWERED OFF, because its platform could configure it again at boot. To reuse it, you must power it on.")
+                    format!(
+                        "Afterwards: {name} is POWERED OFF, because its platform could configure it again at boot. To reuse it, you must power it on."
+                    )
                 }
                 Some(false) => format!("Afterwards: {name} reboots into maintenance mode."),
-                None => format!("Afterwards: {name} reboots into maintenance mode, or is powered off if it runs on a cloud platform or boots with talos.config."),
+                None => format!(
+                    "Afterwards: {name} reboots into maintenance mode, or is powered off if it runs on a cloud platform or boots with talos.config."
+                ),
             },
         ]
     }

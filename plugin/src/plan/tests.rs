@@ -590,7 +590,7 @@ fn local_data_on_a_dead_machine_does_not_block() {
     };
     let seen = ichor_storage::Seen {
         kept: vec![kept],
-        unseen: Vec::new(),
+        ..Default::default()
     };
     let mut machine = worker("worker-1");
     let (check, lost) = super::judge::local_data(&machine, &seen);

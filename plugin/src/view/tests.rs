@@ -587,6 +587,7 @@ fn finished_removals_are_listed_most_recent_first() {
         finished_at: ago(finished),
         outcome,
         operation: None,
+        rules_version: None,
     };
     let mut clusters = [cluster(&[]), cluster(&[])];
     clusters[1].metadata.name = Some("edge".into());

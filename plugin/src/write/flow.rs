@@ -39,8 +39,8 @@ pub struct Call<'a> {
     pub name: &'a str,
     /// For [`Action::UpdatePatch`]: the new content.
     pub content: Option<&'a Content>,
-    /// For [`Action::Approve`]: the user-confirmed fingerprint of a machine in maintenance mode.
-    pub fingerprint: Option<&'a str>,
+    /// For [`Action::Approve`]: the consent for a machine in maintenance mode.
+    pub joining: Option<super::Joining<'a>>,
     /// For [`Action::Upgrade`] and [`Action::Extensions`]: the new versions or installers.
     pub versions: &'a [Change],
     /// The value from which the new one was computed. The object must still have it.
@@ -220,8 +220,8 @@ impl<'a> Run<'a> {
                 next: "Run the command again.".to_owned(),
             }));
         }
-        let wanted = match call.fingerprint {
-            Some(fingerprint) => wanted.joining(fingerprint, &gathered.object),
+        let wanted = match call.joining {
+            Some(joining) => wanted.joining(joining, &gathered.object),
             None => wanted,
         };
         Ok(Self {

@@ -42,23 +42,25 @@ async fn a_failed_upload_is_deleted_only_if_the_store_confirms_that_it_has_no_ma
         identity: "ca".into(),
     };
     let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-    let at = |day: i64| start + SignedDuration::from_hours(24 * day);
-    let describe = |day| {
-        let key = owner.key(at(day));
-        let json = manifest(&key, at(day)).to_string();
+    let at = |week: i64| start + SignedDuration::from_hours(7 * 24 * week);
+    let describe = |week| {
+        let key = owner.key(at(week));
+        let json = manifest(&key, at(week)).to_string();
         std::fs::write(server.path(&format!("{key}.json")), json).unwrap();
     };
-    // Day 0 has lost its manifest, 1 and 2 are verified, 3 has failed, the manifest of 4 is not
+    // Weeks 1 and 2 are verified, 3 has failed, the manifest of 4 is not
     // listed, and 5 may be in progress.
-    for day in 0..6 {
-        let key = owner.key(at(day));
+    for week in 1..6 {
+        let key = owner.key(at(week));
         upload(&store, &key).await.unwrap();
         let file = File::open(server.path(&key)).unwrap();
-        file.set_modified(at(day).into()).unwrap();
+        file.set_modified(at(week).into()).unwrap();
     }
     describe(1);
     describe(2);
-    let mut catalog = Catalog::read(&store, &owner, usize::MAX).await.unwrap();
+    let mut catalog = Catalog::read(&store, &owner, usize::MAX, at(9))
+        .await
+        .unwrap();
     describe(4);
     let mut expected = server.keys();
 
@@ -91,7 +93,9 @@ async fn requests_have_only_headers_that_every_store_accepts() {
     for time in ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"] {
         let key = owner.key(time.parse().unwrap());
         let manifest = manifest(&key, time.parse().unwrap());
-        let mut catalog = Catalog::read(&store, &owner, 10).await.unwrap();
+        let mut catalog = Catalog::read(&store, &owner, 10, Timestamp::MAX)
+            .await
+            .unwrap();
         upload(&store, &key).await.unwrap();
         catalog
             .add(&store, serde_json::from_value(manifest).unwrap())

@@ -70,6 +70,7 @@ TalosCluster:
   - {field: resume-rollout, values: [token]}
   - {field: resume-upgrade, values: [token]}
   - {field: skip-storage-wait, values: ["true"]}
+  - {field: ignore-storage, values: [a/b]}
 TalosMachine:
   - {field: spec.address, values: [192.0.2.2]}
   - {field: spec.approved, values: [true]}
@@ -79,6 +80,7 @@ TalosMachine:
   - {field: spec.join, needs: approve, values: [Any]}
   - {field: spec.nodeName, values: [other]}
   - {field: spec.rejected, values: [true]}
+  - {field: spec.replaceMember, needs: approve, values: ["0000000000000abc"]}
   - {field: spec.role, values: [controlplane]}
   - {field: accept-data-loss, values: ["*"]}
   - {field: accept-hardware, values: [id]}
@@ -142,3 +144,5 @@ TalosOperation:
   - {field: resume, values: [token]}
   - {field: skip, values: [a]}
   - {field: skip-storage-wait, values: ["true"]}
+  - {field: ignore-storage, values: [a/b]}
+  - {field: wait-for-storage, values: ["true"]}

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_mins(10);
 const KEY: &str = "a2V5";
 
 /// Sends a request to a node's etcd, with the certificate that Talos issues for its administration.
-async fn etcd(real: &RealTalos, node: usize, path: &str, request: Value) -> Value {
+pub async fn etcd(real: &RealTalos, node: usize, path: &str, request: Value) -> Value {
     let ip = address(node);
     let script = format!(
         "for file in ca.crt admin.crt admin.key; do \"$ICHOR_TALOS/talosctl\" --talosconfig talosconfig -e {ip} -n {ip} read /system/secrets/etcd/$file >etcd-$file; done

@@ -48,6 +48,7 @@ resources! {
     KUSTOMIZATION = "kustomize.toolkit.fluxcd.io/v1" "Kustomization" "kustomizations" true;
     JOB = "batch/v1" "Job" "jobs" true;
     DATABASE = "postgresql.cnpg.io/v1" "Cluster" "clusters" true;
+    LONGHORN_NODE = "longhorn.io/v1beta2" "Node" "nodes" true;
     LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
 }
 

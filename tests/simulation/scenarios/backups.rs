@@ -197,3 +197,46 @@ fn nothing_is_uploaded_to_a_destination_that_was_replaced_meanwhile() {
         );
     });
 }
+
+#[test]
+fn a_backup_with_a_future_date_is_reported_and_is_never_the_newest() {
+    on_workers(0, async |world| {
+        let first = take(world).await;
+        world
+            .bucket
+            .rewrite(text(&first["takenAt"]), "2031-01-01T00:00:00Z");
+        let second = take(world).await;
+        world.edit_cluster(json!({"backup": {"keep": 21}}));
+        clock::minutes(2).await;
+        assert_eq!(
+            world.cluster()["status"]["backup"]["verified"],
+            json!([second])
+        );
+        assert_mentions(&world.events("BackupsMisdated")[0], &["2031-01-01"]);
+        assert_eq!(world.bucket.keys().len(), 4);
+    });
+}
+
+#[test]
+fn backups_that_lost_their_manifests_obey_keep_and_each_deletion_is_reported() {
+    on_workers(0, async |world| {
+        world.edit_cluster(json!({"backup": {"keep": 2}}));
+        let mut keys = Vec::new();
+        for index in 0..6 {
+            keys.push(text(&take(world).await["key"]).to_owned());
+            if (1..4).contains(&index) {
+                world.bucket.remove(&format!("{}.json", keys[index]));
+            }
+            clock::skip_to_next(Duration::from_hours(24 * 10), Duration::ZERO);
+            clock::minutes(2).await;
+        }
+        let (left, reported) = (world.bucket.keys(), world.events("BackupsPruned").concat());
+        for (index, key) in keys.iter().enumerate() {
+            assert_eq!(
+                (left.contains(key), reported.contains(key)),
+                (index > 1, index <= 1),
+                "{index}"
+            );
+        }
+    });
+}

@@ -265,3 +265,18 @@ fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
         }
     }
 }
+
+#[test]
+fn a_member_is_replaced_once_despite_a_crash_at_any_failpoint() {
+    use super::joining::new_disk::{is_repaired, replace_disk, request};
+    for (point, resumed) in crashes(&[Procedure::MemberReplacement, Procedure::Join], 0) {
+        on_machine(Role::ControlPlane, async |world, name| {
+            replace_disk(world, name).await;
+            clock::minutes(5).await;
+            request(world, name, name);
+            world.stop_at(point).await;
+            world.start_agents(resumed);
+            is_repaired(world, name).await;
+        });
+    }
+}

@@ -7,9 +7,12 @@ use super::operations::{
     next_operation, reboot_all, rebooted, until_complete, until_message, until_reason,
 };
 use super::steps::{
-    assert_mentions, bind_volume, delete, is_cordoned, on_workers, pods_of, run_on, store, unlocked,
+    assert_mentions, bind_volume, create, delete, is_cordoned, on_workers, pods_of, prints, run_on,
+    store, unlocked,
 };
-use crate::api::resources::{DEPLOYMENT, LONGHORN_VOLUME, NODE, OPERATION, PATCH, POD};
+use crate::api::resources::{
+    DEPLOYMENT, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, OPERATION, PATCH, POD, VOLUME,
+};
 use crate::api::text;
 use crate::world::World;
 
@@ -120,7 +123,13 @@ fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waive
             json!({"status": {"robustness": "degraded"}}),
         );
         let waiver = format!("{}=true", names::SKIP_STORAGE_WAIT);
-        is_held(world, "StorageRecovering", &waiver, &["worker-1"]).await;
+        is_held(
+            world,
+            "StorageRecovering",
+            "ignore-storage=default/stored",
+            &["worker-1"],
+        )
+        .await;
         world
             .types(&format!("kubectl annotate top roll {waiver}"))
             .await;
@@ -194,5 +203,77 @@ fn an_automatic_reboot_waits_for_its_window_and_a_requested_one_does_not() {
                 .iter()
                 .all(|name| !world.booted_config(name).contains("BOOT_a"))
         );
+    });
+}
+
+/// Creates or updates the Longhorn volume of the claim `default/NAME`.
+fn longhorn(world: &World, name: &str, robustness: &str) {
+    if world.object(VOLUME, name).is_none() {
+        let csi = json!({"driver": "driver.longhorn.io", "volumeHandle": name});
+        let spec = json!({"csi": csi, "claimRef": {"namespace": "default", "name": name}});
+        world.api.create(
+            VOLUME,
+            "",
+            json!({"metadata": {"name": name}, "spec": spec}),
+        );
+        create(world, LONGHORN_VOLUME, name, Value::Null, json!({}));
+    }
+    world.edit(
+        LONGHORN_VOLUME,
+        name,
+        json!({"status": {"state": "attached", "robustness": robustness}}),
+    );
+}
+
+#[test]
+fn a_faulted_volume_needs_action_and_its_waiver_covers_no_other_volume() {
+    on_workers(2, async |world| {
+        longhorn(world, "db", "degraded");
+        longhorn(world, "scratch", "faulted");
+        reboot_all(world, "roll", &WORKERS);
+        is_held(world, "StorageFaulted", "default/scratch", &[]).await;
+        prints(world, "kubectl ichor why", 4, &["default/db"]).await;
+        world.follow_advice("StorageFaulted").await;
+        is_held(world, "StorageRecovering", "default/db", &[]).await;
+        world.follow_advice("StorageRecovering").await;
+        completes(world).await;
+    });
+}
+
+#[test]
+fn a_single_reboot_warns_about_degraded_storage_and_waits_only_on_request() {
+    on_workers(2, async |world| {
+        longhorn(world, "db", "degraded");
+        for (node, failed) in [("worker-1", ""), ("worker-2", "t")] {
+            let spec =
+                json!({"volumeName": "db", "nodeID": node, "healthyAt": "t", "failedAt": failed});
+            create(world, LONGHORN_REPLICA, node, Value::Null, spec);
+        }
+        let warning = ["default/db", "--wait-for-storage"];
+        prints(world, "kubectl ichor plan reboot worker-1", 0, &warning).await;
+        let ran = world.run_command("kubectl ichor reboot worker-1 -w").await;
+        assert_mentions(&ran.stderr, &warning);
+        // This machine has only the failed replica.
+        world
+            .types("kubectl ichor reboot worker-2 --wait-for-storage -w")
+            .await;
+        world
+            .types("kubectl ichor reboot worker-1 --wait-for-storage")
+            .await;
+        world.operation_with("StorageRecovering").await;
+        crate::clock::minutes(5).await;
+        assert!(!is_cordoned(world, "worker-1"));
+        assert_eq!(world.calls("Reboot"), WORKERS);
+        prints(
+            world,
+            "kubectl ichor why",
+            0,
+            &["ignore-storage=default/db"],
+        )
+        .await;
+        longhorn(world, "db", "healthy");
+        world
+            .until(5, "the reboot is sent", || world.calls("Reboot").len() == 3)
+            .await;
     });
 }

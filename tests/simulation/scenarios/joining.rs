@@ -1,6 +1,7 @@
 //! Adding machines to the cluster.
 
 mod fit;
+pub mod new_disk;
 mod patches;
 
 use std::time::Duration;

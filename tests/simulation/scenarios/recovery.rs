@@ -59,7 +59,7 @@ fn broken_pods(world: &World) -> usize {
 fn configured_with(world: &World, part: &str) -> usize {
     let machines = world.sim.nodes().iter();
     machines
-        .filter(|m| m.active_config().contains(part))
+        .filter(|m| m.active_config().contains(part) || m.config().contains(part))
         .count()
 }
 

@@ -7,6 +7,7 @@ mod lock;
 mod refusals;
 mod reset;
 mod storage;
+mod unread_node;
 
 use ichor_agent::Settings;
 use ichor_bed::sim::{SimOptions, TalosVersion};

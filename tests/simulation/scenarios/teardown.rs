@@ -220,3 +220,18 @@ fn deleted_cluster_releases_all_its_machines() {
         assert_eq!((most_cordoned(world), world.api.list(NODE).len()), (0, 5));
     });
 }
+
+#[test]
+fn orphaning_the_cluster_wipes_no_data_that_blocks_a_removal() {
+    with_workers(async |world| {
+        adopt_spare(world).await;
+        remove(world, "cp-3");
+        world.stop_at("leave-after-call").await;
+        super::steps::bind_local_volume(world, "cp-3");
+        world.start_agents(crate::world::Resumed::BySamePod);
+        blocked(world, "cp-3", "LocalData").await;
+        delete_cluster(world, "demo");
+        all_gone(world).await;
+        assert_eq!(world.calls("Reset"), [""; 0]);
+    });
+}

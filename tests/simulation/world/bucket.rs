@@ -49,6 +49,20 @@ impl Bucket {
         self.keys().iter().any(|key| key.contains(".json"))
     }
 
+    /// Replaces a text in all keys and manifests, as another client of the bucket could.
+    pub fn rewrite(&self, from: &str, to: &str) {
+        let objects = &mut self.state().objects;
+        for (key, (time, body)) in std::mem::take(objects) {
+            let body = str::from_utf8(&body)
+                .map_or_else(|_| body.clone(), |text| text.replace(from, to).into());
+            objects.insert(key.replace(from, to), (time, body));
+        }
+    }
+
+    pub fn remove(&self, key: &str) {
+        self.state().objects.remove(key).unwrap();
+    }
+
     pub fn set_fault(&self, fault: Option<BucketFault>) {
         self.state().fault = fault;
     }

@@ -271,7 +271,7 @@ impl World {
                 }
                 self.disrupt(machine, Some(boot_id), true, self.service(machine));
             }
-            "EtcdRemoveMemberByID" if !self.api.list(MACHINE).iter().any(|m| m.is_deleted()) => {
+            "EtcdRemoveMemberByID" if !self.is_removal_requested(call) => {
                 self.violate(Invariant::MemberRemovalIsRequested, name);
             }
             "Upgrade"
@@ -284,6 +284,18 @@ impl World {
             "ApplyConfiguration" if machine.now().configured => self.on_apply(machine),
             _ => {}
         }
+    }
+
+    /// Whether a machine is being removed, or the member is that of an empty machine that names it.
+    fn is_removal_requested(&self, call: &Call) -> bool {
+        let id = call.request["member_id"]
+            .as_str()
+            .and_then(|id| id.parse().ok());
+        let id = ichor_api::names::format_etcd_id(id.unwrap_or_default());
+        self.api.list(MACHINE).iter().any(|m| {
+            m.is_deleted()
+                || (m["spec"]["replaceMember"] == id && !self.machine(m.name()).now().configured)
+        })
     }
 
     /// Compares the configuration before and after the call, which the machine carries out at once.

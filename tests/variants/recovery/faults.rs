@@ -228,3 +228,29 @@ fn a_resumed_restore_wipes_nothing_that_it_could_not_rescue() {
         assert_eq!(fixture.changing_calls(), [""; 0]);
     });
 }
+
+#[test]
+fn a_machine_that_is_off_at_a_resume_is_rescued_before_its_reset() {
+    scenario(async || {
+        let fixture = Fixture::start(1).await;
+        let (workstation, late) = (&fixture.workstation, b"written after the first run");
+        let flags = "--from backup.snap --rollback --no-bump --yes --resend-after 20s";
+        workstation
+            .is_killed(flags, "restore-reset-after-intent")
+            .await;
+        fixture.put("data", late).await;
+        fixture.node("cp-1").power_off().await;
+        let returns = async {
+            tokio::time::sleep(std::time::Duration::from_secs(25)).await;
+            fixture.node("cp-1").power_on().await;
+        };
+        let (output, ()) = tokio::join!(workstation.succeeds(flags), returns);
+        assert!(output.contains("may be resetting"), "{output}");
+        let plan = workstation.succeeds("--dry-run").await;
+        let offered = plan
+            .split_whitespace()
+            .find(|word| word.contains("/discarded-"));
+        let bytes = std::fs::read(workstation.path(offered.expect(&plan))).unwrap();
+        assert!(bytes.windows(late.len()).any(|window| window == late));
+    });
+}

@@ -328,7 +328,9 @@ async fn overrides_strict_approval(
     old: &TalosMachine,
     new: &TalosMachine,
 ) -> Result<bool, Refusal> {
-    let joins = new.spec.join.is_some() && new.spec.join != old.spec.join;
+    let joins = (new.spec.join.is_some() && new.spec.join != old.spec.join)
+        || (new.spec.replace_member.is_some()
+            && new.spec.replace_member != old.spec.replace_member);
     let approves = new.spec.approved && (!old.spec.approved || joins);
     if !approves || request.holds != Some(true) || record::manager(request).is_some() {
         return Ok(false);

@@ -93,11 +93,19 @@ fn on_operation(request: &Request) -> Option<Vec<Action>> {
     let skipped = new.annotation(names::SKIP).unwrap_or("none");
     let is_owned = objects::gains_an_owner(request.old_object.as_ref(), request.object.as_ref()?);
     let skips_wait = turns_on(names::SKIP_STORAGE_WAIT);
+    let ignored = new
+        .annotation(names::IGNORE_STORAGE)
+        .filter(|_| changes(names::IGNORE_STORAGE));
     let actions = [
         (turns_on(names::PAUSE), AuditAction::Paused, ""),
         (resumes, AuditAction::Resumed, ""),
         (changes(names::SKIP), AuditAction::Skipped, skipped),
         (skips_wait, AuditAction::StorageWaitSkipped, ""),
+        (
+            ignored.is_some(),
+            AuditAction::StorageWaitSkipped,
+            ignored.unwrap_or_default(),
+        ),
         (is_owned, AuditAction::OwnerAdded, ""),
     ];
     let taken = actions.into_iter().filter(|(is_taken, ..)| *is_taken);

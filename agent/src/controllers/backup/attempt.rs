@@ -87,7 +87,7 @@ impl<'a> Bucket<'a> {
             ),
         };
         let limit = if spec.keep == 0 { LISTED } else { usize::MAX };
-        let listing = timeout(TIMEOUT, Catalog::read(&store, &owner, limit)).await;
+        let listing = timeout(TIMEOUT, Catalog::read(&store, &owner, limit, time::now())).await;
         let (catalog, unlisted) = match listing.map_err(|_| Failure::TimedOut)? {
             Ok(catalog) => (catalog, None),
             Err(error) if error.permits_upload() => (Catalog::default(), Some(error)),
@@ -149,6 +149,7 @@ impl<'a> Bucket<'a> {
         };
         if matches!(uploaded, Err(Failure::Upload(_) | Failure::TimedOut)) {
             Box::pin(self.prune_failed()).await;
+            Box::pin(self.report_pruned()).await;
         }
         let backup = uploaded?;
         tracing::info!(
@@ -161,6 +162,7 @@ impl<'a> Bucket<'a> {
         );
         Box::pin(self.warn_about_skipped()).await;
         let pruned = Box::pin(self.prune()).await;
+        Box::pin(self.report_pruned()).await;
         Ok(Outcome::Taken {
             backup,
             all: self.records(),
@@ -218,7 +220,21 @@ impl<'a> Bucket<'a> {
             .ok_or(Failure::DestinationChanged)
     }
 
+    async fn report_pruned(&self) {
+        for key in &self.catalog.pruned {
+            tracing::info!(cluster = self.owner.cluster, key, "old backup deleted");
+        }
+        events::backups_pruned(self.ctx, self.cluster, &self.catalog.pruned).await;
+    }
+
     async fn warn_about_skipped(&self) {
+        if let Some(key) = self.catalog.misdated.first() {
+            let note = format!(
+                "backups that are dated in the future ({}) are neither listed nor pruned, for example {key}. Check the clock of the agent's Node, or delete them",
+                self.catalog.misdated.len()
+            );
+            events::backup_warning(self.ctx, self.cluster, "BackupsMisdated", &note).await;
+        }
         let note = match (&self.unlisted, self.catalog.unreadable.as_slice()) {
             (Some(error), _) => format!("older backups are not checked or pruned: {error}"),
             (None, [(key, error), others @ ..]) => format!(

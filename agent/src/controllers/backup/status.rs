@@ -4,6 +4,7 @@ use ichor_api::backup::{BackupRecord, BackupStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BACKED_UP, BackupReason as Reason};
 use ichor_api::{ConditionStatus, TalosCluster};
+use ichor_backup::catalog::is_misdated;
 use ichor_backup::snapshot::sha256;
 use ichor_backup::store;
 use ichor_gates::window::next_time;
@@ -38,17 +39,13 @@ pub(super) fn after(
     let spec = cluster.spec.backup.as_ref()?;
     let location = cluster.backup_location()?;
     let before = cluster.backup_status().cloned().unwrap_or_default();
-    let verified = match outcome {
+    let mut verified = match outcome {
         Outcome::Listed(all) | Outcome::Taken { all, .. } => all.clone(),
         Outcome::Failed(_) if before.location == location => before.verified,
         Outcome::Failed(_) => Vec::new(),
     };
-    // A backup that a wrong clock dated in the future must not suspend the schedule.
-    let last = verified
-        .iter()
-        .map(|backup| backup.taken_at.0)
-        .filter(|at| *at <= now)
-        .max();
+    verified.retain(|backup| !is_misdated(backup.taken_at.0, now));
+    let last = verified.iter().map(|backup| backup.taken_at.0).max();
     let due_at = spec.schedule.as_ref().map(|schedule| {
         let next = last.and_then(|last| next_time(schedule, spec.time_zone.as_deref(), last).ok());
         let first = before.due_at.map_or(now, |due| due.0.min(now));

@@ -56,6 +56,10 @@ pub async fn reconcile(
                 .is_none_or(|recorded| recorded == uid)
         })
         .collect();
+    // The checks need the cluster's API server, which the last reset has wiped.
+    if cluster.is_torn_down() && own.is_empty() {
+        return done(ctx, &cluster).await;
+    }
     if let Some((reason, why)) = must_not(ctx, &cluster, &own).await {
         write(&ctx.client, &cluster, |status| {
             let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);

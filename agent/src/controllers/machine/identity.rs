@@ -12,6 +12,9 @@ use crate::runtime::commands;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 
+/// Bounds the status of a machine that gets a new name at every boot.
+const FORMER_NAMES: usize = 32;
+
 /// The result for a machine that another TalosCluster or TalosMachine claims.
 pub fn conflict(
     ctx: &Context,
@@ -107,7 +110,17 @@ pub fn current(
     identity.machine_type = Some(answered.machine_type.clone());
     identity.cluster_uid = Some(cluster.metadata.uid.clone().unwrap_or_default());
     identity.address = Some(machine.spec.address.clone());
-    identity.node_name = node_name_of(machine, answered.node_name.as_deref());
+    let name = node_name_of(machine, answered.node_name.as_deref());
+    // Only a Node that has registered can have volumes.
+    let old = identity
+        .node_name
+        .take()
+        .filter(|_| identity.node_uid.is_some());
+    let former = &mut identity.former_node_names;
+    former.extend(old);
+    former.retain(|old| Some(old) != name.as_ref());
+    former.drain(..former.len().saturating_sub(FORMER_NAMES));
+    identity.node_name = name;
     identity
 }
 

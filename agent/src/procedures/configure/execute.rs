@@ -21,6 +21,7 @@ use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::error::PassError;
+use crate::probe::volumes;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::failpoint;
@@ -131,9 +132,13 @@ impl Procedure for Configure<'_> {
                             .any(ichor_api::machine::ConfigurationEntry::is_open)
                     });
                     status.configuration = entries;
+                    volumes::invalidate(machine, status);
                     set_applied(status, machine.metadata.generation, reason, &message);
                 })
                 .await?;
+                if written.wiped_volumes().is_none() {
+                    ctx.wake(&written);
+                }
                 announce_released(ctx, &observed, &written).await;
                 failpoint::hit("configure-after-record");
                 Ok(Outcome::Again)

@@ -17,6 +17,7 @@ use super::state::State;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
+use crate::probe::volumes;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal::redact;
@@ -56,6 +57,7 @@ impl Request for Reconfigure {
         }
         if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
+            volumes::invalidate(&observed.machine, status);
             if let Some(trial) = &mut status.trial {
                 trial.waiting = false;
             }

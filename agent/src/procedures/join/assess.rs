@@ -3,6 +3,7 @@
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason, READY};
 use ichor_api::{TalosMachine, names};
 use ichor_rules::etcd::{Member, why_unhealthy};
+use ichor_rules::owners::replaced_member_id;
 use ichor_rules::unique::canonical;
 use ichor_text::shell::Command;
 
@@ -38,7 +39,7 @@ pub fn awaits_health(machine: &TalosMachine) -> bool {
         )
 }
 
-/// Why etcd cannot accept this control plane now.
+/// Why etcd cannot accept this control plane now, apart from the member in `spec.replaceMember`.
 pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -> Option<Refused> {
     if !machine.is_control_plane() {
         return None;
@@ -56,22 +57,39 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
         ));
     };
     let (host, _) = canonical(&machine.spec.address);
+    let identity = machine.identity();
+    let recorded = identity
+        .etcd_member_id
+        .as_deref()
+        .and_then(names::parse_etcd_id);
+    // Without a hardware UUID, nothing shows that the member's machine is the one without a disk.
+    let replaceable = recorded.filter(|_| identity.hardware_uuid.is_some());
+    let replaced = replaced_member_id(machine).and(replaceable);
+    let others = || members.all.iter().filter(|m| Some(m.listed.id) != replaced);
+    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let has_its_place = |member: &&Member| {
         let mut urls = member.listed.peer_urls.iter();
         let name = machine.spec.node_name.as_ref();
         name == Some(&member.listed.name)
+            || recorded == Some(member.listed.id)
             || urls.any(|url| {
                 let at = url.split_once("://").map_or(url.as_str(), |(_, at)| at);
                 canonical(at).0 == host
             })
     };
-    if let Some(member) = members.all.iter().find(has_its_place) {
+    if let Some(member) = others().find(has_its_place) {
         // Before joining, Talos removes any etcd member that has the machine's name.
         let own = machine.metadata.name.as_ref() == member.machine.as_ref();
         let way_out = match &member.machine {
             Some(owner) if !own => Command::new("kubectl ichor remove")
                 .arg(owner)
-                .namespace(machine.metadata.namespace.as_deref().unwrap_or_default()),
+                .namespace(namespace),
+            Some(owner) if replaceable == Some(member.listed.id) => {
+                Command::new("kubectl ichor approve")
+                    .arg(owner)
+                    .words("--replace-member")
+                    .namespace(namespace)
+            }
             _ => Command::new("talosctl etcd remove-member")
                 .arg(names::format_etcd_id(member.listed.id))
                 .words("-n HEALTHY_CONTROL_PLANE"),
@@ -84,7 +102,7 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
             ),
         ));
     }
-    let ill: Vec<&Member> = members.all.iter().filter(|m| !m.healthy_voter()).collect();
+    let ill: Vec<&Member> = others().filter(|m| !m.healthy_voter()).collect();
     (!ill.is_empty()).then(|| {
         (
             JoiningReason::EtcdUnhealthy,

@@ -1,12 +1,16 @@
 //! Chooses the next step of a join from the observed facts. Does no I/O.
 
+#![allow(missing_docs, reason = "public only for the model checker")]
+
 use std::time::Duration;
 
-use ichor_api::conditions::JoiningReason;
+use ichor_api::conditions::{IntentStep, JoiningReason};
 use ichor_text::printable;
 
 use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
+
+pub(super) const REMOVING: &str = "removing the machine's old etcd member";
 
 /// What responds at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +21,16 @@ pub enum Found {
     Joined { complete: bool },
     /// No usable response.
     Silent { why: String },
+}
+
+/// The etcd member that the machine had before it lost its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldMember {
+    /// etcd no longer lists the member, or nobody has requested its removal.
+    Absent,
+    Listed(u64),
+    /// etcd's members cannot be listed.
+    Unknown,
 }
 
 /// The facts for one decision.
@@ -31,6 +45,7 @@ pub struct Snapshot {
     pub intent: Option<(IntentFacts, bool)>,
     /// Why the configuration may not be applied now.
     pub refused: Option<(JoiningReason, String)>,
+    pub old_member: OldMember,
     pub lock_held: bool,
     /// How long the machine has been starting since it was configured. `patience` is the limit.
     pub waited: Duration,
@@ -41,6 +56,7 @@ pub struct Snapshot {
 pub enum Step {
     Done,
     AcquireLock,
+    RemoveMember(u64),
     Send,
     /// Clear the intent, because the call's outcome is known.
     Settle {
@@ -71,6 +87,27 @@ pub fn next(s: &Snapshot) -> Step {
             };
         }
         let nothing_comes = intent.settle_due && !intent.sender_may_live;
+        if intent.call == IntentStep::ReplaceMember {
+            return if s.old_member == OldMember::Absent {
+                Step::Settle {
+                    why: "the old etcd member was removed",
+                }
+            } else if intent.never_sent || nothing_comes {
+                Step::Settle {
+                    why: "the request to remove the old etcd member has ended",
+                }
+            } else if intent.settle_due {
+                Step::Blocked {
+                    reason: JoiningReason::OutcomeUnknown,
+                    message: "another agent pod may still be removing the old etcd member. The join continues when that member or that pod is gone".to_owned(),
+                }
+            } else {
+                Step::Wait {
+                    reason: JoiningReason::Sending,
+                    message: REMOVING.to_owned(),
+                }
+            };
+        }
         let why = match &s.found {
             _ if intent.never_sent => "the configuration was never sent",
             Found::Joined { .. } => "the machine has booted with its join configuration",
@@ -110,6 +147,7 @@ pub fn next(s: &Snapshot) -> Step {
                 message: message.clone(),
             },
             None if !s.lock_held => Step::AcquireLock,
+            None if let OldMember::Listed(id) = s.old_member => Step::RemoveMember(id),
             None => Step::Send,
         },
     }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{BlockedReason, JOINING, JoiningReason};
+use ichor_api::conditions::{BlockedReason, IntentStep, JOINING, JoiningReason};
 
-use super::decide::{Found, Step, next};
+use super::decide::{Found, REMOVING, Step, next};
+use super::member::RemoveMember;
 use super::observe::{Observed, observe};
 use super::send::FirstConfiguration;
 use super::state::State;
@@ -63,9 +64,12 @@ impl Procedure for Join<'_> {
             Step::AcquireLock => match run.acquire(ctx, Priority::Join, true).await {
                 Ok(()) => {
                     failpoint::hit("join-after-acquire");
-                    let (reason, what) =
-                        (JoiningReason::Sending, "applying the machine configuration");
-                    report(ctx, machine, reason, true, what).await?;
+                    let what = if observed.removal.is_some() {
+                        REMOVING
+                    } else {
+                        "applying the machine configuration"
+                    };
+                    report(ctx, machine, JoiningReason::Sending, true, what).await?;
                     Outcome::Again
                 }
                 Err(refused) => {
@@ -79,25 +83,14 @@ impl Procedure for Join<'_> {
                     Outcome::After(refused.again)
                 }
             },
-            Step::Send => match send(ctx, run, &FirstConfiguration, &observed).await? {
-                Ok(_) | Err(Unsent::Changed(_)) => Outcome::Again,
-                Err(Unsent::Refused(reason, why)) => {
-                    run.release(ctx).await;
-                    let machine = ctx.reader.get(&key.namespace, &key.name).await;
-                    if let Some(machine) = machine? {
-                        let (reason, why) = match reason {
-                            BlockedReason::Restored => (JoiningReason::Restored, why),
-                            BlockedReason::ObserveMode => (JoiningReason::ObserveMode, why),
-                            _ => (
-                                JoiningReason::Refused,
-                                format!("{why}. The agent will retry"),
-                            ),
-                        };
-                        report(ctx, &machine, reason, false, &why).await?;
-                    }
-                    Outcome::After(ctx.settings.retry)
-                }
-            },
+            Step::RemoveMember(id) => {
+                let sent = Box::pin(send(ctx, run, &RemoveMember(id), &observed)).await?;
+                after_call(ctx, key, run, sent.err()).await?
+            }
+            Step::Send => {
+                let sent = Box::pin(send(ctx, run, &FirstConfiguration, &observed)).await?;
+                after_call(ctx, key, run, sent.err()).await?
+            }
             Step::Settle { why } => {
                 tracing::info!(
                     machine = key.name,
@@ -106,8 +99,11 @@ impl Procedure for Join<'_> {
                 );
                 let is_unconfigured = run.intents.never_sent.is_some()
                     || matches!(observed.snapshot.found, Found::Waits { .. });
+                let is_join = machine
+                    .intent()
+                    .is_some_and(|intent| intent.call() == IntentStep::Join);
                 run.settle(ctx, machine, |status| {
-                    if is_unconfigured {
+                    if is_join && is_unconfigured {
                         super::clear_record(status);
                     }
                 })
@@ -132,6 +128,31 @@ impl Procedure for Join<'_> {
         };
         Ok(outcome.into())
     }
+}
+
+async fn after_call(
+    ctx: &Context,
+    key: &Key,
+    run: &mut Run<State>,
+    unsent: Option<Unsent>,
+) -> Result<Outcome, PassError> {
+    let Some(Unsent::Refused(reason, why)) = unsent else {
+        return Ok(Outcome::Again);
+    };
+    run.release(ctx).await;
+    let machine = ctx.reader.get(&key.namespace, &key.name).await;
+    if let Some(machine) = machine? {
+        let (reason, why) = match reason {
+            BlockedReason::Restored => (JoiningReason::Restored, why),
+            BlockedReason::ObserveMode => (JoiningReason::ObserveMode, why),
+            _ => (
+                JoiningReason::Refused,
+                format!("{why}. The agent will retry"),
+            ),
+        };
+        report(ctx, &machine, reason, false, &why).await?;
+    }
+    Ok(Outcome::After(ctx.settings.retry))
 }
 
 async fn report(

@@ -10,7 +10,8 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 
 use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured};
-use super::decide::{Found, Snapshot};
+use super::decide::{Found, OldMember, Snapshot};
+use super::member;
 use super::state::State;
 use crate::cleanup::recreate::reset_by;
 use crate::engine::steps::Run;
@@ -31,6 +32,7 @@ pub(super) struct Observed {
     pub hardware_uuid: Option<String>,
     /// The connection to the machine in maintenance mode, and its configuration.
     pub ready: Option<(TalosClient, prepare::Prepared)>,
+    pub removal: Option<member::Removal>,
 }
 
 /// `known` is the join configuration, if it has already been prepared.
@@ -89,8 +91,10 @@ pub(super) async fn observe(
     let now = ctx.clock.now();
     let intent = machine.intent();
     let own = run.operation.to_string();
-    let ours =
-        intent.is_some_and(|intent| intent.operation == own && intent.call() == IntentStep::Join);
+    let ours = intent.is_some_and(|intent| {
+        intent.operation == own
+            && matches!(intent.call(), IntentStep::Join | IntentStep::ReplaceMember)
+    });
     let intent = run.intents.observe(ctx, &machine, now).await?;
     let on_its_way = intent.is_some() || waiting.is_none();
     let waited = run.state.starting.note(&(), on_its_way, now);
@@ -128,7 +132,11 @@ pub(super) async fn observe(
                 // etcd is observed only for a control plane.
                 Some(match (text, others.and_then(Observation::members)) {
                     (Ok(prepared), Some(members)) => {
-                        api_access::inherit(ctx, config, members, &machines, &prepared.text)
+                        let mut peers = members.clone();
+                        peers
+                            .all
+                            .retain(|member| member.machine != machine.metadata.name);
+                        api_access::inherit(ctx, config, &peers, &machines, &prepared.text)
                             .await
                             .map(|text| prepare::Prepared { text, ..prepared })
                             .map_err(prepare::Error::from)
@@ -143,6 +151,21 @@ pub(super) async fn observe(
             None => {}
         }
     }
+    let old_member = member::find(&machine, observation.as_ref());
+    let mut removal = None;
+    if let (OldMember::Listed(id), Some(_), Some(etcd), Ok(config)) =
+        (old_member, &ready, &observation, &config)
+    {
+        let prepared = Box::pin(member::prepare(
+            ctx, &cluster, &machine, &machines, etcd, config, id,
+        ))
+        .await?;
+        refused = prepared
+            .checked
+            .failed()
+            .map(|check| (JoiningReason::EtcdUnhealthy, check.message.clone()));
+        removal = Some(prepared);
+    }
     Ok(Observed {
         snapshot: Snapshot {
             asked,
@@ -150,6 +173,7 @@ pub(super) async fn observe(
             given: was_configured(&machine),
             intent: intent.map(|facts| (facts, ours)),
             refused,
+            old_member,
             lock_held: run.lock.is_held(),
             waited: waited.unwrap_or_default(),
             patience: ctx.settings.return_wait,
@@ -157,6 +181,7 @@ pub(super) async fn observe(
         machine,
         hardware_uuid,
         ready,
+        removal,
     })
 }
 

@@ -15,6 +15,7 @@ use super::state::State;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
+use crate::error::PassError;
 use crate::join_config::prepare::Prepared;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -66,12 +67,7 @@ impl Request for FirstConfiguration {
         run: &mut Run<State>,
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
-        let known = before.ready.as_ref().map(|(_, prepared)| prepared);
-        let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run, known)).await?;
-        now.snapshot.intent = None;
-        now.snapshot.lock_held = true;
-        let decision = next(&now.snapshot);
-        let same = now.snapshot.found == before.snapshot.found && decision == Step::Send;
+        let (mut now, same) = confirm(ctx, run, before, Step::Send).await?;
         let ready = now.ready.take().filter(|_| same);
         let ready = ready.ok_or_else(|| {
             Unsent::Changed(
@@ -95,6 +91,21 @@ impl Request for FirstConfiguration {
             .map(drop)
             .map_err(|error| redact_all(error, prepared.entries))
     }
+}
+
+/// Observes again. Also returns whether the same machine responds, and `step` is still the next one.
+pub(super) async fn confirm(
+    ctx: &Context,
+    run: &mut Run<State>,
+    before: &Observed,
+    step: Step,
+) -> Result<(Observed, bool), PassError> {
+    let known = before.ready.as_ref().map(|(_, prepared)| prepared);
+    let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run, known)).await?;
+    now.snapshot.intent = None;
+    now.snapshot.lock_held = true;
+    let is_same = now.snapshot.found == before.snapshot.found && next(&now.snapshot) == step;
+    Ok((now, is_same))
 }
 
 /// Every value is new to this machine, so Talos may also quote one that is recorded as applied.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::{IntentStep, JoiningReason};
 
-use super::decide::{Found, Snapshot, Step, next};
+use super::decide::{Found, OldMember, Snapshot, Step, next};
 use crate::probe::facts::IntentFacts;
 
 const PATIENCE: Duration = Duration::from_secs(900);
@@ -40,6 +40,7 @@ fn snapshot(change: impl FnOnce(&mut Snapshot)) -> Snapshot {
         given: true,
         intent: None,
         refused: None,
+        old_member: OldMember::Absent,
         lock_held: true,
         waited: Duration::ZERO,
         patience: PATIENCE,

@@ -11,6 +11,7 @@ use ichor_talos::Stage;
 
 pub use super::install::decide::InstallFact;
 use super::install::decide::{self as install, Evidence, InstallStep};
+use crate::engine::Blocked;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::facts::{Answer, DrainFact, IntentFacts};
 use crate::runtime::time::minutes;
@@ -82,6 +83,8 @@ pub struct Snapshot {
     pub tries: bool,
     /// Why the reboot waits for configuration changes to be staged, if it does.
     pub staging: Option<String>,
+    /// Why an operation on one machine waits for replicated storage, if it does.
+    pub storage: Option<Blocked>,
     /// Whether the configuration changes that the machine booted with have proved healthy.
     pub boot: BootOutcome,
     pub install: InstallFact,
@@ -132,6 +135,7 @@ pub enum Step {
     AwaitStaging {
         message: String,
     },
+    AwaitStorage(Blocked),
     AcquireLock,
     /// Take a slot in the rollout.
     Start,
@@ -319,6 +323,9 @@ fn begin(s: &Snapshot) -> Step {
     if let Some(check) = s.checks.iter().find(|check| !check.passes()) {
         let reason = check.reason.unwrap_or(BlockedReason::Held);
         return blocked(reason, check.to_string());
+    }
+    if let Some(wait) = s.storage.clone() {
+        return Step::AwaitStorage(wait);
     }
     if let Some(rival) = s.rival.as_ref().filter(|_| !s.lock_held) {
         return blocked(

@@ -176,6 +176,14 @@ async fn execute(
             .await;
             Ok(Outcome::Done)
         }
+        Step::AwaitStorage(wait) => {
+            let obstacle = wait.obstacle(observed.operation.obstacle());
+            observed.operation = crate::status::write(&ctx.client, &observed.operation, |status| {
+                status.obstacle = obstacle;
+            })
+            .await?;
+            block(ctx, run, observed, Pending, wait.reason, &wait.message).await
+        }
         Step::AwaitStaging { message } => {
             block(ctx, run, observed, Running, Reason::Staging, &message).await?;
             Ok(soon)

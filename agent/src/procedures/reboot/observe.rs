@@ -188,6 +188,7 @@ pub(super) async fn observe(
         daemon_sets: DaemonSetFact::Ready,
         tries: false,
         staging: None,
+        storage: None,
         boot: BootOutcome::Settled,
         install: InstallFact::Settled,
         checks: Vec::new(),
@@ -231,6 +232,17 @@ pub(super) async fn observe(
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;
+    // The drain itself degrades the storage.
+    if let Some(managed) = &observed.kubernetes
+        && run.state.drain.started.is_none()
+        && !run.state.drained
+        && observed.snapshot.left_boot.is_none()
+    {
+        observed.snapshot.storage = rollout
+            .before_single(managed, observed.subject())
+            .await
+            .err();
+    }
     run.queue_behind_recovery(ctx, observed.priority(), &observed.snapshot.checks);
     observed.snapshot.rival = run.drain_rival(ctx, observed.priority(), &run.state.drain);
     if observed.snapshot.left_boot.is_some()

@@ -50,6 +50,7 @@ pub fn ready() -> Snapshot {
         daemon_sets: super::decide::DaemonSetFact::Ready,
         tries: false,
         staging: None,
+        storage: None,
         install: super::decide::InstallFact::Settled,
         boot: crate::engine::rollout::BootOutcome::Settled,
         checks: vec![Check::proceed(Rule::Away, None, "two are left")],

@@ -1,15 +1,17 @@
 //! Evaluates the rule `local-data` before the drain, and again before the wipe.
 
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
+use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosMachine, names};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::Check;
 use ichor_storage::{Seen, cannot_tell, local_data, read};
+use ichor_talos::TalosClient;
 use kube::Client;
 
 use super::facts::{ClusterState, MachineFacts};
-use crate::probe::node_name;
+use crate::probe::{node_name, volumes};
 
 /// The data that exists only on the machine's Node; `None` unless a wipe is imminent.
 pub(super) async fn seen(
@@ -26,7 +28,10 @@ pub(super) async fn seen(
     };
     if !is_due
         || facts.did(RemovalStep::Reset)
-        || *governing != ClusterState::Cluster
+        || !matches!(
+            governing,
+            ClusterState::Cluster | ClusterState::TeardownOrphan { may_finish: true }
+        )
         || facts.identity.hardware_uuid.is_none()
         || accepted(machine) == "*"
     {
@@ -36,13 +41,30 @@ pub(super) async fn seen(
         let unseen =
             "this machine's volumes (the kubeconfig is unusable or the Node name is unknown)";
         return Ok(Some(Seen {
-            kept: Vec::new(),
             unseen: vec![unseen.to_owned()],
+            ..Seen::default()
         }));
     };
-    read(&DirectReader::new(client.clone()), &node)
+    read(&DirectReader::new(client.clone()), &node, &facts.identity)
         .await
         .map(Some)
+}
+
+/// Adds the user volumes that the wipe destroys, and returns them. The status may lack a volume
+/// that was added outside Ichor.
+pub(super) async fn add_wiped(
+    seen: &mut Seen,
+    talos: &TalosClient,
+    machine: &str,
+) -> Option<Vec<WipedVolume>> {
+    let read = volumes::read(talos).await;
+    match &read {
+        Ok(volumes) => seen.add_wiped(machine, volumes),
+        Err(error) => seen
+            .unseen
+            .push(format!("the machine's user volumes ({error})")),
+    }
+    read.ok()
 }
 
 fn is_blocked(machine: &TalosMachine) -> bool {

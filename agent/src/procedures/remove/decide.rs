@@ -425,6 +425,18 @@ fn reset(s: &Snapshot) -> Step {
                         Ok(_) => Step::AcquireLock,
                     };
                 }
+                // Unreachable machines also list no members. Only an etcd that waits to join has no data.
+                if listed_members(s).is_ok_and(|members| members.all.is_empty())
+                    && answer.etcd_service != "Preparing"
+                {
+                    return blocked(
+                        BlockedReason::EtcdUnreachable,
+                        format!(
+                            "the machine was not wiped, because no control plane lists etcd's members and this one may have etcd data. To check: {}",
+                            talosctl(&s.machine.address, "service etcd")
+                        ),
+                    );
+                }
                 let rebooted = s
                     .machine
                     .leave_boot_id

@@ -279,6 +279,9 @@ async fn block(
     let starts_again = !past_leave && observed.snapshot.intent.is_none();
     let report = write(&ctx.client, &observed.machine, |status| {
         set_blocked(status, generation, reason.as_str(), message);
+        if observed.wiped.is_some() {
+            status.wiped_volumes.clone_from(&observed.wiped);
+        }
         if observed.is_refused && starts_again {
             let removal = status.removal.get_or_insert_default();
             removal
@@ -457,11 +460,19 @@ async fn finish_removal(
 ) -> Result<Outcome, PassError> {
     let accepted_rejoin = observed.snapshot.machine.consent.accept_rejoin
         && matches!(observed.snapshot.target, TargetFact::Answers(_));
+    let mut node = observed.snapshot.node.clone();
+    // Nothing else would delete the Node. Only a teardown expects its API server to be gone.
+    if let (NodeFact::Unknown { .. }, Some(client), ClusterState::Cluster) =
+        (&node, &observed.kubernetes, &observed.snapshot.governing)
+    {
+        node = crate::probe::try_node_fact(client, &observed.machine, &observed.snapshot.target)
+            .await?;
+    }
     if accepted_rejoin {
         // The machine rejoined under the same name, so keep its Node.
         uncordon(key, observed).await?;
     } else if let (Some(client), NodeFact::Present { name, uid, .. }) =
-        (&observed.kubernetes, &observed.snapshot.node)
+        (&observed.kubernetes, &node)
         && observed.snapshot.owner.is_none()
     {
         let nodes: Api<Node> = Api::all(client.clone());

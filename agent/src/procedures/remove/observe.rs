@@ -55,6 +55,8 @@ pub struct Observed {
     /// Whether a rule blocks the removal, so that the time counts towards the hold.
     pub is_refused: bool,
     pub checked: Option<Checked>,
+    /// The value for `status.wipedVolumes`, if this pass has read it.
+    pub wiped: Option<Vec<ichor_api::volume::WipedVolume>>,
 }
 
 impl Observed {
@@ -130,7 +132,13 @@ pub(super) async fn observe(
     };
     let ((target, talos), mut observation, kept, peers) =
         tokio::join!(probe, members, local_data, peers);
-    let kept = kept?;
+    let mut kept = kept?;
+    let wiped = match (&mut kept, &talos, &target) {
+        (Some(seen), Some(talos), TargetFact::Answers(_)) => {
+            Box::pin(data::add_wiped(seen, talos, &key.name)).await
+        }
+        _ => None,
+    };
     let now_after = ctx.clock.now();
     let cluster_uid = cluster
         .as_ref()
@@ -264,6 +272,7 @@ pub(super) async fn observe(
         dead_in,
         is_refused,
         checked,
+        wiped,
     })
 }
 

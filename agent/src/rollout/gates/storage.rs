@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use crate::engine::Blocked;
-use ichor_api::conditions::RolloutReason::{StorageRecovering, StorageUnknown};
-use ichor_api::names::SKIP_STORAGE_WAIT;
+use ichor_api::conditions::RolloutReason::{StorageFaulted, StorageRecovering, StorageUnknown};
+use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
+use ichor_api::obstacle::storage_waiver;
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_k8s::DirectReader;
-use ichor_storage::{Recovery, Unrecovered};
-use ichor_text::printable;
-use ichor_text::shell::Command;
+use ichor_storage::{Problem, Recovery, Unrecovered};
 use kube::{Client, ResourceExt as _};
+
+/// The most objects in one suggested waiver, which has to fit in a message.
+const WAIVED: usize = 10;
 
 /// One reading of Longhorn, Ceph and Mayastor.
 pub struct Storage {
@@ -31,13 +34,36 @@ impl Storage {
         let recovery = recovery.unwrap_or_else(|error| Recovery::unknown(&error));
         let is_waived = cluster.consents(SKIP_STORAGE_WAIT)
             || operation.is_some_and(|o| o.annotation(SKIP_STORAGE_WAIT) == Some("true"));
-        let is_known = !recovery
+        let is_known = recovery
             .problems
             .iter()
-            .any(|p| matches!(p, Unrecovered::Unknown(_)));
-        let problem = recovery.first_problem(repaired).filter(|_| !is_waived);
+            .all(|p| p.state != Unrecovered::Unknown);
+        let lists = [
+            cluster.annotation(IGNORE_STORAGE),
+            operation.and_then(|o| o.annotation(IGNORE_STORAGE)),
+        ];
+        let ignored: Vec<_> = lists
+            .into_iter()
+            .flatten()
+            .flat_map(|list| list.split(','))
+            .map(str::trim)
+            .collect();
+        // Earlier releases waited for the OSDs of removed Nodes, and an upgrade of Ichor starts nothing.
+        let mut removals = cluster.status.iter().flat_map(|status| &status.removals);
+        let passes_harmless = match operation {
+            Some(operation) => !operation.is_rollout() || operation.has_rules(CORRECTIONS),
+            None => removals.any(|removal| removal.rules_version >= Some(CORRECTIONS)),
+        };
+        let mut problems = recovery.beyond(repaired);
+        problems.retain(|problem| {
+            let is_named = problem
+                .object
+                .as_deref()
+                .is_some_and(|name| ignored.contains(&name));
+            !(is_waived || is_named || (problem.is_harmless && passes_harmless))
+        });
         Self {
-            closed: problem.map(|problem| describe(problem, cluster, operation)),
+            closed: describe(&problems, cluster, operation),
             nodes: is_known.then_some(recovery.nodes),
         }
     }
@@ -52,32 +78,40 @@ impl Storage {
     }
 }
 
+/// Lists all `problems`, but suggests a waiver only for the most urgent kind: the others may heal.
 fn describe(
-    problem: &Unrecovered,
+    problems: &[&Problem],
     cluster: &TalosCluster,
     operation: Option<&TalosOperation>,
-) -> Blocked {
-    let (reason, result, cause) = match problem {
-        Unrecovered::Degraded(cause) => (
-            StorageRecovering,
-            "waiting for replicated storage to recover",
-            cause,
+) -> Option<Blocked> {
+    let state = problems.first()?.state;
+    let (reason, result) = match state {
+        Unrecovered::Faulted => (
+            StorageFaulted,
+            "blocked because replicated storage needs a repair",
         ),
-        Unrecovered::Unknown(cause) => (
+        Unrecovered::Unknown => (
             StorageUnknown,
             "waiting because the state of replicated storage is unknown",
-            cause,
+        ),
+        Unrecovered::Degraded => (
+            StorageRecovering,
+            "waiting for replicated storage to recover",
         ),
     };
-    let (resource, name) =
-        operation.map_or_else(|| ("tcl", cluster.name_any()), |o| ("top", o.name_any()));
-    let waive = Command::new("kubectl annotate")
-        .object(resource, name)
-        .namespace(cluster.namespace().unwrap_or_default())
-        .arg(format_args!("{SKIP_STORAGE_WAIT}=true"));
-    let cause = printable(cause);
-    Blocked::new(
-        reason,
-        format!("{result}: {cause}. To continue although volumes may go offline: {waive}"),
-    )
+    let urgent = problems.iter().filter(|problem| problem.state == state);
+    let objects: Vec<_> = urgent
+        .filter_map(|problem| problem.object.clone())
+        .take(WAIVED)
+        .collect();
+    let waive = storage_waiver(cluster, operation, &objects)
+        .namespace(cluster.namespace().unwrap_or_default());
+    let message = format!(
+        "{result}: {}. To continue although volumes may go offline: {waive}",
+        Problem::list(problems)
+    );
+    Some(Blocked {
+        objects,
+        ..Blocked::new(reason, message)
+    })
 }

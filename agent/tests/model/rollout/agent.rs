@@ -116,6 +116,7 @@ impl Rollout {
             daemon_sets: ichor_agent::reboot::decide::DaemonSetFact::Ready,
             tries: false,
             staging: None,
+            storage: None,
             install: ichor_agent::reboot::decide::InstallFact::Settled,
             boot: BootOutcome::Settled,
             checks: Vec::new(),
@@ -201,6 +202,7 @@ impl Rollout {
             Step::End { .. } => node.entry = Entry::Failed,
             step @ (Step::Forfeit
             | Step::AwaitStaging { .. }
+            | Step::AwaitStorage(_)
             | Step::Install(_)
             | Step::AwaitDaemonSets { .. }
             | Step::UncordonWhilePaused

@@ -1,29 +1,34 @@
 //! Finds the objects that failed or interrupted backups left in the bucket.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::{EXTENSIONS, MANIFEST, Owner};
+use super::{EXTENSIONS, MANIFEST, Owner, is_misdated};
 use crate::store::Object;
 
 /// The most time between a snapshot and its upload: the two hours of an attempt, plus clock skew.
 const UPLOADED_WITHIN: SignedDuration = SignedDuration::from_hours(3);
-/// Far longer than any attempt that could still write the manifest.
-const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
-/// The snapshot times of the uploads of `owner` that have no manifest and cannot be in progress.
-///
-/// Age is measured against the newest upload, on the store's clock. A wrong local clock therefore
-/// deletes nothing, and the last day of uploads remains if no backup succeeds.
-pub(super) fn uploads(owner: &Owner, objects: &[Object]) -> Vec<Timestamp> {
+#[derive(Debug)]
+pub(super) struct Upload {
+    pub key: String,
+    pub taken_at: Timestamp,
+    /// Measured against the newest upload, on the store's clock, so that a wrong local clock deletes nothing.
+    pub age: SignedDuration,
+}
+
+/// The uploads of `owner` that have no manifest, newest first.
+pub(super) fn uploads(owner: &Owner, objects: &[Object], now: Timestamp) -> Vec<Upload> {
     let stem = owner.stem();
     let own = objects.iter().filter_map(|object| {
         let time = object.key.strip_prefix(&stem)?;
         let time: Timestamp = time.strip_suffix(EXTENSIONS[0])?.parse().ok()?;
         // An object that was written at another time is a copy.
         let is_original = object.modified.duration_since(time).abs() <= UPLOADED_WITHIN;
-        (is_original && object.key == owner.key(time)).then_some((time, object))
+        (is_original && !is_misdated(time, now) && object.key == owner.key(time))
+            .then_some((time, object))
     });
     let Some(newest) = own.clone().map(|(_, object)| object.modified).max() else {
         return Vec::new();
@@ -32,10 +37,16 @@ pub(super) fn uploads(owner: &Owner, objects: &[Object]) -> Vec<Timestamp> {
         .iter()
         .filter_map(|object| object.key.strip_suffix(MANIFEST))
         .collect();
-    own.filter(|(_, object)| !described.contains(object.key.as_str()))
-        .filter(|(_, object)| newest.duration_since(object.modified) >= ABANDONED_AFTER)
-        .map(|(time, _)| time)
-        .collect()
+    let mut uploads: Vec<_> = own
+        .filter(|(_, object)| !described.contains(object.key.as_str()))
+        .map(|(taken_at, object)| Upload {
+            key: object.key.clone(),
+            taken_at,
+            age: newest.duration_since(object.modified),
+        })
+        .collect();
+    uploads.sort_by_key(|upload| Reverse(upload.taken_at));
+    uploads
 }
 
 #[cfg(test)]
@@ -43,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_old_own_uploads_without_a_manifest_have_failed() {
+    fn only_own_uploads_without_a_manifest_have_failed() {
         let owner = Owner {
             prefix: "p".into(),
             cluster: "demo".into(),
@@ -61,7 +72,7 @@ mod tests {
             (owner.key(at(3)).replace("0123abcd", "0123abce"), 3),
             (owner.key(at(4)).replace("-0123abcd", ""), 4),
             (owner.key(at(5)).replace('Z', "+00:00"), 5),
-            // Less than a day older than the newest upload.
+            // Two more failed uploads.
             (owner.key(at(30)), 30),
             (owner.key(at(50)), 50),
             // Other objects do not advance the time.
@@ -72,7 +83,11 @@ mod tests {
             size: 1,
             modified: at(hour),
         });
-        assert_eq!(uploads(&owner, &objects), [at(0)]);
-        assert!(uploads(&owner, &objects[..1]).is_empty());
+        let found = uploads(&owner, &objects, at(99));
+        let found: Vec<_> = found
+            .iter()
+            .map(|upload| (upload.taken_at, upload.age.as_hours()))
+            .collect();
+        assert_eq!(found, [(at(50), 0), (at(30), 20), (at(0), 49)]);
     }
 }

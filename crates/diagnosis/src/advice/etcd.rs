@@ -12,7 +12,7 @@ use ichor_rules::owners::{assigned_member_id, member_id_of};
 use ichor_text::shell::Command;
 
 use super::machine::ready_reason;
-use super::{Advice, Advisor, ichor, pending, talosctl};
+use super::{Advice, Advisor, ichor, is_from_git, pending, talosctl};
 use crate::Group;
 use crate::objects::{member_of, name_of};
 use crate::reachability::{self, cut_off_control_plane};
@@ -76,6 +76,36 @@ impl Advisor<'_> {
                 "",
             )
         }
+    }
+
+    /// Whether etcd still lists the member that `machine` had.
+    pub(super) fn has_member(&self, machine: &TalosMachine) -> bool {
+        machine.identity().etcd_member_id.is_some()
+            && self
+                .etcd_status()
+                .is_some_and(|etcd| member_of(machine, etcd).is_some())
+    }
+
+    /// How a machine that responds gets a new etcd member in place of its dead one.
+    pub(super) fn renew_member(&self, machine: &TalosMachine) -> Option<Advice> {
+        let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
+        if ready_reason(machine)? == Ready::Maintenance {
+            return Some(self.maintenance(machine));
+        }
+        self.group.cluster?.spec.talos.config_secret_ref.as_ref()?;
+        let etcd = self
+            .etcd_status()
+            .filter(|etcd| etcd.leader.is_some() && etcd.voters >= 3)?;
+        let is_alone = etcd
+            .members
+            .iter()
+            .all(|member| member.healthy != (member.machine.as_deref() == Some(name)));
+        (is_alone && self.has_member(machine) && ready_reason(machine)? == Ready::EtcdUnhealthy && !is_from_git(machine)).then(|| {
+            self.run(
+                format!("{name} runs, but its etcd is unhealthy. Read the log ({}). If the data is damaged, wipe and reinstall the machine:", talosctl(address, "logs etcd")),
+                ichor("replace", name).words("--queue"),
+            )
+        })
     }
 
     fn etcd_status(&self) -> Option<&EtcdStatus> {
@@ -200,6 +230,15 @@ impl Advisor<'_> {
             (Reason::EtcdUnhealthy, Some(first)) if is_leaving(first) => Advice::note(format!(
                 "{repair}, or wait for the removal of {first} to finish."
             )),
+            (Reason::EtcdUnhealthy, Some(first))
+                if let Some(advice) = group
+                    .machines
+                    .iter()
+                    .find(|m| name_of(&m.metadata) == *first)
+                    .and_then(|m| self.renew_member(m)) =>
+            {
+                advice
+            }
             (Reason::EtcdUnhealthy, Some(first)) => {
                 let text = format!("{repair}. If {first} has failed permanently");
                 match pending(MachineRole::ControlPlane, group) {

@@ -22,6 +22,8 @@ pub enum Hold {
     Longhorn(Vec<String>),
     /// CloudNativePG manages it, for the Cluster of this name and with this number of pods.
     Database(String, usize),
+    /// Rook manages it, for the CephCluster of this name.
+    Ceph(String),
     /// This other object owns it or the workload, and would revert an edit.
     Owned(String),
     /// The cause is different or unknown.
@@ -74,6 +76,14 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                 "The pod is not Ready, but PodDisruptionBudget {name} still protects it. Fix the pod, or wait if it is starting. Deleting the pod bypasses the PodDisruptionBudget:"
             ),
             Command::new("kubectl delete").object("pod", &pod.name),
+        ),
+        Hold::Ceph(cluster) => run(
+            &format!(
+                "Rook keeps PodDisruptionBudget {name} until the data of CephCluster {cluster} is clean, as its spec.disruptionManagement defines. Do not edit the PodDisruptionBudget, because a second stopped host can stop I/O. To see the state of Ceph:"
+            ),
+            Command::new("kubectl get")
+                .object("cephcluster", cluster)
+                .flag("-o", "jsonpath={.status.ceph.details}"),
         ),
         Hold::Owned(owner) => Advice::note(format!(
             "{owner} controls PodDisruptionBudget {name} or its pods. Change the settings of that object, because it would revert an edit."

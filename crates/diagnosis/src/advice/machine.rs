@@ -7,6 +7,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
+use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
@@ -64,6 +65,7 @@ impl Advisor<'_> {
             Some(Ready::EtcdUnhealthy) if self.has_multiple_clusters() => self.multiple_clusters(),
             Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => self.rejoin(machine),
             Some(Ready::StaleEtcdData) => self.rejoin(machine),
+            Some(Ready::EtcdUnhealthy) if let Some(advice) = self.renew_member(machine) => advice,
             Some(Ready::EtcdUnhealthy) => {
                 Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
             }
@@ -131,11 +133,31 @@ impl Advisor<'_> {
 
     pub(super) fn maintenance(&self, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
+        let can_configure = self
+            .group
+            .cluster
+            .is_some_and(|c: &TalosCluster| c.spec.talos.config_secret_ref.is_some());
+        let shown = machine
+            .status
+            .as_ref()
+            .and_then(|s| Some(&s.maintenance.as_ref()?.fingerprint));
+        let is_requested =
+            machine.spec.join.as_ref() == shown && replaced_member_id(machine).is_some();
+        if can_configure
+            && !is_requested
+            && self.has_member(machine)
+            && machine.identity().hardware_uuid.is_some()
+            && !self.lacks_quorum()
+        {
+            return self.run(
+                format!("{name} has lost its configuration and its etcd data. To remove its old etcd member and join the machine again:"),
+                ichor("approve", name).words("--replace-member"),
+            );
+        }
         if let Some(joining) = machine.condition(JOINING) {
             return Advice::note(format!("Join status of {name}: {}.", joining.message));
         }
-        let can_configure = |c: &TalosCluster| c.spec.talos.config_secret_ref.is_some();
-        if self.group.cluster.is_some_and(can_configure) {
+        if can_configure {
             return self.run(
                 format!("To verify the identity of {name} and join it to the cluster:"),
                 ichor("approve", name),
@@ -221,7 +243,7 @@ impl Advisor<'_> {
                 Command::new("kubectl get tcp"),
             ),
             Some(ConfigurationReason::Waiting) => Advice::note("The agent applies the change when this wait ends."),
-            None => self.configuration_gate(reason),
+            None => self.configuration_gate(machine, reason),
             _ => Advice::note(AUTOMATIC),
         }
     }

@@ -80,6 +80,9 @@ impl Advisor<'_> {
             return self.rejoin(other);
         }
         if let Some(other) = staying().find(|m| m.is_control_plane() && self.is_down(m)) {
+            if let Some(advice) = self.renew_member(other) {
+                return advice;
+            }
             let other = name_of(&other.metadata);
             return self.run(
                 format!("The etcd member of {other} is unhealthy. Repair it, or remove that machine first:"),

@@ -1,6 +1,7 @@
 //! Advice for a rollout that is waiting, paused or canceled.
 
 use ichor_api::conditions::RolloutReason as Reason;
+use ichor_api::obstacle::{Obstacle, storage_waiver};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::availability::{Health, reported_node_ready};
@@ -15,35 +16,80 @@ impl Advisor<'_> {
     pub(super) fn gate(&self, reason: Reason, operation: &TalosOperation) -> Advice {
         let name = name_of(&operation.metadata);
         match reason {
-            Reason::RolloutPaused if operation.is_automatic() && !objects::is_paused_by_user(operation) => self.stopped_rollouts(reason.as_str()),
+            Reason::RolloutPaused
+                if operation.is_automatic() && !objects::is_paused_by_user(operation) =>
+            {
+                self.stopped_rollouts(reason.as_str())
+            }
             Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
-            Reason::WindowClosed if operation.planned_for().is_some() => Advice::note("The upgrade continues when the maintenance window opens."),
-            Reason::BackupUnavailable => self.doctor("Fix the backup, or set spec.upgrades.backup to Skip. To check the backup:"),
+            Reason::WindowClosed if operation.planned_for().is_some() => {
+                Advice::note("The upgrade continues when the maintenance window opens.")
+            }
+            Reason::BackupUnavailable => self.doctor(
+                "Fix the backup, or set spec.upgrades.backup to Skip. To check the backup:",
+            ),
             Reason::WindowClosed => self.run(
                 "The rollout continues when the maintenance window opens. To reboot now instead:",
                 Command::new("kubectl ichor reboot --pending"),
             ),
             Reason::HealthCheckFailed | Reason::HealthCheckForbidden => self.health_check(reason),
             Reason::NotRecovered => self.not_recovered(),
-            Reason::StorageRecovering | Reason::StorageUnknown => self.run(
-                "The rollout continues when storage is healthy. To continue now, and risk taking the last replica of a volume offline:",
-                Command::new("kubectl annotate talosoperation").arg(name).arg(format_args!("{}=true", names::SKIP_STORAGE_WAIT)),
-            ),
-            Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => Advice::note(AUTOMATIC),
+            Reason::StorageRecovering | Reason::StorageUnknown | Reason::StorageFaulted => {
+                self.storage(reason, Some(operation), operation.obstacle())
+            }
+            Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => {
+                Advice::note(AUTOMATIC)
+            }
             Reason::DaemonSetNotReady => self.daemon_set(operation),
             Reason::MaxUnavailable => self.unavailable_workers(operation),
         }
     }
 
     /// Advice for a configuration change that waits at a gate.
-    pub(super) fn configuration_gate(&self, reason: &str) -> Advice {
+    pub(super) fn configuration_gate(&self, machine: &TalosMachine, reason: &str) -> Advice {
         match Reason::parse(reason) {
             Some(reason @ (Reason::HealthCheckFailed | Reason::HealthCheckForbidden)) => {
                 self.health_check(reason)
             }
+            Some(
+                reason @ (Reason::StorageRecovering
+                | Reason::StorageUnknown
+                | Reason::StorageFaulted),
+            ) => self.storage(reason, None, machine.configuration_obstacle()),
             Some(Reason::NotRecovered) => self.not_recovered(),
             _ => Advice::note("The agent applies the change when the cause is fixed."),
         }
+    }
+
+    fn storage(
+        &self,
+        reason: Reason,
+        operation: Option<&TalosOperation>,
+        obstacle: Option<&Obstacle>,
+    ) -> Advice {
+        let fix = if reason == Reason::StorageFaulted {
+            "Repair or delete the faulted storage."
+        } else {
+            "The work continues when storage is healthy."
+        };
+        let Some(cluster) = self
+            .group
+            .cluster
+            .filter(|cluster| operation.is_some() || !is_from_git(*cluster))
+        else {
+            return Advice::note(format!(
+                "{fix} To continue sooner, name the storage in the annotation {} of the TalosCluster in Git.",
+                names::IGNORE_STORAGE
+            ));
+        };
+        self.run(
+            format!("{fix} To continue now, and risk taking the last replica of a volume offline:"),
+            storage_waiver(
+                cluster,
+                operation,
+                obstacle.map_or(&[], |obstacle| &obstacle.objects),
+            ),
+        )
     }
 
     fn health_check(&self, reason: Reason) -> Advice {

@@ -129,6 +129,7 @@ pub fn machine(record: &Record, cluster: &str) -> TalosMachine {
             address: "192.0.2.1".to_owned(),
             node_name: None,
             join: None,
+            replace_member: None,
             drain: None,
         },
     );

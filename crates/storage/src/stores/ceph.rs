@@ -7,12 +7,16 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{full_name, text};
-use crate::{HOSTNAME, Here, Kept};
+use crate::Kept;
+use crate::affinity::{HOSTNAME, Here};
 
 const NO_REDUNDANCY: &str = "POOL_NO_REDUNDANCY";
 
 /// The status is stale after this time, or after three of Rook's check intervals if that is longer.
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(5);
+
+/// How long Ceph may take to mark a stopped OSD as down.
+const DETECTION: SignedDuration = SignedDuration::from_secs(30);
 
 /// The risk to `cluster`, a CephCluster, if there is one.
 pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp) -> Option<Kept> {
@@ -42,12 +46,17 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
         }
     }
 
-    let mut osds = daemons(cluster, pods, "rook-ceph-osd");
-    osds.retain(|pod| belongs_to(pod, here));
+    let (osds, others): (Vec<_>, Vec<_>) = daemons(cluster, pods, "rook-ceph-osd")
+        .into_iter()
+        .partition(|pod| belongs_to(pod, here));
     if osds.is_empty() {
         return None;
     }
-    if let Some(cause) = why_unknown(cluster, now) {
+    let outdated = others
+        .iter()
+        .any(|pod| has_changed(pod, cluster))
+        .then_some("Rook has not checked Ceph since another OSD stopped or started");
+    if let Some(cause) = why_unknown(cluster, now).or(outdated) {
         return Some(risk(
             format!("Ceph has OSDs on this machine, and its health is unknown: {cause}"),
             true,
@@ -55,7 +64,8 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
     }
     let mut causes = vec!["PG_AVAILABILITY", "OBJECT_UNFOUND", NO_REDUNDANCY];
     // After the drain, Ceph is degraded because of this machine's own disks.
-    if osds.iter().any(|pod| node_of(pod).is_some()) {
+    let failed = others.iter().filter(|pod| !is_ready(pod));
+    if osds.iter().chain(failed).any(|pod| node_of(pod).is_some()) {
         causes.push("PG_DEGRADED");
     }
     let details = &cluster["status"]["ceph"]["details"];
@@ -66,6 +76,23 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
         causes.join(", ")
     );
     Some(risk(what, !causes.contains(&NO_REDUNDANCY)))
+}
+
+/// Whether Ceph runs outside the cluster. Only Rook adds a prefix to the names of the drivers.
+pub(super) fn is_external(driver: &str, clusters: &[Value]) -> bool {
+    let is_plain = driver.split('.').count() == 4;
+    (is_plain || !clusters.is_empty())
+        && clusters
+            .iter()
+            .all(|c| c["spec"]["external"]["enable"] == true)
+}
+
+/// Whether there is an OSD on the machine or, without one, anywhere.
+pub(super) fn has_osd(clusters: &[Value], pods: &[Pod], here: Option<&Here>) -> bool {
+    let mut osds = clusters
+        .iter()
+        .flat_map(|cluster| daemons(cluster, pods, "rook-ceph-osd"));
+    osds.any(|pod| here.is_none_or(|here| belongs_to(pod, here)))
 }
 
 pub(super) fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
@@ -103,14 +130,36 @@ pub(super) fn node_of(pod: &Pod) -> Option<&String> {
 
 /// Whether the pod runs on the machine, or was evicted and can run nowhere else.
 fn belongs_to(pod: &Pod, here: &Here) -> bool {
-    if let Some(node) = node_of(pod) {
-        return *node == here.name;
-    }
-    let selected = pod
-        .spec
-        .as_ref()
-        .and_then(|s| s.node_selector.as_ref()?.get(HOSTNAME));
-    selected == Some(here.labels.get(HOSTNAME).unwrap_or(&here.name))
+    host_of(pod).is_some_and(|host| here.is(host))
+}
+
+/// The Node on which a daemon runs or has to run.
+pub(super) fn host_of(pod: &Pod) -> Option<&str> {
+    let selected = || pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME);
+    node_of(pod).or_else(selected).map(String::as_str)
+}
+
+/// Whether the daemon started or stopped too recently for the status of `cluster` to show that. A
+/// whole reboot or removal can fit between two of Rook's checks.
+pub(super) fn has_changed(pod: &Pod, cluster: &Value) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten());
+    let ready = conditions
+        .find(|c| c.type_ == "Ready")
+        .and_then(|c| c.last_transition_time.as_ref());
+    let Some(changed) = ready.or(pod.metadata.creation_timestamp.as_ref()) else {
+        return false;
+    };
+    // An evicted OSD reports its own stop. Ceph has to detect any other failure.
+    let delay = if is_ready(pod) || node_of(pod).is_none() {
+        SignedDuration::ZERO
+    } else {
+        DETECTION
+    };
+    let checked = text(cluster, "/status/ceph/lastChecked").parse::<Timestamp>();
+    !checked.is_ok_and(|at| at.duration_since(changed.0) >= delay)
 }
 
 /// A daemon with a PersistentVolumeClaim keeps its data there, and that volume is checked separately.

@@ -6,13 +6,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt as _;
 use serde_json::Value;
 
-use super::replicas::{copies, is_healthy};
-use super::{STORES, Store, ceph, full_name, pool_status, text};
-use crate::{HOSTNAME, claim_of, phase_of};
+use super::ceph::{self, host_of};
+use super::longhorn::{copies, is_healthy};
+use super::{STORES, Store, claim_name, full_name, handle, pool_status, text};
+use crate::affinity::{claim_of, names_of, phase_of};
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 
 const LONGHORN_VOLUMES: ForeignKind = ForeignKind {
@@ -31,13 +32,62 @@ const CEPH_DEGRADED: [&str; 5] = [
     "OBJECT_UNFOUND",
 ];
 
-/// Why replicated storage does not count as recovered. The text is not yet escaped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why replicated storage does not count as recovered. The most urgent state sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unrecovered {
-    /// Copies are missing or being rebuilt.
-    Degraded(String),
+    /// Waiting does not help.
+    Faulted,
     /// The status is missing or stale.
-    Unknown(String),
+    Unknown,
+    /// Copies are missing or being rebuilt.
+    Degraded,
+}
+
+/// One object that has not recovered. The texts are not yet escaped.
+#[derive(Clone, Debug)]
+pub struct Problem {
+    /// The kind of problem.
+    pub state: Unrecovered,
+    /// The claim, CephCluster or DiskPool, if the problem has one.
+    pub object: Option<String>,
+    /// Names the object and its state.
+    pub cause: String,
+    /// Ceph's data is clean, and only the OSDs of removed Nodes are down.
+    pub is_harmless: bool,
+    /// The Node that has all failed copies, and no working one.
+    confined_to: Option<String>,
+}
+
+impl Problem {
+    fn new(state: Unrecovered, object: Option<&str>, cause: String) -> Self {
+        Self {
+            state,
+            object: object.map(str::to_owned),
+            cause,
+            is_harmless: false,
+            confined_to: None,
+        }
+    }
+
+    /// `copies` has the Node of each copy, and whether the copy works.
+    fn locate<'c>(&mut self, copies: impl Iterator<Item = (&'c str, bool)>) {
+        let (working, failed): (BTreeSet<_>, BTreeSet<_>) = copies.partition(|(_, works)| *works);
+        if let [(node, _)] = Vec::from_iter(failed)[..]
+            && !working.is_empty()
+            && !working.contains(&(node, true))
+        {
+            self.confined_to = Some(node.to_owned());
+        }
+    }
+
+    /// The causes of the first few `problems`, escaped.
+    pub fn list(problems: &[&Self]) -> String {
+        let causes: Vec<_> = problems
+            .iter()
+            .map(|p| ichor_text::printable(&p.cause).into_owned())
+            .collect();
+        ichor_text::abridged(&causes, crate::NAMED)
+    }
 }
 
 /// The state of Longhorn, Rook-Ceph and Mayastor.
@@ -45,10 +95,8 @@ pub enum Unrecovered {
 pub struct Recovery {
     /// The Nodes that hold replicated data.
     pub nodes: BTreeSet<String>,
-    /// Empty if everything has recovered.
-    pub problems: Vec<Unrecovered>,
-    /// By the index of a problem: the Node that has all of its failed copies, and no working one.
-    confined: BTreeMap<usize, String>,
+    /// Empty if everything has recovered. The most urgent problems come first.
+    pub problems: Vec<Problem>,
 }
 
 impl Recovery {
@@ -59,21 +107,18 @@ impl Recovery {
         all.retain(|volume| claim_of(volume).is_some() && phase_of(volume) != Some("Released"));
         let mut recovery = Self::default();
         for store in STORES {
-            let handles: Vec<&str> = all
-                .iter()
-                .filter(|volume| store.made(volume))
-                .filter_map(|volume| {
-                    Some(volume.spec.as_ref()?.csi.as_ref()?.volume_handle.as_str())
-                })
+            let made = all.iter().filter(|volume| store.made(volume));
+            let claims: Vec<_> = made
+                .map(|volume| (handle(volume), claim_name(volume)))
                 .collect();
-            if handles.is_empty() {
+            if claims.is_empty() {
                 continue;
             }
             let found = reader.list_foreign(&store.kind()).await?;
             match store {
                 Store::Longhorn => {
                     let volumes = reader.list_foreign(&LONGHORN_VOLUMES).await?;
-                    recovery.add_longhorn(&handles, &volumes, &found);
+                    recovery.add_longhorn(&claims, &volumes, &found);
                 }
                 Store::Ceph => {
                     for cluster in found
@@ -83,46 +128,35 @@ impl Recovery {
                         let pods = reader
                             .list::<Pod>(text(cluster, "/metadata/namespace"), None)
                             .await?;
-                        recovery.add_ceph(cluster, &pods, ichor_clock::now());
+                        let orphans = orphans(reader, cluster, &pods).await?;
+                        recovery.add_ceph(cluster, &pods, &orphans, ichor_clock::now());
                     }
                 }
                 Store::Mayastor => recovery.add_mayastor(&found),
             }
         }
+        recovery.problems.sort_by_key(|problem| problem.state);
         Ok(recovery)
     }
 
     /// The state when the storage systems cannot be read.
     pub fn unknown(error: &ReadError) -> Self {
         Self {
-            problems: vec![Unrecovered::Unknown(error.to_string())],
+            problems: vec![Problem::new(Unrecovered::Unknown, None, error.to_string())],
             ..Self::default()
         }
     }
 
-    /// The first problem that is not confined to the Node `repaired`.
-    pub fn first_problem(&self, repaired: Option<&str>) -> Option<&Unrecovered> {
-        let is_confined = |index| {
-            self.confined
-                .get(&index)
-                .is_some_and(|node| Some(node.as_str()) == repaired)
-        };
-        let mut problems = self.problems.iter().enumerate();
-        problems.find_map(|(index, problem)| (!is_confined(index)).then_some(problem))
+    /// The problems that are not confined to `node`.
+    pub fn beyond(&self, node: Option<&str>) -> Vec<&Problem> {
+        self.problems
+            .iter()
+            .filter(|problem| node.is_none() || problem.confined_to.as_deref() != node)
+            .collect()
     }
 
-    /// Notes where the next problem lies. `copies` has the Node of each copy, and whether the copy works.
-    fn locate<'c>(&mut self, copies: impl Iterator<Item = (&'c str, bool)>) {
-        let (working, failed): (BTreeSet<_>, BTreeSet<_>) = copies.partition(|(_, works)| *works);
-        if let [(node, _)] = Vec::from_iter(failed)[..]
-            && !working.is_empty()
-            && !working.contains(&(node, true))
-        {
-            self.confined.insert(self.problems.len(), node.to_owned());
-        }
-    }
-
-    fn add_longhorn(&mut self, handles: &[&str], volumes: &[Value], replicas: &[Value]) {
+    /// `claims` has the name of each Longhorn volume and of its claim.
+    fn add_longhorn(&mut self, claims: &[(&str, String)], volumes: &[Value], replicas: &[Value]) {
         let mut all_healthy = BTreeMap::new();
         for replica in replicas {
             self.nodes.insert(text(replica, "/spec/nodeID").to_owned());
@@ -139,118 +173,145 @@ impl Recovery {
                 )
             })
             .collect();
-        for handle in handles {
+        for (handle, claim) in claims {
             // The Volume takes precedence, because a failed Replica outlives its replacement.
-            let problem = match (
+            let (state, cause) = match (
                 states.get(handle).copied(),
                 all_healthy.get(handle).copied(),
             ) {
-                (Some((_, state @ ("degraded" | "faulted"))), _) => {
-                    Unrecovered::Degraded(format!("Longhorn volume {handle} is {state}"))
-                }
+                (Some((_, "faulted")), _) => (Unrecovered::Faulted, "is faulted"),
+                (Some((_, "degraded")), _) => (Unrecovered::Degraded, "is degraded"),
                 // Nothing writes to a detached volume, so its replicas do not fall behind.
                 (Some((_, "healthy") | ("detached", _)), _) | (None, Some(true)) => continue,
-                (None, Some(false)) => Unrecovered::Degraded(format!(
-                    "Longhorn volume {handle} has a failed or rebuilding replica"
-                )),
-                _ => Unrecovered::Unknown(format!(
-                    "Longhorn does not report the health of volume {handle}"
-                )),
+                (None, Some(false)) => {
+                    (Unrecovered::Degraded, "has a failed or rebuilding replica")
+                }
+                _ => (Unrecovered::Unknown, "reports no health"),
             };
+            let mut problem = Problem::new(
+                state,
+                Some(claim),
+                format!("Longhorn volume {handle} {cause} (claim {claim})"),
+            );
             if matches!(states.get(handle), Some((_, "degraded"))) {
                 // A replacement that Longhorn cannot schedule has no Node.
-                self.locate(copies(replicas, handle).filter(|(node, _)| !node.is_empty()));
+                problem.locate(copies(replicas, handle).filter(|(node, _)| !node.is_empty()));
             }
             self.problems.push(problem);
         }
     }
 
-    fn add_ceph(&mut self, cluster: &Value, pods: &[Pod], now: Timestamp) {
-        let daemons = ["rook-ceph-osd", "rook-ceph-mon"]
+    /// `orphans` are the OSD pods of removed Nodes.
+    fn add_ceph(&mut self, cluster: &Value, pods: &[Pod], orphans: &[&Pod], now: Timestamp) {
+        let mut daemons = ["rook-ceph-osd", "rook-ceph-mon"]
             .map(|app| ceph::daemons(cluster, pods, app))
             .concat();
+        let is_outdated = daemons.iter().any(|pod| ceph::has_changed(pod, cluster));
+        daemons.retain(|pod| !orphans.contains(pod));
         self.nodes.extend(
             daemons
                 .iter()
                 .filter_map(|pod| host_of(pod).map(str::to_owned)),
         );
         let (name, status) = (full_name(cluster), &cluster["status"]["ceph"]);
-        let checked = text(status, "/lastChecked").parse::<Timestamp>().ok();
+        let reports = |check: &str| status["details"].get(check).is_some();
         let degraded = CEPH_DEGRADED
             .into_iter()
-            .find(|check| status["details"].get(check).is_some());
+            .find(|check| reports(check) && (*check != "OSD_DOWN" || orphans.is_empty()));
         let degraded = degraded.or((status["health"] == "HEALTH_ERR").then_some("HEALTH_ERR"));
+        let recovering = |cause| Problem::new(Unrecovered::Degraded, Some(&name), cause);
+        let mut problem = if let Some(cause) = ceph::why_unknown(cluster, now) {
+            Problem::new(
+                Unrecovered::Unknown,
+                Some(&name),
+                format!("{cause} (CephCluster {name})"),
+            )
+        } else if let Some(pod) = daemons.iter().find(|pod| !ceph::is_ready(pod)) {
+            recovering(format!(
+                "pod {} of CephCluster {name} is not Ready",
+                pod.name_any()
+            ))
+        } else if let Some(check) = degraded {
+            recovering(format!("CephCluster {name} reports {check}"))
+        } else if is_outdated {
+            recovering(format!(
+                "Rook has not checked CephCluster {name} since its daemons restarted"
+            ))
+        } else if let Some(pod) = orphans.first() {
+            let cause = format!(
+                "pod {} of CephCluster {name} belongs to a removed Node, so its OSD needs to be purged",
+                pod.name_any()
+            );
+            Problem {
+                is_harmless: true,
+                ..recovering(cause)
+            }
+        } else {
+            return;
+        };
         let is_available = status["health"] != "HEALTH_ERR"
-            && ["PG_AVAILABILITY", "OBJECT_UNFOUND"]
-                .iter()
-                .all(|check| status["details"].get(check).is_none());
-        if is_available && ceph::why_unknown(cluster, now).is_none() {
+            && !reports("PG_AVAILABILITY")
+            && !reports("OBJECT_UNFOUND");
+        if is_available && problem.state == Unrecovered::Degraded {
             // A working monitor holds no data, and the others keep the quorum if there are three.
             let monitors = ceph::daemons(cluster, pods, "rook-ceph-mon");
-            let has_spare_monitor =
-                monitors.len() >= 3 && status["details"].get("MON_DOWN").is_none();
+            let has_spare_monitor = monitors.len() >= 3 && !reports("MON_DOWN");
             let needed = daemons.iter().filter(|pod| {
                 !has_spare_monitor || !monitors.contains(pod) || !ceph::is_ready(pod)
             });
-            self.locate(needed.map(|pod| (host_of(pod).unwrap_or_default(), ceph::is_ready(pod))));
+            problem
+                .locate(needed.map(|pod| (host_of(pod).unwrap_or_default(), ceph::is_ready(pod))));
         }
-        self.problems
-            .push(if let Some(cause) = ceph::why_unknown(cluster, now) {
-                Unrecovered::Unknown(format!("{cause} (CephCluster {name})"))
-            } else if let Some(pod) = daemons.iter().find(|pod| !ceph::is_ready(pod)) {
-                Unrecovered::Degraded(format!(
-                    "pod {} of CephCluster {name} is not Ready",
-                    pod.name_any()
-                ))
-            } else if let Some(check) = degraded {
-                Unrecovered::Degraded(format!("CephCluster {name} reports {check}"))
-            } else if daemons.iter().any(|pod| ready_since(pod) > checked) {
-                // A whole reboot can fit between two of Rook's checks.
-                Unrecovered::Degraded(format!(
-                    "Rook has not checked CephCluster {name} since its daemons restarted"
-                ))
-            } else {
-                return;
-            });
+        self.problems.push(problem);
     }
 
     fn add_mayastor(&mut self, pools: &[Value]) {
         if pools.is_empty() {
-            self.problems.push(Unrecovered::Unknown(
-                "Mayastor has volumes but no DiskPool".to_owned(),
-            ));
+            let cause = "Mayastor has volumes but no DiskPool".to_owned();
+            self.problems
+                .push(Problem::new(Unrecovered::Unknown, None, cause));
         }
         for pool in pools {
             self.nodes.insert(text(pool, "/spec/node").to_owned());
-            let status = pool_status(pool);
-            let cause = format!("Mayastor DiskPool {} is {status}", full_name(pool));
-            match status {
-                "Online" => {}
-                "Unknown" => self.problems.push(Unrecovered::Unknown(cause)),
-                _ => {
-                    // Only a faulted pool is known to serve no replica.
-                    if status == "Faulted" {
-                        self.locate(
-                            pools
-                                .iter()
-                                .map(|p| (text(p, "/spec/node"), pool_status(p) == "Online")),
-                        );
-                    }
-                    self.problems.push(Unrecovered::Degraded(cause));
-                }
+            let (name, status) = (full_name(pool), pool_status(pool));
+            let state = match status {
+                "Online" => continue,
+                "Unknown" => Unrecovered::Unknown,
+                "Faulted" => Unrecovered::Faulted,
+                _ => Unrecovered::Degraded,
+            };
+            let mut problem = Problem::new(
+                state,
+                Some(&name),
+                format!("Mayastor DiskPool {name} is {status}"),
+            );
+            // Only a faulted pool is known to serve no replica.
+            if state == Unrecovered::Faulted {
+                problem.locate(
+                    pools
+                        .iter()
+                        .map(|p| (text(p, "/spec/node"), pool_status(p) == "Online")),
+                );
             }
+            self.problems.push(problem);
         }
     }
 }
 
-fn ready_since(pod: &Pod) -> Option<Timestamp> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    let ready = conditions.iter().find(|c| c.type_ == "Ready")?;
-    Some(ready.last_transition_time.as_ref()?.0)
-}
-
-/// The Node on which a Ceph daemon runs or has to run.
-fn host_of(pod: &Pod) -> Option<&str> {
-    let selected = || pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME);
-    ceph::node_of(pod).or_else(selected).map(String::as_str)
+/// The OSD pods that wait for a Node that does not exist. Rook keeps them until the OSD is purged.
+async fn orphans<'p>(
+    reader: &DirectReader,
+    cluster: &Value,
+    pods: &'p [Pod],
+) -> Result<Vec<&'p Pod>, ReadError> {
+    let mut osds = ceph::daemons(cluster, pods, "rook-ceph-osd");
+    osds.retain(|pod| ceph::node_of(pod).is_none());
+    if !osds.is_empty() {
+        let nodes = reader.list_all::<Node>().await?;
+        osds.retain(|pod| {
+            host_of(pod)
+                .is_some_and(|host| nodes.iter().flat_map(names_of).all(|name| name != host))
+        });
+    }
+    Ok(osds)
 }

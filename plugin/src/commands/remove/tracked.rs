@@ -25,7 +25,7 @@ impl Remove<'_> {
             action: ACTION,
             name: &self.name,
             content: None,
-            fingerprint: None,
+            joining: None,
             versions: &[],
             base: None,
             override_asked: overridden,

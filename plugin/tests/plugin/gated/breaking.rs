@@ -245,6 +245,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
             dry_run: DryRun::None,
         },
         override_: true,
+        replace_member: false,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -197,3 +197,36 @@ fn local_data_is_reported_and_wiped_only_once_its_loss_is_accepted() {
         assert_eq!(changes(world), ["Reset of worker-1"]);
     });
 }
+
+#[test]
+fn only_drivers_that_store_data_on_nodes_need_consent() {
+    for (driver, verdict, code) in [
+        ("nfs.csi.k8s.io", "Safe", 0),
+        ("ebs.csi.aws.com", "Safe", 0),
+        ("csi.example.com", "NotChecked", 0),
+        ("linstor.csi.linbit.com", "Lost", 4),
+    ] {
+        on_workers(2, async |world| {
+            bind_volume(
+                world,
+                json!({"csi": {"driver": driver, "volumeHandle": "stored"}}),
+            );
+            let plan = world
+                .run_command("kubectl ichor plan remove worker-1 -o json")
+                .await
+                .stdout;
+            assert_eq!(
+                plan.contains("no volume has its only copy"),
+                verdict == "Safe"
+            );
+            let plan: Value = serde_json::from_str(&plan).unwrap();
+            assert_eq!(plan["volumes"][0]["verdict"], verdict);
+            let ran = world.run_command("kubectl ichor remove worker-1 -w").await;
+            assert_eq!(
+                (ran.code, ran.stdout.contains(driver)),
+                (code, verdict != "Safe")
+            );
+            assert_eq!(changes(world).is_empty(), code != 0);
+        });
+    }
+}

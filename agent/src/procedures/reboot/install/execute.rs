@@ -148,7 +148,10 @@ async fn pull(
         &observed.install.planned.image,
     )
     .await;
-    let Err(Blocked { reason, message }) = polled else {
+    let Err(Blocked {
+        reason, message, ..
+    }) = polled
+    else {
         return Ok(None);
     };
     if reason != Reason::PullingInstaller {
@@ -260,7 +263,9 @@ async fn pause(
     observed: &Observed,
     failure: &Blocked,
 ) -> Result<Outcome, PassError> {
-    let Blocked { reason, message } = failure;
+    let Blocked {
+        reason, message, ..
+    } = failure;
     if !observed.is_paused_for(*reason) {
         block(ctx, run, observed, Paused, *reason, message).await?;
     }

@@ -13,10 +13,7 @@ use crate::engine::rollout::Subject;
 
 /// `message` may quote the machine.
 pub fn refusal(reason: InstallReason, message: String) -> Blocked {
-    Blocked {
-        reason: reason.into(),
-        message: one_line(&printable(&message), MESSAGE),
-    }
+    Blocked::new(reason, one_line(&printable(&message), MESSAGE))
 }
 
 pub fn unreadable(error: impl std::error::Error) -> Blocked {
@@ -24,10 +21,7 @@ pub fn unreadable(error: impl std::error::Error) -> Blocked {
         "cannot check the machine's installation: {}",
         one_line(&printable(&error.to_string()), 400)
     );
-    Blocked {
-        reason: BlockedReason::NodeUnreachable.into(),
-        message,
-    }
+    Blocked::new(BlockedReason::NodeUnreachable, message)
 }
 
 /// Why nothing else may be installed on the machine, and why it does not simply reboot.

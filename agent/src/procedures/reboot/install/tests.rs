@@ -9,10 +9,7 @@ use crate::procedures::reboot::decide::{Snapshot, Step, next};
 use crate::procedures::reboot::tests::{answers, ready, sent, told};
 
 fn refusal() -> Blocked {
-    Blocked {
-        reason: ichor_api::reason::Reason::InstallFailed,
-        message: String::new(),
-    }
+    Blocked::new(ichor_api::reason::Reason::InstallFailed, String::new())
 }
 
 #[test]

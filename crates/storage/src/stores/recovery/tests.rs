@@ -7,9 +7,10 @@ use super::{Recovery, Unrecovered};
 fn verdict(add: impl FnOnce(&mut Recovery)) -> &'static str {
     let mut recovery = Recovery::default();
     add(&mut recovery);
-    match recovery.problems.first() {
-        Some(Unrecovered::Degraded(_)) => "degraded",
-        Some(Unrecovered::Unknown(_)) => "unknown",
+    match recovery.problems.first().map(|problem| problem.state) {
+        Some(Unrecovered::Faulted) => "faulted",
+        Some(Unrecovered::Degraded) => "degraded",
+        Some(Unrecovered::Unknown) => "unknown",
         None => {
             assert_eq!(Vec::from_iter(recovery.nodes), ["worker-1"]);
             "recovered"
@@ -24,7 +25,7 @@ fn longhorn_volumes_decide_before_their_replicas() {
         (Some(("attached", "degraded")), "t", "", "degraded"),
         (Some(("attaching", "unknown")), "t", "", "unknown"),
         (Some(("detached", "unknown")), "", "", "recovered"),
-        (Some(("detached", "faulted")), "t", "t", "degraded"),
+        (Some(("detached", "faulted")), "t", "t", "faulted"),
         (None, "t", "", "recovered"),
         (None, "", "", "degraded"),
         (None, "t", "t", "degraded"),
@@ -35,12 +36,15 @@ fn longhorn_volumes_decide_before_their_replicas() {
         let replica = json!({"spec": {"volumeName": "v", "nodeID": "worker-1",
             "healthyAt": healthy_at, "failedAt": failed_at}});
         assert_eq!(
-            verdict(|r| r.add_longhorn(&["v"], volume.as_slice(), &[replica])),
+            verdict(|r| r.add_longhorn(&[("v", "work/db".into())], volume.as_slice(), &[replica])),
             expected,
             "{state:?}"
         );
     }
-    assert_eq!(verdict(|r| r.add_longhorn(&["v"], &[], &[])), "unknown");
+    assert_eq!(
+        verdict(|r| r.add_longhorn(&[("v", "work/db".into())], &[], &[])),
+        "unknown"
+    );
 }
 
 #[test]
@@ -63,7 +67,7 @@ fn ceph_needs_ready_daemons_and_a_clean_status_from_after_their_start() {
         }))
         .unwrap();
         assert_eq!(
-            verdict(|r| r.add_ceph(&cluster, &[osd], at(30).parse().unwrap())),
+            verdict(|r| r.add_ceph(&cluster, &[osd], &[], at(30).parse().unwrap())),
             expected,
             "{cluster}"
         );
@@ -105,10 +109,10 @@ fn a_repair_ignores_ceph_only_if_all_failed_daemons_and_no_working_osd_are_on_it
             .unwrap()
         });
         let mut recovery = Recovery::default();
-        recovery.add_ceph(&cluster, &pods, now.parse().unwrap());
-        assert!(recovery.first_problem(None).is_some());
+        recovery.add_ceph(&cluster, &pods, &[], now.parse().unwrap());
+        assert!(!recovery.beyond(None).is_empty());
         assert_eq!(
-            recovery.first_problem(Some("a")).is_none(),
+            recovery.beyond(Some("a")).is_empty(),
             is_ignored,
             "{osds:?} {warning}"
         );

@@ -150,6 +150,12 @@ impl Bed {
             }
             NodeAction::NewAddress => node.change_address(self.sim.spare_address()).await?,
             NodeAction::DiskGone => node.disk_gone(),
+            NodeAction::NewDisk => {
+                node.power_off().await;
+                node.disk_gone();
+                node.disk_replaced();
+                node.power_on().await;
+            }
             NodeAction::Uuid { uuid } => node.tell_hardware_uuid(match uuid {
                 Uuid::Own => Some(&node.hardware_uuid),
                 Uuid::None => None,

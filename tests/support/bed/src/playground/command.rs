@@ -177,6 +177,8 @@ pub enum NodeAction {
     NewAddress,
     /// Make the machine's system disk fail.
     DiskGone,
+    /// Replace the boot disk with an empty one, and boot into maintenance mode
+    NewDisk,
     /// Change the hardware UUID that the machine reports.
     Uuid {
         /// The UUID to report.

@@ -498,7 +498,8 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
         };
         let selector = document["provisioning"]["diskSelector"]["match"].as_str();
         // A simulated machine has only this disk.
-        let is_there = selector.is_some_and(|text| text.contains("/dev/sda"));
+        let is_there = document["volumeType"] == "directory"
+            || selector.is_some_and(|text| text.contains("/dev/sda"));
         let (phase, error) = if is_there {
             (VolumePhase::Ready, "")
         } else {

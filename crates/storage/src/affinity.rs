@@ -1,0 +1,188 @@
+//! Decides whether a PersistentVolume holds data, and whether it is tied to a machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::machine::MachineIdentity;
+use ichor_rules::drain::claims_of;
+use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, PersistentVolume, Pod};
+use kube::ResourceExt as _;
+
+/// The names and labels by which volumes select the machine, now or before a rename.
+#[derive(Debug)]
+pub(crate) struct Here {
+    names: BTreeSet<String>,
+    labels: Vec<BTreeMap<String, String>>,
+}
+
+impl Here {
+    pub(crate) fn new(name: &str, identity: &MachineIdentity, nodes: &[Node]) -> Self {
+        let recorded = identity.former_node_names.iter().chain(&identity.node_name);
+        let mut names: BTreeSet<_> = recorded.cloned().chain([name.to_owned()]).collect();
+        // A rename from before the machine's adoption has left only a Node behind.
+        let is_left_behind = |node: &Node| {
+            let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
+            let uuids = info.zip(identity.hardware_uuid.as_ref());
+            !is_ready(node)
+                && uuids.is_some_and(|(info, own)| info.system_uuid.eq_ignore_ascii_case(own))
+        };
+        let own: Vec<_> = nodes
+            .iter()
+            .filter(|node| names.contains(&node.name_any()) || is_left_behind(node))
+            .collect();
+        names.extend(own.iter().flat_map(|node| names_of(node)).cloned());
+        Self {
+            names,
+            labels: own.iter().map(|node| node.labels().clone()).collect(),
+        }
+    }
+
+    /// Leaves out the earlier names under which other machines now run. `name` is the current one.
+    pub(crate) fn without_successors(mut self, name: &str, nodes: &[Node]) -> Self {
+        let uuid = |node: &Node| {
+            Some(
+                node.status
+                    .as_ref()?
+                    .node_info
+                    .as_ref()?
+                    .system_uuid
+                    .clone(),
+            )
+        };
+        let own = nodes
+            .iter()
+            .find(|node| node.name_any() == name)
+            .and_then(uuid);
+        for other in nodes
+            .iter()
+            .filter(|node| is_ready(node) && own.is_some() && uuid(node) != own)
+        {
+            self.names.remove(&other.name_any());
+        }
+        self
+    }
+
+    /// Whether `name` is a Node name or a host name of the machine.
+    pub(crate) fn is(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+}
+
+/// The Node's name and its host name.
+pub(crate) fn names_of(node: &Node) -> impl Iterator<Item = &String> {
+    node.metadata.name.iter().chain(node.labels().get(HOSTNAME))
+}
+
+pub(crate) fn is_ready(node: &Node) -> bool {
+    let mut conditions = node
+        .status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten());
+    conditions.any(|c| c.type_ == "Ready" && c.status == "True")
+}
+
+/// The Node to which `volume` is tied, if there is exactly one.
+pub(crate) fn sole_node<'n>(volume: &PersistentVolume, nodes: &'n [Node]) -> Option<&'n Node> {
+    let required = volume
+        .spec
+        .as_ref()?
+        .node_affinity
+        .as_ref()?
+        .required
+        .as_ref()?;
+    let [term] = &required.node_selector_terms[..] else {
+        return None;
+    };
+    let all = term
+        .match_fields
+        .iter()
+        .chain(&term.match_expressions)
+        .flatten();
+    all.filter(|e| e.operator == "In")
+        .find_map(|e| match e.values.as_deref()? {
+            [value] => nodes
+                .iter()
+                .find(|node| names_of(node).any(|name| name == value)),
+            _ => None,
+        })
+}
+
+pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
+
+pub(crate) fn phase_of(volume: &PersistentVolume) -> Option<&str> {
+    volume.status.as_ref()?.phase.as_deref()
+}
+
+/// The claim that a volume is or was bound to, if its data is kept. An unbound volume has no data,
+/// and one that is released without `Retain` is being deleted.
+pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
+    let spec = volume.spec.as_ref()?;
+    let retained = spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
+    let held = match phase_of(volume) {
+        Some("Available") => false,
+        Some("Released" | "Failed") => retained,
+        // Bound, or claimed with a status that is not written yet.
+        _ => true,
+    };
+    let claim = spec.claim_ref.as_ref().filter(|_| held)?;
+    Some((claim.namespace.as_deref()?, claim.name.as_deref()?))
+}
+
+/// Whether `volume` is accessible only from this Node, which therefore holds its data.
+///
+/// Each driver uses its own topology key, but the value is the Node's name, unlike a zone's. A
+/// local or hostPath volume may select the Node by any of its labels.
+pub(crate) fn only_on(volume: &PersistentVolume, here: &Here) -> bool {
+    let Some(spec) = &volume.spec else {
+        return false;
+    };
+    let is_path = spec.local.is_some() || spec.host_path.is_some();
+    let terms = spec
+        .node_affinity
+        .as_ref()
+        .and_then(|a| a.required.as_ref())
+        .map_or(&[][..], |required| &required.node_selector_terms);
+    let is_here = |term: &NodeSelectorTerm| {
+        let fields = term.match_fields.iter().flatten();
+        let all: Vec<_> = fields
+            .chain(term.match_expressions.iter().flatten())
+            .filter(|e| e.operator == "In")
+            .map(|e| (&e.key, e.values.as_deref().unwrap_or_default()))
+            .collect();
+        let named = |(_, values): &(&String, &[String])| match values {
+            [value] => here.is(value),
+            _ => false,
+        };
+        let labelled = |(key, values): &(&String, &[String])| {
+            let mut labels = here.labels.iter().filter_map(|labels| labels.get(*key));
+            labels.any(|label| values.contains(label))
+        };
+        all.iter().any(named) || (is_path && !all.is_empty() && all.iter().all(labelled))
+    };
+    !terms.is_empty() && terms.iter().all(is_here)
+}
+
+/// Whether `volume` is a directory on whichever Node its pod runs on.
+pub(crate) fn is_anywhere(volume: &PersistentVolume) -> bool {
+    let spec = volume.spec.as_ref();
+    spec.is_some_and(|s| s.host_path.is_some() && s.node_affinity.is_none())
+}
+
+/// The names of the `pods` that use the claim, and whether one of them runs on this Node.
+pub(crate) fn use_of(pods: &[Pod], claim: &str, here: &Here) -> (Vec<String>, bool) {
+    let users: Vec<&Pod> = pods
+        .iter()
+        .filter(|pod| claims_of(pod).any(|name| name == claim))
+        .collect();
+    let runs_here = |pod: &&Pod| {
+        let spec = pod.spec.as_ref();
+        spec.and_then(|s| s.node_name.as_deref())
+            .is_some_and(|node| here.is(node))
+    };
+    (
+        users
+            .iter()
+            .filter_map(|p| p.metadata.name.clone())
+            .collect(),
+        users.iter().any(runs_here),
+    )
+}

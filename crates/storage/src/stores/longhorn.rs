@@ -1,0 +1,190 @@
+//! Finds the healthy replicas of Longhorn volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kube::ResourceExt as _;
+use serde_json::Value;
+
+use super::{Store, claim_name, handle, text};
+use crate::affinity::{Here, is_ready};
+use crate::{Answer, Assessment, Kept, Seen};
+
+pub(crate) const NODES: ForeignKind = ForeignKind {
+    group: "longhorn.io",
+    version: "v1beta2",
+    plural: "nodes",
+    kind: "Node",
+};
+
+const SETTINGS: ForeignKind = ForeignKind {
+    group: "longhorn.io",
+    version: "v1beta2",
+    plural: "settings",
+    kind: "Setting",
+};
+
+pub(super) fn is_healthy(replica: &Value) -> bool {
+    !text(replica, "/spec/healthyAt").is_empty() && text(replica, "/spec/failedAt").is_empty()
+}
+
+/// The Node of each replica of `volume`, and whether that replica is healthy.
+pub(super) fn copies<'r>(
+    replicas: &'r [Value],
+    volume: &str,
+) -> impl Iterator<Item = (&'r str, bool)> {
+    let own = replicas
+        .iter()
+        .filter(move |r| text(r, "/spec/volumeName") == volume);
+    own.map(|replica| (text(replica, "/spec/nodeID"), is_healthy(replica)))
+}
+
+/// The volumes for which Longhorn blocks the drain of `node`, because their last healthy replica is there.
+pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<String>, ReadError> {
+    let settings = reader.list_foreign(&SETTINGS).await?;
+    let policy = settings
+        .iter()
+        .find(|s| text(s, "/metadata/name") == "node-drain-policy");
+    // With every policy but the default, Longhorn stops or moves such a replica.
+    if policy.is_some_and(|policy| policy["value"] != "block-if-contains-last-replica") {
+        return Ok(Vec::new());
+    }
+    let replicas = reader.list_foreign(&Store::Longhorn.kind()).await?;
+    let volumes = |is_here: bool| -> BTreeSet<_> {
+        let healthy = replicas
+            .iter()
+            .filter(|r| is_healthy(r) && (text(r, "/spec/nodeID") == node) == is_here);
+        healthy
+            .map(|replica| text(replica, "/spec/volumeName").to_owned())
+            .collect()
+    };
+    Ok(Vec::from_iter(&volumes(true) - &volumes(false)))
+}
+
+/// Longhorn's disks, by UUID. Longhorn fails a detached volume's replica only at the next attach,
+/// so only the disk shows whether the replica still exists.
+#[derive(Default)]
+pub(crate) struct Disks {
+    own: BTreeSet<String>,
+    /// The Ready disks of other Ready Nodes, each with its Node.
+    usable: BTreeMap<String, String>,
+}
+
+impl Disks {
+    /// `reported` are Longhorn's own Node objects.
+    pub(crate) fn new(reported: &[Value], nodes: &[Node], here: &Here) -> Self {
+        let mut disks = Self::default();
+        for host in reported {
+            let name = text(host, "/metadata/name");
+            let node = nodes
+                .iter()
+                .find(|node| node.name_any() == name && is_ready(node));
+            for (_, disk) in host["status"]["diskStatus"]
+                .as_object()
+                .into_iter()
+                .flatten()
+            {
+                match text(disk, "/diskUUID") {
+                    "" => {}
+                    uuid if here.is(name) => disks.own.extend([uuid.to_owned()]),
+                    uuid if node.is_some_and(|node| is_usable(disk, host, node)) => {
+                        disks.usable.insert(uuid.to_owned(), name.to_owned());
+                    }
+                    _ => {}
+                }
+            }
+        }
+        disks
+    }
+}
+
+/// How long Longhorn may take to inspect the disks of a Node that has returned.
+const INSPECTION: SignedDuration = SignedDuration::from_mins(2);
+
+/// Whether `disk` is Ready, in a report that cannot be from before a reinstallation or a new disk.
+fn is_usable(disk: &Value, host: &Value, node: &Node) -> bool {
+    let ready = |object: &Value| {
+        let found = object["conditions"]
+            .as_array()?
+            .iter()
+            .find(|c| c["type"] == "Ready")?;
+        Some((
+            found["status"] == "True",
+            text(found, "/lastTransitionTime").parse::<Timestamp>().ok(),
+        ))
+    };
+    let (Some((true, reported)), (true, manager)) =
+        (ready(disk), ready(&host["status"]).unwrap_or((true, None)))
+    else {
+        return false;
+    };
+    let mut conditions = node
+        .status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten());
+    let kubelet = conditions
+        .find(|c| c.type_ == "Ready")
+        .and_then(|c| Some(c.last_transition_time.as_ref()?.0));
+    let returned = manager
+        .max(kubelet)
+        .filter(|at| ichor_clock::now().duration_since(*at) < INSPECTION);
+    reported.is_none() || reported >= returned
+}
+
+/// A volume is lost if it has data in a replica on the machine, and no healthy replica elsewhere.
+pub(super) fn assess(
+    volume: &PersistentVolume,
+    replicas: &[Value],
+    disks: &Disks,
+    here: &Here,
+    seen: &mut Seen,
+) {
+    let (claim, handle) = (claim_name(volume), handle(volume));
+    let (ours, others): (Vec<_>, Vec<_>) = replicas
+        .iter()
+        .filter(|r| text(r, "/spec/volumeName") == handle)
+        .partition(|r| {
+            here.is(text(r, "/spec/nodeID")) || disks.own.contains(text(r, "/spec/diskID"))
+        });
+    if ours.is_empty() && others.is_empty() {
+        return Store::Longhorn.unreported(volume, seen);
+    }
+    // `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while it is stale.
+    let has = |replica: &Value, path| !text(replica, path).is_empty();
+    let (healthy, rebuilding): (Vec<_>, Vec<_>) = others
+        .into_iter()
+        .filter(|r| !has(r, "/spec/failedAt") && !has(r, "/metadata/deletionTimestamp"))
+        .filter_map(|r| Some((is_healthy(r), disks.usable.get(text(r, "/spec/diskID"))?)))
+        .partition(|(is_healthy, _)| *is_healthy);
+    if !healthy.is_empty() {
+        let nodes: BTreeSet<_> = healthy.into_iter().map(|(_, node)| node.clone()).collect();
+        seen.others
+            .push(Assessment::on(&claim, Vec::from_iter(nodes)));
+    } else if ours
+        .iter()
+        .any(|r| has(r, "/spec/healthyAt") || has(r, "/spec/failedAt"))
+    {
+        let what = match rebuilding.first() {
+            Some((_, node)) => {
+                format!("Longhorn volume {handle}, with a replica still rebuilding on {node}")
+            }
+            None => format!(
+                "Longhorn volume {handle}, with no healthy replica on a Ready disk of another Node"
+            ),
+        };
+        seen.kept.push(Kept {
+            claim,
+            what,
+            pods: Vec::new(),
+            copying: !rebuilding.is_empty(),
+        });
+    } else {
+        seen.others.push(Assessment::new(
+            &claim,
+            Answer::Safe,
+            "no Longhorn replica on this machine has data",
+        ));
+    }
+}

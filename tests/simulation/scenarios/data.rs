@@ -1,0 +1,209 @@
+//! No sequence of removals, reinstallations, renames and reboots destroys the last copy of a volume,
+//! or takes the last healthy replica offline.
+
+mod reports;
+mod volume;
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use self::Action::{Reboot, Reinstall, Remove, Rename};
+use self::volume::{Layout, Volume};
+use super::operations::{cancel, reboot_all};
+use super::steps::{managed_again, on_workers, prints};
+use crate::api::resources::{MACHINE, OPERATION};
+use crate::cases::procedures::remove;
+use crate::clock;
+use crate::world::World;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    Remove,
+    Reinstall,
+    Rename,
+    Reboot,
+}
+
+type Step = (Action, &'static str);
+
+/// Longer than the replacement of a copy.
+const PATIENCE: u64 = 16;
+
+fn with_volume(layout: Layout, test: impl AsyncFnOnce(&World) + Send) {
+    on_workers(3, async |world| {
+        let mut volume = Volume::new(layout);
+        reports::install(world, &volume).await;
+        let storage = async {
+            for second in 1..u64::MAX {
+                clock::seconds(1).await;
+                volume.advance(world);
+                reports::update(world, &volume, second);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = storage => {}
+            () = Box::pin(test(world)) => {}
+        }
+        volume.advance(world);
+    });
+}
+
+/// Returns whether the step was carried out. A blocked step is canceled.
+async fn attempt(world: &World, (action, name): Step) -> bool {
+    let Some(before) = world.object(MACHINE, name) else {
+        return false;
+    };
+    let is_done = match action {
+        Remove => {
+            // A plain deletion bypasses the plugin's check.
+            remove(world, name);
+            world
+                .within(PATIENCE, || world.object(MACHINE, name).is_none())
+                .await
+        }
+        Reinstall => {
+            let line = format!("kubectl ichor replace {name}");
+            let ran = tokio::time::timeout(Duration::from_mins(PATIENCE), world.run_command(&line));
+            ran.await.is_ok_and(|ran| ran.code == 0)
+        }
+        Rename => {
+            let new = format!("{}-new", world.machine(name).host_name());
+            world.cut_power(name).await;
+            world.machine(name).rename(&new);
+            world.restore_power(name).await;
+            world.edit(MACHINE, name, json!({"spec": {"nodeName": new}}));
+            clock::minutes(2).await;
+            true
+        }
+        Reboot => {
+            reboot_all(world, "roll", &[name]);
+            let is_complete =
+                || world.object(OPERATION, "roll").unwrap()["status"]["phase"] == "Complete";
+            let is_done = world.within(PATIENCE, is_complete).await;
+            cancel(world, "roll").await;
+            is_done
+        }
+    };
+    if world
+        .object(MACHINE, name)
+        .is_some_and(|machine| machine.is_deleted())
+    {
+        world
+            .types(&format!("kubectl ichor remove {name} --cancel"))
+            .await;
+        managed_again(world, &before).await;
+    }
+    is_done
+}
+
+fn expect(layout: Layout, steps: &[(Action, &'static str, bool)]) {
+    with_volume(layout, async |world| {
+        for &(action, name, is_allowed) in steps {
+            assert_eq!(
+                attempt(world, (action, name)).await,
+                is_allowed,
+                "{action:?} {name}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_wiped_replica_of_a_detached_volume_is_not_a_copy() {
+    expect(
+        Layout::DetachedLonghorn,
+        &[
+            (Reinstall, "worker-1", true),
+            (Reinstall, "worker-2", false),
+            (Remove, "worker-2", false),
+            (Remove, "worker-1", true),
+        ],
+    );
+}
+
+#[test]
+fn a_volume_stays_local_after_a_rename_and_a_canceled_removal() {
+    expect(
+        Layout::Local,
+        &[
+            (Rename, "worker-1", true),
+            (Remove, "worker-1", false),
+            (Remove, "worker-1", false),
+            (Remove, "worker-2", true),
+        ],
+    );
+}
+
+#[test]
+fn a_removal_waits_for_a_status_of_ceph_from_after_the_previous_one() {
+    expect(
+        Layout::Ceph,
+        &[(Remove, "worker-1", true), (Remove, "worker-2", true)],
+    );
+}
+
+#[test]
+fn the_osd_of_a_removed_node_blocks_a_rollout_only_until_ceph_has_recovered() {
+    expect(
+        Layout::Ceph,
+        &[(Remove, "worker-1", true), (Reboot, "worker-2", true)],
+    );
+}
+
+#[test]
+fn a_user_volume_that_the_wipe_destroys_needs_consent_by_name() {
+    for layout in [Layout::LockedVolume, Layout::DirectoryVolume] {
+        expect(layout, &[(Remove, "worker-1", false)]);
+        on_workers(2, async |world| {
+            reports::install(world, &Volume::new(layout)).await;
+            let flag = "--accept-data-loss=worker-1:data";
+            prints(
+                world,
+                "kubectl ichor remove worker-1",
+                4,
+                &[flag, "Destroys"],
+            )
+            .await;
+            world
+                .types(&format!("kubectl ichor remove worker-1 {flag}"))
+                .await;
+            world.gone(MACHINE, "worker-1").await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "make proof: about a thousand sequences"]
+fn every_sequence_keeps_the_data() {
+    let (mut count, mut failed) = (0, Vec::new());
+    for layout in Layout::ALL {
+        let on =
+            |name: &&'static str| [Remove, Reinstall, Rename, Reboot].map(|action| (action, *name));
+        let steps: Vec<Step> = layout.holders().iter().flat_map(on).collect();
+        // The holders are alike, so each sequence starts with the first. Shorter ones are prefixes.
+        for index in 0..4 * steps.len().pow(2) {
+            let sequence =
+                [index % 4, index / 4 % steps.len(), index / 4 / steps.len()].map(|at| steps[at]);
+            let run = || {
+                with_volume(layout, async |world| {
+                    for (at, step) in sequence.into_iter().enumerate() {
+                        let is_safe = at == 0 && (layout.holders().len() > 1 || step.0 == Reboot);
+                        assert!(
+                            attempt(world, step).await || !is_safe,
+                            "{step:?} is safe, but was blocked"
+                        );
+                    }
+                });
+            };
+            count += 1;
+            if std::panic::catch_unwind(run).is_err() {
+                failed.push(format!("{layout:?} {sequence:?}"));
+                eprintln!("failed: {layout:?} {sequence:?}");
+            }
+        }
+    }
+    eprintln!("simulation: {count} sequences");
+    assert_eq!(failed, [""; 0]);
+}

@@ -1,0 +1,175 @@
+//! Writes the objects of each storage system, as late as that system would.
+
+use serde_json::{Value, json};
+
+use super::volume::{Layout, Replica, Volume, WORKERS, is_online};
+use crate::api::resources::{
+    CEPH_CLUSTER, LONGHORN_NODE, LONGHORN_REPLICA, LONGHORN_VOLUME, POD, Resource,
+};
+use crate::clock;
+use crate::scenarios::steps::{bind_local_volume, bind_volume};
+use crate::world::World;
+
+/// Creates the volume.
+pub async fn install(world: &World, volume: &Volume) {
+    let csi = |driver: &str| {
+        bind_volume(
+            world,
+            json!({"csi": {"driver": driver, "volumeHandle": "stored"}}),
+        );
+    };
+    let user_volume = |mut document: Value| {
+        document["apiVersion"] = "v1alpha1".into();
+        document["kind"] = "UserVolumeConfig".into();
+        document["name"] = "data".into();
+        world.create_patch("data", "worker-1", &document);
+    };
+    match volume.layout {
+        Layout::Local => bind_local_volume(world, "worker-1"),
+        Layout::DirectoryVolume => user_volume(json!({"volumeType": "directory"})),
+        Layout::LockedVolume => user_volume(json!({
+            "provisioning": {"diskSelector": {"match": "disk.dev_path == '/dev/sda'"}, "minSize": "1GiB"},
+            "encryption": {"provider": "luks2", "keys": [{"slot": 0, "tpm": {}, "lockToState": true}]},
+        })),
+        Layout::DetachedLonghorn | Layout::AttachedLonghorn => {
+            csi("driver.longhorn.io");
+            replicas(world, volume);
+        }
+        Layout::Ceph => csi("rook-ceph.rbd.csi.ceph.com"),
+    }
+    update(world, volume, 0);
+    clock::seconds(30).await;
+    if matches!(
+        volume.layout,
+        Layout::DirectoryVolume | Layout::LockedVolume
+    ) {
+        world.settle().await;
+    }
+    update(world, volume, 0);
+}
+
+/// Writes the reports that are due in this `second`.
+pub fn update(world: &World, volume: &Volume, second: u64) {
+    match volume.layout {
+        Layout::DetachedLonghorn | Layout::AttachedLonghorn => {
+            if second.is_multiple_of(30) {
+                disks(world);
+            }
+            // Only the engine of an attached volume notices a failed replica.
+            if volume.layout == Layout::AttachedLonghorn && second.is_multiple_of(5) {
+                replicas(world, volume);
+            }
+        }
+        Layout::Ceph => {
+            osds(world);
+            if second.is_multiple_of(60) {
+                ceph(world, volume);
+            }
+        }
+        Layout::Local | Layout::DirectoryVolume | Layout::LockedVolume => {}
+    }
+}
+
+fn put(world: &World, resource: Resource, name: &str, patch: &Value) {
+    let create = || {
+        world
+            .api
+            .create(resource, "default", json!({"metadata": {"name": name}}))
+    };
+    world.api.patch(
+        resource,
+        &world.object(resource, name).unwrap_or_else(create),
+        patch,
+    );
+}
+
+/// The disks are on EPHEMERAL. After a wipe, Longhorn registers a disk with a new UUID.
+fn disk(world: &World, name: &str) -> String {
+    format!(
+        "{name}-{}",
+        world
+            .calls("Reset")
+            .iter()
+            .filter(|reset| *reset == name)
+            .count()
+    )
+}
+
+/// Only the manager on a Node reports its disks, so the report of an offline Node stays as it was.
+fn disks(world: &World) {
+    for name in WORKERS.into_iter().filter(|name| is_online(world, name)) {
+        let uuid = disk(world, name);
+        let old = world.object(LONGHORN_NODE, name);
+        if old.is_none_or(|old| old["status"]["diskStatus"]["default"]["diskUUID"] != uuid) {
+            let ready =
+                json!({"type": "Ready", "status": "True", "lastTransitionTime": clock::stamp()});
+            let status =
+                json!({"diskStatus": {"default": {"diskUUID": uuid, "conditions": [ready]}}});
+            put(world, LONGHORN_NODE, name, &json!({"status": status}));
+        }
+    }
+}
+
+fn replicas(world: &World, volume: &Volume) {
+    for name in WORKERS {
+        let old = world.object(LONGHORN_REPLICA, name);
+        let spec = match volume.copies.get(name) {
+            None if old.is_none() => continue,
+            None | Some(Replica::Behind) => json!({"failedAt": clock::stamp()}),
+            Some(Replica::Current) if old.is_some_and(|old| old["spec"]["healthyAt"] != "") => {
+                continue;
+            }
+            Some(copy) => json!({
+                "volumeName": "stored", "nodeID": name, "diskID": disk(world, name), "failedAt": "",
+                "healthyAt": if *copy == Replica::Current { clock::stamp() } else { String::new() },
+            }),
+        };
+        put(world, LONGHORN_REPLICA, name, &json!({"spec": spec}));
+    }
+    let (state, robustness) = match volume.serving(world).len() {
+        _ if volume.layout == Layout::DetachedLonghorn => ("detached", "unknown"),
+        0 => ("detached", "faulted"),
+        1 => ("attached", "degraded"),
+        _ => ("attached", "healthy"),
+    };
+    put(
+        world,
+        LONGHORN_VOLUME,
+        "stored",
+        &json!({"status": {"state": state, "robustness": robustness}}),
+    );
+}
+
+/// Rook keeps the Deployment of an OSD after its Node is removed.
+fn osds(world: &World) {
+    for host in WORKERS {
+        let name = format!("osd-{host}");
+        match world.object(POD, &name) {
+            Some(pod) if pod["status"]["phase"] == "Failed" => world.api.delete(POD, &pod, true),
+            Some(_) => {}
+            None => {
+                let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": name, "controller": true});
+                world.api.create(POD, "default", json!({
+                    "metadata": {"name": name, "labels": {"app": "rook-ceph-osd"}, "ownerReferences": [owner]},
+                    "spec": {"nodeSelector": {"kubernetes.io/hostname": host}, "containers": [{"name": "osd"}]},
+                }));
+            }
+        }
+    }
+}
+
+fn ceph(world: &World, volume: &Volume) {
+    let serving = volume.serving(world).len();
+    let below = |count: usize| (serving < count).then(|| json!({"message": "1 pg"}));
+    let ceph = json!({
+        "health": if serving < 2 { "HEALTH_WARN" } else { "HEALTH_OK" },
+        "details": {"PG_DEGRADED": below(2), "PG_AVAILABILITY": below(1)},
+        "lastChecked": clock::stamp(),
+    });
+    put(
+        world,
+        CEPH_CLUSTER,
+        "ceph",
+        &json!({"status": {"ceph": ceph}}),
+    );
+}

@@ -1,0 +1,131 @@
+//! Repairs one of three control planes without a spare machine.
+
+use ichor_bed::sim::Fault;
+use serde_json::json;
+
+use crate::api::resources::MACHINE;
+use crate::clock;
+use crate::scenarios::steps::{
+    assert_mentions, changes, condition, healthy, prints, ready, unlocked, voters, without_workers,
+};
+use crate::world::World;
+
+pub async fn replace_disk(world: &World, name: &str) {
+    world.cut_power(name).await;
+    world.machine(name).disk_gone();
+    world.machine(name).disk_replaced();
+    clock::minutes(1).await;
+    world.restore_power(name).await;
+    ready(world, name, "False", "Maintenance").await;
+}
+
+/// Writes the spec as a merged pull request would, with the member ID of `owner`.
+pub fn request(world: &World, name: &str, owner: &str) {
+    let status = |name| world.object(MACHINE, name).unwrap()["status"].clone();
+    let spec = json!({"join": status(name)["maintenance"]["fingerprint"], "replaceMember": status(owner)["identity"]["etcdMemberID"]});
+    world.edit(MACHINE, name, json!({"spec": spec}));
+}
+
+pub async fn is_repaired(world: &World, name: &str) {
+    world
+        .until(30, "the machine is configured", || {
+            world.machine(name).now().configured
+        })
+        .await;
+    healthy(world, name).await;
+    unlocked(world).await;
+    assert_eq!(voters(world), ["cp-1", "cp-2", "cp-3"]);
+    assert_eq!(world.sim.etcd_members().await.unwrap().len(), 3);
+    assert_eq!(world.calls("EtcdRemoveMemberByID").len(), 1);
+    assert_eq!(world.calls("ApplyConfiguration"), [name]);
+}
+
+#[test]
+fn the_advised_command_brings_back_any_control_plane_with_a_new_disk() {
+    for name in ["cp-1", "cp-2", "cp-3"] {
+        without_workers(async |world| {
+            let started = clock::elapsed();
+            replace_disk(world, name).await;
+            prints(
+                world,
+                &format!("kubectl ichor approve {name}"),
+                4,
+                &["--replace-member"],
+            )
+            .await;
+            assert_mentions(
+                &world.follow_advice("EtcdUnhealthy").await,
+                &["--replace-member"],
+            );
+            assert!(clock::elapsed() >= started + std::time::Duration::from_mins(5));
+            is_repaired(world, name).await;
+            clock::minutes(15).await;
+            prints(world, "kubectl ichor why", 0, &["Nothing is blocked"]).await;
+        });
+    }
+}
+
+#[test]
+fn a_lost_response_removes_the_member_once() {
+    without_workers(async |world| {
+        replace_disk(world, "cp-3").await;
+        for peer in ["cp-1", "cp-2"] {
+            world
+                .machine(peer)
+                .fault("EtcdRemoveMemberByID", Fault::AnswerLate);
+        }
+        world.types("kubectl ichor replace cp-3").await;
+        is_repaired(world, "cp-3").await;
+    });
+}
+
+#[test]
+fn no_member_is_removed_unless_the_machine_is_verified_and_can_join() {
+    without_workers(async |world| {
+        let is_blocked = async |reason| {
+            clock::minutes(10).await;
+            condition(world, MACHINE, "cp-3", ["Joining", "False", reason], "").await;
+            assert_eq!(changes(world), [""; 0]);
+        };
+        prints(
+            world,
+            "kubectl ichor approve cp-3 --replace-member",
+            3,
+            &["maintenance mode"],
+        )
+        .await;
+        replace_disk(world, "cp-3").await;
+        request(world, "cp-3", "cp-2");
+        is_blocked("NameTaken").await;
+        request(world, "cp-3", "cp-3");
+        world.edit(MACHINE, "cp-3", json!({"spec": {"join": "Any"}}));
+        is_blocked("FingerprintChanged").await;
+        world.edit_cluster(json!({"talos": {"configSecretRef": {"name": "missing"}}}));
+        request(world, "cp-3", "cp-3");
+        is_blocked("NoConfiguration").await;
+    });
+}
+
+#[test]
+fn the_advised_command_reinstalls_a_control_plane_whose_etcd_does_not_start() {
+    without_workers(async |world| {
+        prints(
+            world,
+            "kubectl ichor replace cp-3",
+            4,
+            &["Add another control plane"],
+        )
+        .await;
+        world.machine("cp-3").etcd_stop();
+        clock::minutes(2).await;
+        let cure = async {
+            world
+                .until(30, "the wipe", || !world.machine("cp-3").now().configured)
+                .await;
+            world.machine("cp-3").etcd_start();
+        };
+        let (command, ()) = tokio::join!(world.follow_advice("EtcdUnhealthy"), cure);
+        assert_mentions(&command, &["replace cp-3"]);
+        is_repaired(world, "cp-3").await;
+    });
+}
