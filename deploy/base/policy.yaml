@@ -116,7 +116,8 @@ spec:
         variables.new.metadata.name + ' in namespace ' + request.namespace + ' (ClusterRole ichor-admin grants it) [rule: needs-approve]'
     - expression: >-
         request.resource.resource != 'talosmachines' ||
-        variables.new.spec.?replaceMember.orValue('') in ['', variables.old.spec.?replaceMember.orValue('')] ||
+        variables.new.spec.?replaceMember.orValue('') == '' ||
+        variables.new.spec.?replaceMember == variables.old.spec.?replaceMember ||
         authorizer.requestResource.check('approve').allowed()
       reason: Forbidden
       messageExpression: >-

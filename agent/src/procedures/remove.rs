@@ -9,6 +9,7 @@ pub mod decide;
 mod drain;
 mod execute;
 pub mod facts;
+mod former_nodes;
 mod identity;
 mod lie;
 mod members;

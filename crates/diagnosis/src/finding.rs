@@ -4,6 +4,7 @@ use ichor_api::cluster::{AbandonedRemoval, NotWiped};
 use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, REMOVAL, RolloutReason};
 use ichor_api::machine::{BudgetStatus, DrainStatus};
 use ichor_api::operation::OperationPhase;
+use ichor_api::recovery::LossKind;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosConfigPatch, TalosMachine, TalosOperation, reason};
 use ichor_text::{count, printable};
@@ -113,6 +114,17 @@ impl Finding<'_> {
     /// Whether a user needs to act.
     pub fn needs_action(&self, group: &Group<'_>) -> bool {
         if self.is_overdue(group) {
+            return true;
+        }
+        // Waiting does not bring a Node name back.
+        if let Subject::Damaged(machine) = self.subject
+            && machine.damage().is_some_and(|record| {
+                record
+                    .losses
+                    .iter()
+                    .any(|loss| loss.kind == LossKind::NodeName)
+            })
+        {
             return true;
         }
         let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()));

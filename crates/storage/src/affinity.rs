@@ -112,15 +112,14 @@ pub(crate) fn phase_of(volume: &PersistentVolume) -> Option<&str> {
     volume.status.as_ref()?.phase.as_deref()
 }
 
-/// The claim that a volume is or was bound to, if its data is kept. An unbound volume has no data,
+/// The claim that a volume is or was bound to, if its data is kept. An unclaimed volume has no data,
 /// and one that is released without `Retain` is being deleted.
 pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
     let spec = volume.spec.as_ref()?;
     let retained = spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
     let held = match phase_of(volume) {
-        Some("Available") => false,
         Some("Released" | "Failed") => retained,
-        // Bound, or claimed with a status that is not written yet.
+        // A volume that is reserved for a claim may hold restored data before it is bound.
         _ => true,
     };
     let claim = spec.claim_ref.as_ref().filter(|_| held)?;

@@ -122,7 +122,10 @@ impl Store {
                 }
                 // The CephCluster is reported in place of its volumes.
                 Self::Ceph if is_endangered => continue,
-                Self::Ceph if !ceph::has_osd(found, &placement.pods, None) => {
+                Self::Ceph
+                    if !ceph::has_osd(found, &placement.pods, None)
+                        && !found.iter().any(ceph::is_healthy) =>
+                {
                     self.unreported(volume, seen);
                     continue;
                 }

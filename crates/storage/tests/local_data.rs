@@ -224,11 +224,13 @@ fn only_bound_and_retained_volumes_hold_data() {
         volume["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
         volume
     };
+    let mut free = in_phase("free", "Available", "Retain");
+    free["spec"]["claimRef"] = Value::Null;
     let volumes = [
         in_phase("bound", "Bound", "Delete"),
         in_phase("kept", "Released", "Retain"),
         in_phase("going", "Released", "Delete"),
-        in_phase("free", "Available", "Retain"),
+        free,
     ];
     assert_eq!(World::new(&volumes).kept(), ["work/bound", "work/kept"]);
 }
@@ -552,7 +554,11 @@ fn a_bound_volume_that_its_store_does_not_report_blocks() {
 
 #[test]
 fn a_claimed_volume_without_a_status_may_hold_data() {
-    for status in [Value::Null, json!({"phase": "Pending"})] {
+    for status in [
+        Value::Null,
+        json!({"phase": "Pending"}),
+        json!({"phase": "Available"}),
+    ] {
         let mut volume = local("db", &[("kubernetes.io/hostname", &["worker-1"])]);
         volume["status"] = status;
         assert_eq!(World::new(&[volume]).kept(), ["work/db"]);

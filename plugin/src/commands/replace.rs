@@ -314,7 +314,11 @@ async fn wipe(
         accept_data_loss: args.accept_data_loss.clone(),
         dry_run: DryRun::None,
         again: true,
-        before_replacement: false,
+        // The agent reports the wait for a failed member, which needs no other control plane.
+        before_replacement: args.wait
+            && machine
+                .condition(READY)
+                .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
         reset: false,
     };
     let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;

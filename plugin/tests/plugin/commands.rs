@@ -175,7 +175,13 @@ fn yes_does_not_accept_data_loss() {
         let volume = json!({"metadata": {"name": "pv"}, "status": {"phase": "Bound"}, "spec": {
             "claimRef": {"namespace": "work", "name": "db"},
             "nodeAffinity": {"required": {"nodeSelectorTerms": names_it}}}});
-        server.with(|s| s.volumes = vec![volume]);
+        server.with(|s| {
+            s.volumes = vec![volume];
+            s.objects.insert(
+                "/api/v1/nodes".to_owned(),
+                json!({"metadata": {}, "items": []}),
+            );
+        });
         server
     };
     let accepted = |server: &Server| {

@@ -474,6 +474,7 @@ fn a_failing_control_plane_stays_only_if_it_may_run_the_last_api_server() {
         let server = installed(|state| {
             for (name, pod) in [("cp-1", own), ("cp-2", peer)] {
                 let cause = format!("kube-system/kube-{pod}-{name} not ready");
+                machine_status(state, name)["apiServerReady"] = json!(pod != "apiserver");
                 machine_status(state, name)["conditions"] = json!([
                     condition("Ready", "True", "Healthy"),
                     condition("ControlPlaneReady", "False", &cause),

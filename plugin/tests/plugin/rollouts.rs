@@ -30,7 +30,7 @@ fn power_off(cluster: &Cluster, name: &str) {
     ready["message"] = json!("the Talos API is unreachable");
     cluster.patch(
         &format!("talosmachines/{name}"),
-        json!({"status": {"conditions": [ready]}}),
+        json!({"status": {"conditions": [ready, condition("NodeReady", "False", "KubeletNotReady")]}}),
     );
 }
 

@@ -11,8 +11,8 @@ use serde_json::json;
 use self::Action::{Reboot, Reinstall, Remove, Rename};
 use self::volume::{Layout, Volume};
 use super::operations::{cancel, reboot_all};
-use super::steps::{managed_again, on_workers, prints};
-use crate::api::resources::{MACHINE, OPERATION};
+use super::steps::{managed_again, on_workers, prints, run_on};
+use crate::api::resources::{BUDGET, DEPLOYMENT, MACHINE, NODE, OPERATION};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::World;
@@ -178,7 +178,7 @@ fn a_user_volume_that_the_wipe_destroys_needs_consent_by_name() {
 #[ignore = "make proof: about a thousand sequences"]
 fn every_sequence_keeps_the_data() {
     let (mut count, mut failed) = (0, Vec::new());
-    for layout in Layout::ALL {
+    for layout in ichor_bed::parts::own(Layout::ALL.to_vec()) {
         let on =
             |name: &&'static str| [Remove, Reinstall, Rename, Reboot].map(|action| (action, *name));
         let steps: Vec<Step> = layout.holders().iter().flat_map(on).collect();
@@ -206,4 +206,37 @@ fn every_sequence_keeps_the_data() {
     }
     eprintln!("simulation: {count} sequences");
     assert_eq!(failed, [""; 0]);
+}
+
+#[test]
+fn a_new_node_name_needs_action_at_once_and_a_removal_deletes_both_nodes() {
+    on_workers(2, async |world| {
+        world.cut_power("worker-1").await;
+        world.machine("worker-1").rename("dhcp");
+        world.restore_power("worker-1").await;
+        clock::minutes(3).await;
+        prints(world, "kubectl ichor why", 4, &["worker-1", "dhcp"]).await;
+        assert!(attempt(world, (Remove, "worker-1")).await);
+        assert_eq!(world.api.list(NODE).len(), 2);
+    });
+}
+
+#[test]
+fn nothing_advises_an_edit_of_the_budget_that_protects_ceph() {
+    on_workers(2, async |world| {
+        run_on(world, "osd", "worker-1").await;
+        let selector = &world.object(DEPLOYMENT, "osd").unwrap()["spec"]["selector"];
+        let owner = json!({"apiVersion": "ceph.rook.io/v1", "kind": "CephCluster", "name": "ceph", "uid": "ceph", "controller": true});
+        let budget = json!({"metadata": {"name": "osd", "ownerReferences": [owner]}, "spec": {"selector": selector, "maxUnavailable": 0}});
+        world.api.create(BUDGET, "default", budget);
+        world.types("kubectl ichor reboot worker-1 --queue").await;
+        clock::minutes(1).await;
+        prints(world, "kubectl ichor why", 0, &[]).await;
+        world.operation_with("DrainFailed").await;
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert!(
+            why.contains("get cephcluster ceph") && !why.contains("relax"),
+            "{why}"
+        );
+    });
 }

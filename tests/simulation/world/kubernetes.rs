@@ -87,8 +87,10 @@ impl World {
     /// One pass of all kubelets and controllers.
     fn run_pass(&self, kubelets: &mut Kubelets) {
         for machine in self.sim.nodes() {
-            // A machine that was renamed leaves its first Node behind.
-            for name in BTreeSet::from([machine.name.clone(), machine.host_name()]) {
+            // A machine that was renamed leaves its earlier Nodes behind.
+            let mut names = BTreeSet::from([machine.name.clone(), machine.host_name()]);
+            names.extend(machine.renames());
+            for name in names {
                 let kubelet = kubelets.by_node.entry(name.clone()).or_default();
                 self.run_kubelet(machine, &name, kubelet);
             }

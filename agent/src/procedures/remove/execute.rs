@@ -484,6 +484,11 @@ async fn finish_removal(
         }
         failpoint::hit("after-node-deleted");
     }
+    if let (Some(client), ClusterState::Cluster) =
+        (&observed.kubernetes, &observed.snapshot.governing)
+    {
+        super::former_nodes::delete(client, &observed.snapshot.machine.identity).await?;
+    }
     let recorded = match &observed.cluster {
         Some(cluster) => {
             let written = write(&ctx.client, cluster, |status| {

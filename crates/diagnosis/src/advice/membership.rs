@@ -70,6 +70,11 @@ impl Advisor<'_> {
                 )
             };
         }
+        if machine.spec.role == role && machine.is_being_deleted() && self.is_down(machine) {
+            return Advice::note(format!(
+                "The removal continues automatically once the etcd member of {name} has been unhealthy for five minutes."
+            ));
+        }
         let others = || {
             let others = group.machines.iter().filter(|m| m.spec.role == role);
             others.filter(|m| m.spec.approved && m.metadata.uid != machine.metadata.uid)

@@ -173,6 +173,13 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
     if !is_settled(budget) {
         return format!("{head}, whose status is out of date");
     }
+    if let Some(owner) = budget.metadata.owner_references.iter().flatten().next() {
+        return format!(
+            "{head}, which {} {} manages",
+            printable(&owner.kind),
+            printable(&owner.name)
+        );
+    }
     if never_allows(budget) {
         return format!(
             "{head}, which never allows an eviction with {}: {}",

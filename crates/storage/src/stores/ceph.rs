@@ -95,6 +95,11 @@ pub(super) fn has_osd(clusters: &[Value], pods: &[Pod], here: Option<&Here>) -> 
     osds.any(|pod| here.is_none_or(|here| belongs_to(pod, here)))
 }
 
+pub(super) fn is_healthy(cluster: &Value) -> bool {
+    cluster["status"]["ceph"]["health"] == "HEALTH_OK"
+        && why_unknown(cluster, ichor_clock::now()).is_none()
+}
+
 pub(super) fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
     let status = &cluster["status"]["ceph"];
     if status["details"].get("error").is_some() {

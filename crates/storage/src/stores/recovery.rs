@@ -104,7 +104,10 @@ impl Recovery {
     pub async fn read(reader: &DirectReader) -> Result<Self, ReadError> {
         let mut all = reader.list_all::<PersistentVolume>().await?;
         // A released volume can outlive its storage system.
-        all.retain(|volume| claim_of(volume).is_some() && phase_of(volume) != Some("Released"));
+        all.retain(|volume| {
+            claim_of(volume).is_some()
+                && !matches!(phase_of(volume), Some("Released" | "Available"))
+        });
         let mut recovery = Self::default();
         for store in STORES {
             let made = all.iter().filter(|volume| store.made(volume));

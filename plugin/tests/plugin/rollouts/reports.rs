@@ -79,6 +79,7 @@ fn why_gives_the_cause_of_every_wait() {
             HealthCheckForbidden,
             MaxUnavailable,
             StorageUnknown,
+            RolloutReason::StorageFaulted,
             RolloutReason::BackupUnavailable,
             RolloutReason::DaemonSetNotReady,
         ]

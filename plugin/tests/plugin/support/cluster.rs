@@ -67,6 +67,7 @@ fn join(machine: &mut Value) {
         condition("Ready", "True", "Healthy"),
         condition("Schedulable", "True", "AcceptsPods"),
         condition("ConfigApplied", "True", "Applied"),
+        condition("NodeReady", "True", "KubeletReady"),
     ];
     merge(
         machine,

@@ -229,7 +229,11 @@ impl SimCluster {
         self.nodes()
             .iter()
             .find(|node| node.name == name)
-            .or_else(|| self.nodes().iter().find(|node| node.host_name() == name))
+            .or_else(|| {
+                self.nodes().iter().find(|node| {
+                    node.host_name() == name || node.renames().iter().any(|old| old == name)
+                })
+            })
             .ok_or_else(|| {
                 let known: Vec<&str> = self.nodes().iter().map(|node| node.name.as_str()).collect();
                 BedError::Unknown {

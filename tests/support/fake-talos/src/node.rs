@@ -121,6 +121,7 @@ pub(super) struct Inner {
     pub(super) boot_id: String,
     /// The host name in the configuration that it joined with.
     pub(super) host_name: Option<String>,
+    renames: Vec<String>,
     pub(super) boot_time: u64,
     pub(super) booted: Instant,
     pub(super) stage: specs::MachineStage,
@@ -207,6 +208,7 @@ impl Node {
             powered: false,
             boot_id: String::new(),
             host_name: None,
+            renames: Vec::new(),
             boot_time: 0,
             booted: Instant::now(),
             stage: specs::MachineStage::Unknown,
@@ -430,9 +432,16 @@ impl Node {
         self.state.borrow().name.clone()
     }
 
+    /// The host names that [`Self::rename`] has given the machine.
+    pub fn renames(&self) -> Vec<String> {
+        lock(&self.inner).renames.clone()
+    }
+
     /// Changes the host name as a DHCP server can. Call it while the machine reboots.
     pub fn rename(&self, name: &str) {
-        lock(&self.inner).host_name = Some(name.to_owned());
+        let mut inner = lock(&self.inner);
+        inner.host_name = Some(name.to_owned());
+        inner.renames.push(name.to_owned());
     }
 
     /// Keeps the machine from finishing a boot while `hold` is set.
