@@ -230,7 +230,7 @@ fn a_resumed_restore_wipes_nothing_that_it_could_not_rescue() {
 }
 
 #[test]
-fn a_machine_that_is_off_at_a_resume_is_rescued_before_its_reset() {
+fn a_machine_that_is_unreachable_at_a_resume_is_rescued_before_its_reset() {
     scenario(async || {
         let fixture = Fixture::start(1).await;
         let (workstation, late) = (&fixture.workstation, b"written after the first run");
@@ -239,10 +239,10 @@ fn a_machine_that_is_off_at_a_resume_is_rescued_before_its_reset() {
             .is_killed(flags, "restore-reset-after-intent")
             .await;
         fixture.put("data", late).await;
-        fixture.node("cp-1").power_off().await;
+        fixture.node("cp-1").cut();
         let returns = async {
-            tokio::time::sleep(std::time::Duration::from_secs(25)).await;
-            fixture.node("cp-1").power_on().await;
+            tokio::time::sleep(std::time::Duration::from_secs(50)).await;
+            fixture.node("cp-1").heal();
         };
         let (output, ()) = tokio::join!(workstation.succeeds(flags), returns);
         assert!(output.contains("may be resetting"), "{output}");
