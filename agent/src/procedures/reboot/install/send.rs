@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::IntentStep;
+use ichor_api::installation::Installation;
 use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::Permit;
-use ichor_talos::lifecycle::InstallerExit;
+use ichor_talos::lifecycle::{InstallerExit, InstallerRun};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::decide::InstallStep;
@@ -25,7 +26,8 @@ pub struct Install;
 impl Request for Install {
     type State = State;
     type Observed = Observed;
-    type Ready = (TalosClient, String);
+    /// The connection, the record of the installation, and the interval between reads of the log.
+    type Ready = (TalosClient, Installation, Duration);
     type Response = InstallerExit;
 
     fn step(&self, _: &Observed) -> IntentStep {
@@ -59,7 +61,9 @@ impl Request for Install {
             Ok(_) if now.install.planned.resolved_image != *image => {
                 Err(Unsent::Changed("the image has changed".to_owned()))
             }
-            client => client.map(|client| (client, image.clone())),
+            client => {
+                client.map(|client| (client, before.install.planned.clone(), ctx.settings.retry))
+            }
         };
         Ok((now, ready))
     }
@@ -69,11 +73,42 @@ impl Request for Install {
     }
 
     async fn call(
-        (client, image): Self::Ready,
+        (client, record, interval): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<InstallerExit, CallError> {
-        client.install(permit, &image, timeout).await
+        tokio::select! {
+            biased;
+            exit = client.install(permit, &record.resolved_image, timeout) => exit,
+            exit = Box::pin(logged_exit(&client, &record, interval)) => Ok(exit),
+        }
+    }
+}
+
+/// Waits for the installer's result to appear in the log. If the response is lost, other requests
+/// can push that result out of the log before the call times out.
+async fn logged_exit(
+    talos: &TalosClient,
+    record: &Installation,
+    interval: Duration,
+) -> InstallerExit {
+    loop {
+        tokio::time::sleep(interval).await;
+        if matches!(talos.is_installing().await, Ok(false))
+            && let Ok(log) = talos.installer_log().await
+            && let InstallerRun::Started {
+                image,
+                exit_code: Some(code),
+            } = log.run_since(&record.log_cursor)
+            && image == record.resolved_image
+        {
+            // The response may be on its way, and also has the installer's output.
+            tokio::time::sleep(interval / 6).await;
+            return InstallerExit {
+                code,
+                output: String::new(),
+            };
+        }
     }
 }
 
