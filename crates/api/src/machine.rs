@@ -248,6 +248,9 @@ pub struct TrialStatus {
     /// The boot in which the trial began.
     #[serde(rename = "bootID")]
     pub boot_id: String,
+    /// When the trial began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Time>,
     /// How often the trial was repeated because something other than the change ended it, such as a power failure. The limit is 3.
     #[serde(default)]
     pub retries: i32,

@@ -152,14 +152,19 @@ pub(super) fn assess(
     } else {
         state.is_excused = false;
     }
-    let retries = machine
-        .status
-        .as_ref()
-        .and_then(|status| Some(status.trial.as_ref()?.retries));
+    let trial = machine.status.as_ref().and_then(|s| s.trial.as_ref());
+    let retries = trial.map(|trial| trial.retries);
+    // The start is recorded before the call, which may take effect as late as its deadline.
+    let age = trial
+        .and_then(|trial| trial.started_at.as_ref())
+        .map(time::elapsed)
+        .unwrap_or_default()
+        .saturating_sub(settings.reset_deadline);
     let verdict = trial::assess(
         &mut state.timers,
         settings,
         tries.then_some(health.is_ok()),
+        age,
         now,
     );
     // A revert applies the boot configuration, which would activate somebody else's staged change.

@@ -6,7 +6,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, Intent, TalosMachineStatus};
 use ichor_lock::Permit;
-use ichor_machine_config::{Effect, on_record};
+use ichor_machine_config::{Effect, Trial, on_record};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::assess::Observed;
@@ -21,6 +21,7 @@ use crate::probe::volumes;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal::redact;
+use crate::runtime::time::stamp;
 
 pub(super) struct Reconfigure;
 
@@ -62,11 +63,11 @@ impl Request for Reconfigure {
                 trial.waiting = false;
             }
             if let (Effect::Tried, Some(boot_id)) = (plan.effect, &observed.boot_id) {
-                status
-                    .trial
-                    .get_or_insert_default()
-                    .boot_id
-                    .clone_from(boot_id);
+                let trial = status.trial.get_or_insert_default();
+                trial.boot_id.clone_from(boot_id);
+                if plan.trial == Trial::None {
+                    trial.started_at = Some(stamp());
+                }
             }
         }
     }

@@ -18,10 +18,12 @@ pub(super) enum Verdict {
 }
 
 /// Records one health probe. `healthy` and the result are `None` when no trial is seen running.
+/// `recorded_age` includes the time before an API outage or a restart of the agent.
 pub(super) fn assess(
     timers: &mut Timers<Timer>,
     settings: &Settings,
     healthy: Option<bool>,
+    recorded_age: Duration,
     now: Duration,
 ) -> Option<Verdict> {
     // Time in which probes failed or did not run is not evidence of health.
@@ -46,7 +48,9 @@ pub(super) fn assess(
     // for almost a minute after its last heartbeat.
     let minimum_age = required * 3 / 2;
     let left = required.saturating_sub(healthy_for);
-    Some(Verdict::KeepIn(left.max(minimum_age.saturating_sub(age?))))
+    Some(Verdict::KeepIn(
+        left.max(minimum_age.saturating_sub(age?.max(recorded_age))),
+    ))
 }
 
 #[cfg(test)]
@@ -60,7 +64,7 @@ mod tests {
         let mut timers = Timers::new(Duration::from_secs(140));
         (0..settings.configuration_trial.as_secs()).find_map(|second| {
             let now = Duration::from_secs(second);
-            let verdict = assess(&mut timers, settings, health(second), now)?;
+            let verdict = assess(&mut timers, settings, health(second), Duration::ZERO, now)?;
             [KEEP, Verdict::Revert]
                 .contains(&verdict)
                 .then_some((second, verdict))
@@ -87,8 +91,20 @@ mod tests {
     #[test]
     fn time_without_probes_does_not_count_as_health() {
         let (mut timers, defaults) = (Timers::new(Duration::from_secs(140)), Settings::default());
-        assess(&mut timers, &defaults, Some(true), Duration::ZERO);
-        let verdict = assess(&mut timers, &defaults, Some(true), Duration::from_secs(100));
+        assess(
+            &mut timers,
+            &defaults,
+            Some(true),
+            Duration::ZERO,
+            Duration::ZERO,
+        );
+        let verdict = assess(
+            &mut timers,
+            &defaults,
+            Some(true),
+            Duration::ZERO,
+            Duration::from_secs(100),
+        );
         assert_eq!(
             verdict,
             Some(Verdict::KeepIn(defaults.configuration_health))
