@@ -26,6 +26,7 @@ help:
 	@echo "make cluster       Start that cluster for manual use (as root)"
 	@echo "make real-talos    Test the simulator and the agent against real Talos (as root)"
 	@echo "make bench         Run the benchmarks and print their ratios to kubectl"
+	@echo "make bench-upgrade Measure what clients notice of an upgrade of real Talos (as root)"
 	@echo "make generate      Regenerate the CRDs and docs/reference"
 	@echo "make image         Build the agent's image archive, without a container engine"
 	@echo "make package       Build install.yaml and the Helm chart"

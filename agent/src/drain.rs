@@ -10,6 +10,7 @@ mod cordon;
 mod event;
 mod evict;
 mod forecast;
+mod last_replica;
 mod pass;
 mod report;
 mod returned;
@@ -100,6 +101,10 @@ pub struct DrainLimits {
     pub retry: Duration,
     /// How long an operator may take to allow the eviction of its pod before the drain is blocked.
     pub operator_wait: Duration,
+    /// How long the last Ready pod of a ReplicaSet is kept for a replacement to become Ready.
+    pub replacement_wait: Duration,
+    /// The time that does not count towards `spec.drain.timeout`, because such a pod was kept.
+    pub timeout_extension: Duration,
 }
 
 impl Default for DrainLimits {
@@ -115,6 +120,8 @@ impl Default for DrainLimits {
             poll: Duration::from_secs(1),
             retry: Duration::from_secs(15),
             operator_wait: Duration::from_mins(2),
+            replacement_wait: Duration::from_mins(1),
+            timeout_extension: Duration::ZERO,
         }
     }
 }
@@ -200,6 +207,8 @@ pub struct DrainPass {
     pub again: Duration,
     /// A message that names the pods that arrived after the cordon.
     pub came_back: Option<String>,
+    /// Whether the last Ready pod of a ReplicaSet was kept.
+    pub(crate) keeps_replica: bool,
     /// The UIDs of terminating pods.
     pub(crate) leaving: Vec<String>,
     /// The pod list's resourceVersion, from which [`settle`] watches.

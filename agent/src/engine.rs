@@ -17,6 +17,7 @@ mod share;
 pub mod state;
 pub mod steps;
 mod view;
+pub mod virtual_ip;
 
 pub use blocked::Blocked;
 pub use own_pods::is_rescheduled;

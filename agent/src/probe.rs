@@ -1,5 +1,6 @@
 //! Reads the live state of a cluster, starting with the identity of the machine at an address.
 
+pub mod api_server;
 pub mod authority;
 pub mod components;
 pub mod control_plane;
@@ -17,12 +18,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
+use ichor_api::common::one_line;
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::{self, Maintenance, ProbeError};
 use ichor_talos::model::{Platform, PlatformConfig};
 use ichor_talos::{CallError, TalosClient};
+use ichor_text::printable;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 use tokio::time::timeout;
@@ -135,11 +138,22 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
             let unmet = unmet.filter(|(name, _)| name != "nodeReady");
             unmet.map(|(_, why)| why).collect::<Vec<_>>().join(", ")
         },
+        waiting_services: Vec::new(),
         etcd_service: String::new(),
         etcd_crash_loops: false,
         partitions: Vec::new(),
         platform_config: false,
     };
+    if identity.status.stage == ichor_talos::Stage::Booting {
+        let services = client.services().await.unwrap_or_default();
+        let waiting = services.iter().filter(|s| {
+            s.id.starts_with("ext-") && matches!(s.state.as_str(), "Waiting" | "Failed")
+        });
+        let lines = waiting
+            .take(3)
+            .map(|s| format!("service {}: {}", s.id, s.message));
+        answer.waiting_services = lines.map(|line| one_line(&printable(&line), 160)).collect();
+    }
     if !in_depth {
         return Ok(answer);
     }

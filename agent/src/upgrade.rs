@@ -4,7 +4,9 @@
 mod backup;
 mod history;
 mod kubernetes;
+mod patches;
 pub mod planner;
+mod prefetch;
 mod preflight;
 mod stages;
 

@@ -416,6 +416,11 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
+                  moveVirtualIP:
+                    description: >-
+                      Moves a layer 2 virtual IP to another control plane before an upgrade or a
+                      patch restarts the API server of its holder.
+                    type: boolean
                   paused:
                     description: >-
                       Stops the agent from starting automatic work that drains or restarts something.
@@ -530,6 +535,14 @@ spec:
                             type: string
                           maxItems: 128
                           type: array
+                        overlay:
+                          description: >-
+                            The name of the overlay in the repository's schematic, such as `rpi_generic`,
+                            or `none`. A machine that runs an overlay may not boot without it, so it changes
+                            its schematic only if this field or `extensions` is set.
+                          maxLength: 128
+                          minLength: 1
+                          type: string
                         repository:
                           description: >-
                             The installer image without a tag, such as

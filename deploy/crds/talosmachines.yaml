@@ -206,6 +206,33 @@ spec:
             description: The observed state of the machine.
             nullable: true
             properties:
+              apiServer:
+                description: >-
+                  The API server of this control plane. Absent if the talosconfig lacks the role
+                  `os:admin`.
+                nullable: true
+                properties:
+                  canMoveVirtualIP:
+                    description: >-
+                      Whether Ichor supports a handover of that address, in its form and on the
+                      machine's Talos version.
+                    nullable: true
+                    type: boolean
+                  holdsVirtualIP:
+                    description: Whether the machine holds a virtual IP that Talos manages.
+                    type: boolean
+                  probed:
+                    default: false
+                    description: >-
+                      Whether the agent can ask this server for `/readyz`. If not, the agent relies
+                      on the readiness of its pod.
+                    type: boolean
+                  terminatesWatches:
+                    description: >-
+                      Whether the server has the flag `shutdown-watch-termination-grace-period`.
+                      Without that flag, open watches delay every restart.
+                    type: boolean
+                type: object
               apiServerReady:
                 description: >-
                   Whether the API server of this control plane is ready. Absent if that is
@@ -260,6 +287,20 @@ spec:
                 required:
                 - bootID
                 - cause
+                type: object
+              bootWait:
+                description: Set while extension services keep the machine in the Talos stage `booting`.
+                nullable: true
+                properties:
+                  rulesVersion:
+                    description: >-
+                      The version of the rules for this wait. If an earlier release of Ichor left
+                      patches waiting for the boot, they are applied only after a user resumes or reboots
+                      the machine.
+                    format: int32
+                    type: integer
+                required:
+                - rulesVersion
                 type: object
               conditions:
                 description: >-
@@ -505,8 +546,8 @@ spec:
                           type: string
                         reason:
                           description: >-
-                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`,
-                            `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`,
+                            `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
                           type: string
                         since:
                           description: >-
@@ -548,6 +589,31 @@ spec:
                   `spec.address`.
                 nullable: true
                 type: string
+              handover:
+                description: >-
+                  The handover of a virtual IP, until the machine has its original configuration
+                  again.
+                nullable: true
+                properties:
+                  address:
+                    description: The virtual IP.
+                    type: string
+                  digest:
+                    description: The SHA-256 digest of the original machine configuration.
+                    type: string
+                  link:
+                    description: "The original link of the address: its name, or its device selector as JSON."
+                    type: string
+                  startedAt:
+                    description: When the handover began.
+                    format: date-time
+                    type: string
+                required:
+                - address
+                - digest
+                - link
+                - startedAt
+                type: object
               heldChanges:
                 description: >-
                   Configuration changes that are not applied to this machine, each with its
@@ -772,6 +838,14 @@ spec:
                     description: The image from which Ichor installed the running system.
                     nullable: true
                     type: string
+                  legacyEndangeredKernelArgs:
+                    description: >-
+                      The names of the schematic's kernel arguments that only an installer before
+                      Talos 1.14 would drop, because the machine boots with GRUB and lacks
+                      `machine.install`.
+                    items:
+                      type: string
+                    type: array
                   outdatedEtcdArgs:
                     description: >-
                       The names of the entries of `cluster.etcd.extraArgs` with which etcd 3.7 does
@@ -779,6 +853,10 @@ spec:
                     items:
                       type: string
                     type: array
+                  overlay:
+                    description: The name of the overlay in the running schematic.
+                    nullable: true
+                    type: string
                   schematic:
                     description: The ID of the running Image Factory schematic.
                     nullable: true
@@ -1229,6 +1307,11 @@ spec:
                       it, such as a power failure. The limit is 3.
                     format: int32
                     type: integer
+                  startedAt:
+                    description: When the trial began.
+                    format: date-time
+                    nullable: true
+                    type: string
                   waiting:
                     description: >-
                       Whether the machine runs its previous configuration, and the trial waits to be

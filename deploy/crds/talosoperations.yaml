@@ -785,8 +785,8 @@ spec:
                           type: string
                         reason:
                           description: >-
-                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`,
-                            `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`,
+                            `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
                           type: string
                         since:
                           description: >-

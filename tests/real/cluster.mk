@@ -1,6 +1,6 @@
 # The tests that run real Talos nodes. They need root, and keep their logs in target/lab.
 
-.PHONY: lab lab-talos lab-release cluster cluster-test real-talos real-talos-metal
+.PHONY: lab lab-talos lab-release cluster cluster-test bench-upgrade real-talos real-talos-metal
 
 # The most clusters that `make cluster-test` runs at a time. The number of cores also limits them.
 CLUSTER_JOBS ?= 16
@@ -8,12 +8,13 @@ CLUSTER_JOBS ?= 16
 CLUSTER_IMAGE ?=
 # The number of control planes for `make cluster`.
 CLUSTER_NODES ?= 3
-# More options for `make cluster`: --workers N, and --previous for Talos 1.13 with Kubernetes 1.33.
+# More options for `make cluster`: --workers N, --cilium, and --previous for Talos 1.13 with Kubernetes 1.33.
 CLUSTER_FLAGS ?=
 
 LAB := $(CURDIR)/target/lab
 LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test real -- --nocapture --test-threads=1
 WITH_CLUSTER := source tests/support/go/cluster-env.sh &&
+WITH_CILIUM := ICHOR_CILIUM=$$(tests/support/go/build-cilium.sh) && export ICHOR_CILIUM &&
 
 # Checks the host before anything is built.
 lab:
@@ -30,11 +31,16 @@ lab-release: lab-talos
 	PATH="$$(tests/support/go/build-cluster.sh)/bin:$$PATH" tests/support/go/talos/release.sh "$(LAB)/release" $(CLUSTER_IMAGE)
 
 cluster: lab-release
-	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
+	$(WITH_CLUSTER) $(if $(filter --cilium,$(CLUSTER_FLAGS)),$(WITH_CILIUM)) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
 
 cluster-test: lab-release
-	$(WITH_CLUSTER) $(TESTS) --test real -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
+	$(WITH_CLUSTER) $(if $(filter cilium%,$(or $(FILTER),cilium)),$(WITH_CILIUM)) $(TESTS) --test real -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
+
+# Prints the pauses of each client and the duration of each step. UPDATE=1 rewrites the chart in the
+# manual, and ICHOR_EXAMPLE_PATCH=1 first applies deploy/examples/patches/api-server-shutdown.yaml.
+bench-upgrade:
+	@$(MAKE) --no-print-directory cluster-test FILTER=talos_upgrade::one_commit
 
 real-talos: lab-talos programs
 	$(LAB_TESTS) real_talos::$(FILTER) --skip real_talos::metal:: $(REPORT)

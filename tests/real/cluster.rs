@@ -3,16 +3,21 @@
 //! Each test has its own cluster. The agent runs with its default durations.
 
 mod capacity;
+mod chart;
+mod cilium;
 mod clients;
 mod configuration;
 mod forms;
 mod membership;
 mod migration;
 mod observe;
+mod probes;
 mod reboot;
 mod recovery;
 mod talos_upgrade;
+mod timeline;
 mod upgrade;
+mod virtual_ip;
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::{Duration, Instant};

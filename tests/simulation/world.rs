@@ -2,6 +2,7 @@
 
 mod agents;
 mod alert;
+mod api_servers;
 mod bucket;
 mod commands;
 mod goal;
@@ -87,6 +88,10 @@ pub struct Faults {
     pub must_not_spread: bool,
     /// The kubelets create no mirror pods, so only Talos reports on the static pods.
     pub lacks_mirror_pods: bool,
+    /// The API servers whose image has this tag respond with an error, although their pods are Ready.
+    pub readyz_fails_on: Option<&'static str>,
+    /// A firewall keeps the agents from reaching the API servers at the machines' addresses.
+    pub blocks_readyz: bool,
     /// Every agent that starts acts as the leader.
     pub skips_election: bool,
     are_agents_stopped: bool,

@@ -17,6 +17,9 @@ struct Args {
     /// Starts with Talos 1.13 and Kubernetes 1.33.
     #[arg(long)]
     previous: bool,
+    /// Runs Cilium instead of Flannel and kube-proxy.
+    #[arg(long)]
+    cilium: bool,
 }
 
 fn main() -> ExitCode {
@@ -27,6 +30,7 @@ fn main() -> ExitCode {
         workers: args.workers.into(),
         previous_talos: args.previous,
         previous_kubernetes: args.previous,
+        cilium: args.cilium,
     };
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

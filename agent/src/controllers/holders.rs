@@ -3,13 +3,15 @@
 
 use ichor_api::TalosMachine;
 
+use crate::engine::Pool;
 use crate::engine::lock::LockState;
 use crate::engine::orphans::ended_sender;
 use crate::engine::state::{EngineState, Slot};
 use crate::error::PassError;
 use crate::rollout::state::OperationState;
+use crate::rollout::works_on;
 use crate::runtime::context::Context;
-use crate::runtime::key::Key;
+use crate::runtime::key::{Key, lock_of};
 use crate::runtime::table::Table;
 use crate::upgrade::UpgradeStages;
 
@@ -35,6 +37,22 @@ impl Holders {
         locks
             .chain(operations.iter().flat_map(|operation| operation.locks()))
             .collect()
+    }
+
+    /// The lock of the rollout that waits for the extension services of `machine`.
+    pub(super) fn lender(
+        &self,
+        ctx: &Context,
+        key: &Key,
+        machine: &TalosMachine,
+    ) -> Option<Slot<Pool>> {
+        machine.status.as_ref()?.boot_wait.as_ref()?;
+        let holder = ctx.locks.live(&lock_of(machine))?;
+        let operations = ctx.watched_operations(&key.namespace, &key.cluster);
+        let waits = operations
+            .iter()
+            .any(|o| o.metadata.uid.as_ref() == Some(&holder.uid) && works_on(o, &key.name));
+        waits.then(|| self.operations.get(&holder.uid).pool.clone())
     }
 
     /// Whether the machine's intent has expired and its operation is over. Nothing else would clear it.

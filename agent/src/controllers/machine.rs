@@ -1,6 +1,7 @@
 //! The TalosMachine controller: adopts approved machines, reports their health, and starts their
 //! join, configuration or removal.
 
+mod api_server;
 mod found;
 mod health;
 mod identity;
@@ -198,6 +199,7 @@ async fn observe(
             &state.configuration,
             key,
             &written,
+            state.holders.lender(ctx, key, &written),
         ))
         .await?
     } else {

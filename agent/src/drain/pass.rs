@@ -21,7 +21,7 @@ use super::report::{Left, came_back, is_late, sentence, status};
 use super::wave::{Sent, send};
 use super::{
     AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
-    returned,
+    last_replica, returned,
 };
 use crate::runtime::deletion::delete_by_uid;
 
@@ -29,7 +29,8 @@ use crate::runtime::deletion::delete_by_uid;
 /// remain. It does not wait for pods to terminate.
 ///
 /// A pass reads the Node and lists its pods. If there are pods to evict, it also lists
-/// PodDisruptionBudgets. It lists pods again after a successful eviction, and PodDisruptionBudgets
+/// PodDisruptionBudgets, and the pods of each ReplicaSet that has none.
+/// It lists pods again after a successful eviction, and PodDisruptionBudgets
 /// again after a refusal that their listed status does not explain. It writes the Node to cordon it
 /// and when its drain conditions change.
 ///
@@ -166,6 +167,7 @@ pub(super) async fn run(
             node_uid: None,
             again: limits.retry,
             came_back: None,
+            keeps_replica: false,
             leaving: Vec::new(),
             resource_version: None,
         });
@@ -178,7 +180,8 @@ pub(super) async fn run(
     let mut sent = HashMap::new();
     let mut known = Vec::new();
     let mut went = false;
-    let to_evict = if first.refuses() {
+    let mut kept = BTreeSet::new();
+    let mut to_evict = if first.refuses() {
         Vec::new()
     } else {
         first.to_evict(request)
@@ -193,6 +196,8 @@ pub(super) async fn run(
             .copied()
             .filter(|_| namespaces.len() == 1);
         known = budgets(client, only, limits.read).await?;
+        kept = last_replica::kept(client, &to_evict, &known, request).await?;
+        to_evict.retain(|pod| pod.uid().is_none_or(|uid| !kept.contains(&uid)));
         let answers = send(
             held,
             client,
@@ -215,6 +220,7 @@ pub(super) async fn run(
             .iter()
             .filter_map(|p| p.uid())
             .zip(answers)
+            .chain(kept.iter().map(|uid| (uid.clone(), Sent::LastReplica)))
             .collect();
     }
     if went {
@@ -279,10 +285,9 @@ pub(super) async fn run(
         outcome,
         DrainOutcome::Progressing | DrainOutcome::Blocked { .. } | DrainOutcome::Refused { .. }
     );
-    if let Some(timeout) = policy
-        .timeout
-        .filter(|t| unfinished && request.elapsed >= *t)
-    {
+    if let Some(timeout) = policy.timeout.filter(|t| {
+        unfinished && kept.is_empty() && request.elapsed >= *t + limits.timeout_extension
+    }) {
         outcome = DrainOutcome::TimedOut {
             message: format!(
                 "the drain stopped after spec.drain.timeout ({} s), without force-deleting any pod. {}",
@@ -299,6 +304,7 @@ pub(super) async fn run(
     Ok(DrainPass {
         again: again(&outcome, &left, went, limits),
         came_back,
+        keeps_replica: !kept.is_empty(),
         leaving: scene
             .must_go
             .iter()

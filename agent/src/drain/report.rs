@@ -142,6 +142,10 @@ impl<'p> Left<'p> {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
                 return Self::new(pod, "Waiting", "queued for eviction").set_progressing();
             }
+            Some(Sent::LastReplica) => {
+                let why = "the last Ready pod of its ReplicaSet, kept for up to a minute until a replacement is Ready";
+                return Self::new(pod, "LastReplica", why).set_progressing();
+            }
             Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
             Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, request),
             Some(Sent::Answered(answer)) => answer,

@@ -32,6 +32,8 @@ pub(super) enum Sent {
     SeveralBudgets(Vec<String>),
     /// Not sent: the pass ran out of time, or the lock was lost.
     NotYet,
+    /// Not sent: the pod is the last Ready one of its ReplicaSet.
+    LastReplica,
 }
 
 /// The namespace and name of a PodDisruptionBudget.

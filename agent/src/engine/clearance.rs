@@ -45,11 +45,11 @@ pub(super) fn admit(
     clearance: Clearance<'_>,
 ) -> Result<(), Unsent> {
     use IntentStep::{
-        Configure, Install, Join, LeaveEtcd, PinImages, Reboot, RemoveMember, ReplaceMember, Reset,
-        RevertTrial, Shutdown, Unknown, UpgradeKubernetes,
+        Configure, Install, Join, LeaveEtcd, MoveVirtualIP, PinImages, Reboot, RemoveMember,
+        ReplaceMember, Reset, RestoreVirtualIP, RevertTrial, Shutdown, Unknown, UpgradeKubernetes,
     };
     let accepted: &[Disruption] = match (step, clearance) {
-        (Join | RevertTrial, _)
+        (Join | RevertTrial | MoveVirtualIP | RestoreVirtualIP, _)
         | (Configure | UpgradeKubernetes, Clearance::NoNewRestart)
         | (Reset, Clearance::Teardown) => return Ok(()),
         (LeaveEtcd | RemoveMember | Reset, _) if machine.is_past_leave() => return Ok(()),

@@ -23,6 +23,8 @@ pub struct DrainState {
     pub fact: DrainFact,
     /// The start of `spec.drain.timeout`.
     pub started: Option<Duration>,
+    /// How long the drain has kept the last Ready pod of a ReplicaSet.
+    kept_for: Duration,
     /// The result of the last pass, for a procedure that does not store it.
     pub progress: Option<DrainStatus>,
     /// The start of the wait for volumes to detach.
@@ -36,6 +38,7 @@ impl DrainState {
     pub fn restart(&mut self) {
         self.fact = DrainFact::Open;
         self.started = None;
+        self.kept_for = Duration::ZERO;
         self.progress = None;
     }
 }
@@ -101,11 +104,17 @@ impl Drain<'_> {
                 previous: self.previous.as_ref(),
                 elapsed: ctx.clock.now().saturating_sub(started),
                 now: time::now(),
-                limits: limits(ctx),
+                limits: DrainLimits {
+                    timeout_extension: self.state.kept_for,
+                    ..limits(ctx)
+                },
             };
             let pass = drain::pass(held, client, request).boxed().await?;
             failpoint::hit(R::FAIL_POINT);
             self.state.fact = DrainFact::Open;
+            if pass.keeps_replica {
+                self.state.kept_for = ctx.clock.now().saturating_sub(started) + pass.again;
+            }
             self.state.progress = Some(pass.status.clone());
             match pass.outcome.clone() {
                 DrainOutcome::Progressing => report.report_drain(ctx, &pass, None).await?,
@@ -193,6 +202,7 @@ pub(crate) fn limits(ctx: &Context) -> DrainLimits {
     DrainLimits {
         retry: ctx.settings.drain_retry,
         operator_wait: ctx.settings.drain_retry * 8,
+        replacement_wait: ctx.settings.drain_retry * 4,
         ..DrainLimits::default()
     }
 }

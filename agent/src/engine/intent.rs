@@ -73,6 +73,8 @@ pub struct IntentLog {
     pub(super) stale_permits: u32,
     /// The last final check found a disrupted machine that the earlier passes had missed.
     pub(super) cache_lags: bool,
+    /// A handover that did not move the virtual IP is not repeated before this time.
+    pub(super) no_handover_before: Duration,
 }
 
 impl IntentLog {

@@ -61,13 +61,8 @@ impl Pull {
         self.last = None;
     }
 
-    /// Starts or retries the pull if that is due, and waits briefly for it.
-    pub async fn poll(
-        &mut self,
-        ctx: &Context,
-        talos: &TalosClient,
-        operation: &TalosOperation,
-    ) -> Result<(), NotPulled> {
+    /// Starts or retries the pull if that is due.
+    pub async fn start(&mut self, ctx: &Context, talos: &TalosClient, operation: &TalosOperation) {
         let backs_off = matches!(&self.last, Some((at, Err(_))) if ctx.clock.now().saturating_sub(*at) < ctx.settings.retry);
         let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
         let cluster = &operation.spec.cluster_ref.name;
@@ -100,6 +95,16 @@ impl Pull {
                 }
             })));
         }
+    }
+
+    /// Like [`Self::start`], and waits briefly for the pull.
+    pub async fn poll(
+        &mut self,
+        ctx: &Context,
+        talos: &TalosClient,
+        operation: &TalosOperation,
+    ) -> Result<(), NotPulled> {
+        self.start(ctx, talos, operation).await;
         if let Some(task) = &mut self.task
             && let Ok(ended) = tokio::time::timeout(ctx.settings.etcd_deadline, task).await
         {

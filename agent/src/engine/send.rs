@@ -79,7 +79,7 @@ type Sent<Observed, Response> = Result<Result<(Observed, Option<Response>), Unse
 #[derive(Debug)]
 pub enum Unsent {
     /// The next pass may decide differently.
-    Changed(#[expect(dead_code, reason = "logged through Debug")] String),
+    Changed(String),
     /// The next pass would fail in the same way.
     Refused(BlockedReason, String),
 }
@@ -122,6 +122,8 @@ fn profile(settings: &Settings, step: IntentStep) -> (Duration, &'static str) {
         IntentStep::PinImages => (settings.reset_deadline, "install-pin"),
         IntentStep::Install => (settings.install_deadline, "install"),
         IntentStep::UpgradeKubernetes => (settings.reset_deadline, "kubernetes"),
+        IntentStep::MoveVirtualIP => (settings.reset_deadline, "handover"),
+        IntentStep::RestoreVirtualIP => (settings.reset_deadline, "handover-restore"),
         IntentStep::Unknown => (settings.reset_deadline, "unknown"),
     }
 }

@@ -127,6 +127,15 @@ impl<S: Send + Sync> Run<S> {
         Ok(())
     }
 
+    /// Shares the lock of another operation, if `lender` holds it. Returns whether it does.
+    pub async fn borrow(&mut self, lender: Option<&Slot<Pool>>) -> bool {
+        self.lock.held = lock_pool(lender.cloned())
+            .await
+            .as_deref()
+            .and_then(Pool::join);
+        self.lock.is_held()
+    }
+
     /// Takes the lock, but no step can use it before [`Self::hold`].
     pub async fn request_lock(
         &mut self,

@@ -219,7 +219,13 @@ pub(super) async fn running_configuration(
 ) -> Result<String, Error> {
     let read = async {
         let client = ctx.connect(credentials, &peer.spec.address)?;
-        client.configuration().await
+        Some(client.configuration().await?)
+            .filter(|text| !ichor_machine_config::virtual_ip::is_withdrawn(text))
+            .ok_or_else(|| {
+                ichor_talos::CallError::Unreachable(
+                    "the machine is handing over its virtual IP".to_owned(),
+                )
+            })
     };
     read.await
         .map_err(|error| Error::Peer(peer.name_any(), error))

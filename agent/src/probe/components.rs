@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::Version;
-use ichor_upgrade::kubernetes::{Component, image_version, retag};
+use ichor_upgrade::kubernetes::{Component, retag};
 use ichor_yaml_edit::File;
 use serde_json::Value;
 
@@ -38,15 +38,6 @@ pub async fn enabled(talos: &TalosClient) -> Result<Images, ComponentError> {
         .zip(images)
         .filter_map(|(c, image)| Some((c, image?)))
         .collect())
-}
-
-/// The version that a control plane's API server is configured with, if it can be read.
-pub async fn api_server_version(talos: &TalosClient) -> Option<String> {
-    let image = talos
-        .kubernetes_image(Component::ApiServer.name())
-        .await
-        .ok()??;
-    Some(image_version(&image)?.to_string())
 }
 
 /// The configuration with each omitted image set to the running one, or `None` if it omits none.

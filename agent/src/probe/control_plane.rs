@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::ControlPlaneReason;
-use ichor_rules::drain::is_ready;
+use ichor_rules::drain::{is_ready, pod_name};
 use ichor_rules::peers::Outage;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::kubernetes::Component;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
 use kube::api::{Api, ListParams};
 
+use crate::probe::api_server::{ProbeError, Serving};
 use crate::probe::facts::Answer;
 use crate::runtime::errors::chain;
 
@@ -31,6 +33,8 @@ pub enum NotReady {
     StaticPods(String),
     #[error("pod kube-system/kube-apiserver-{0} has not started, or is not ready")]
     ApiServer(String),
+    #[error(transparent)]
+    Probe(#[from] ProbeError),
     #[error("failed to list the API server pods: {}", chain(.0))]
     List(Box<kube::Error>),
     #[error("failed to list the API server pods within {DEADLINE:?}")]
@@ -43,7 +47,7 @@ impl NotReady {
     pub fn outage(&self) -> Outage {
         match self {
             Self::StaticPods(pods) if !pods.contains(COMPONENTS[0]) => Outage::Controllers,
-            Self::StaticPods(_) | Self::ApiServer(_) => Outage::ApiServer,
+            Self::StaticPods(_) | Self::ApiServer(_) | Self::Probe(_) => Outage::ApiServer,
             Self::List(_) | Self::Timeout | Self::Talos(_) => Outage::Unknown,
         }
     }
@@ -56,15 +60,66 @@ pub fn is_api_server_ready(checked: &Result<(), NotReady>) -> Option<bool> {
 }
 
 /// Checks the control plane on `node`, whose Talos API returned `answer`.
-pub async fn check(client: &Client, node: &str, answer: &Answer) -> Result<(), NotReady> {
-    static_pods(&answer.lacks)?;
+pub async fn check(
+    client: &Client,
+    node: &str,
+    answer: &Answer,
+    serving: Serving,
+) -> Result<(), NotReady> {
+    // Talos' view of the API server is up to 15 seconds older than the probe.
+    let is_outdated =
+        |problem: &&str| matches!(serving, Some(Ok(()))) && problem.starts_with(COMPONENTS[0]);
+    let lacks: Vec<_> = answer
+        .lacks
+        .split(", ")
+        .filter(|problem| !is_outdated(problem))
+        .collect();
+    let pods = async {
+        static_pods(&lacks.join(", "))?;
+        api_server(&mirror_pods(client, "k8s-app=kube-apiserver").await?, node)
+    };
+    match (pods.await, serving) {
+        (Err(cause), _) if cause.outage() == Outage::ApiServer => Err(cause),
+        (_, Some(Err(cause))) => Err(cause.into()),
+        (checked, _) => checked,
+    }
+}
+
+async fn mirror_pods(client: &Client, labels: &str) -> Result<Vec<Pod>, NotReady> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), "kube-system");
-    let params = ListParams::default().labels("k8s-app=kube-apiserver");
-    let listed = tokio::time::timeout(DEADLINE, pods.list(&params))
+    let listed = tokio::time::timeout(DEADLINE, pods.list(&ListParams::default().labels(labels)))
         .await
         .map_err(|_| NotReady::Timeout)?
         .map_err(|error| NotReady::List(Box::new(error)))?;
-    api_server(&listed.items, node)
+    Ok(listed.items)
+}
+
+/// Whether all components on `node` are Ready in containers that started after `time`.
+pub async fn have_restarted(client: &Client, node: &str, time: &Time) -> bool {
+    let pods = mirror_pods(client, "tier=control-plane")
+        .await
+        .unwrap_or_default();
+    let started_at = |pod: &Pod| {
+        let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
+        container
+            .state
+            .as_ref()?
+            .running
+            .as_ref()?
+            .started_at
+            .clone()
+    };
+    COMPONENTS.iter().all(|prefix| {
+        let name = format!("{prefix}{node}");
+        pods.iter().any(|pod| {
+            pod_name(pod) == name && is_ready(pod) && started_at(pod).is_some_and(|at| at > *time)
+        })
+    })
+}
+
+/// Whether an item of Talos' unmet conditions concerns a pod that [`check`] covers.
+pub fn is_component(problem: &str) -> bool {
+    COMPONENTS.iter().any(|pod| problem.starts_with(pod))
 }
 
 /// Like [`check`], for a control plane that has just booted. Its mirror pods may still describe the
@@ -74,8 +129,15 @@ pub async fn recovered(
     talos: &TalosClient,
     node: &str,
     answer: &Answer,
+    serving: Serving,
+    rebooted_at: Option<&Time>,
 ) -> Result<(), NotReady> {
-    check(client, node, answer).await?;
+    if let (Some(Ok(())), Some(time)) = (&serving, rebooted_at)
+        && have_restarted(client, node, time).await
+    {
+        return Ok(());
+    }
+    check(client, node, answer, None).await?;
     for component in Component::ALL.into_iter().filter(|c| c.is_static_pod()) {
         let name = format!("{component}-{node}");
         let pod = Pod {
@@ -89,7 +151,7 @@ pub async fn recovered(
             )));
         }
     }
-    Ok(())
+    Ok(serving.unwrap_or(Ok(()))?)
 }
 
 /// Status, reason and message of the `ControlPlaneReady` condition.
@@ -101,7 +163,7 @@ pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPla
             StaticPodsReady,
             "the API server, controller manager and scheduler are ready".to_owned(),
         ),
-        Err(error @ (NotReady::StaticPods(_) | NotReady::ApiServer(_))) => {
+        Err(error @ (NotReady::StaticPods(_) | NotReady::ApiServer(_) | NotReady::Probe(_))) => {
             (ConditionStatus::False, StaticPodNotReady, error.to_string())
         }
         Err(error) => (
@@ -113,8 +175,10 @@ pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPla
 }
 
 fn static_pods(unmet: &str) -> Result<(), NotReady> {
-    let is_component = |problem: &&str| COMPONENTS.iter().any(|pod| problem.starts_with(pod));
-    let problems: Vec<&str> = unmet.split(", ").filter(is_component).collect();
+    let problems: Vec<&str> = unmet
+        .split(", ")
+        .filter(|problem| is_component(problem))
+        .collect();
     if problems.is_empty() {
         return Ok(());
     }

@@ -87,6 +87,8 @@ pub struct Answer {
     pub stage: String,
     /// The unmet readiness conditions, as Talos describes them. Empty if there are none.
     pub lacks: String,
+    /// Describes each extension service that keeps the machine in the stage `booting`.
+    pub waiting_services: Vec<String>,
     /// State of its etcd service: `Running`, `Waiting`, `Failed`, …; empty without one.
     pub etcd_service: String,
     /// Whether etcd was prepared but exits after every start without becoming healthy.
@@ -96,6 +98,15 @@ pub struct Answer {
     /// Whether the platform supplies the configuration. Such a machine rejoins after a reset
     /// instead of stopping in maintenance mode.
     pub platform_config: bool,
+}
+
+impl Answer {
+    /// The stage, and the services that a boot waits for.
+    pub fn progress(&self) -> String {
+        [std::slice::from_ref(&self.stage), &self.waiting_services]
+            .concat()
+            .join("; ")
+    }
 }
 
 /// An intent on this machine whose outcome is not known yet.

@@ -7,7 +7,7 @@ use ichor_api::upgrade::InstallerFacts;
 use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_talos::{CallError, TalosClient};
-use ichor_upgrade::compatibility::release;
+use ichor_upgrade::compatibility::{UKI_COMMAND_LINE, release};
 use ichor_upgrade::{Installer, Version, etcd, extensions, running};
 use serde_json::Value;
 
@@ -67,11 +67,14 @@ impl System {
             .find(|d| d["kind"] == "UnattendedInstallConfig");
         let configured = unattended.map_or(&install["image"], |d| &d["installer"]["image"]);
         let extensions = image.extensions.iter().take(EXTENSION_LIMIT);
-        // Without `machine.install`, the installer takes the command line from the image.
-        let has_legacy_command_line = !image.uki
-            && unattended.is_none()
-            && install.is_object()
-            && install["grubUseUKICmdline"] != true;
+        let may_ignore_image =
+            !image.uki && unattended.is_none() && install["grubUseUKICmdline"] != true;
+        let has_legacy_command_line = may_ignore_image && install.is_object();
+        // Without `machine.install`, only a newer installer takes the command line from the image.
+        let is_before_default = version
+            .tag
+            .parse::<Version>()
+            .is_ok_and(|v| v.minor() < UKI_COMMAND_LINE);
         let etcd_arguments = documents
             .iter()
             .find_map(|d| d.pointer("/cluster/etcd/extraArgs")?.as_object());
@@ -95,6 +98,15 @@ impl System {
             } else {
                 Vec::new()
             },
+            legacy_endangered_kernel_args: if may_ignore_image
+                && !install.is_object()
+                && is_before_default
+            {
+                endangered(install, &image.schematic_text)
+            } else {
+                Vec::new()
+            },
+            overlay: overlay(&image.schematic_text),
             ignores_schematic_kernel_args: has_legacy_command_line,
             outdated_etcd_args: bounded(
                 etcd_arguments.filter(|name| etcd::is_outdated_argument(name)),
@@ -129,6 +141,7 @@ impl System {
                 && facts.signed_image.is_some()
                 && machine.wiped_volumes().is_some()
                 && facts.endangered_kernel_args.is_empty()
+                && facts.legacy_endangered_kernel_args.is_empty()
                 && facts.outdated_etcd_args.is_empty()
                 && extensions::missing(cluster, machine).is_empty()
                 && !(facts.ignores_schematic_kernel_args && cluster.installer_for(machine).is_some())
@@ -232,6 +245,13 @@ fn endangered(install: &Value, schematic: &str) -> Vec<String> {
         .flatten()
         .filter_map(|argument| argument.as_str()?.split('=').next());
     bounded(names.filter(|name| !PRESERVED_ARGUMENTS.contains(name)))
+}
+
+fn overlay(schematic: &str) -> Option<String> {
+    let documents = documents(schematic).ok()?;
+    let name = documents.first()?["overlay"]["name"].as_str();
+    name.filter(|name| !name.is_empty())
+        .map(|name| one_line(name, 128))
 }
 
 pub fn bounded<'n>(names: impl Iterator<Item = &'n str>) -> Vec<String> {

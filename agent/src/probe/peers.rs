@@ -8,6 +8,7 @@ use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
+use crate::probe::api_server::{self, Serving};
 use crate::probe::control_plane;
 use crate::probe::facts::Answer;
 use crate::probe::{node_name, who};
@@ -33,8 +34,8 @@ pub(crate) async fn read(
         .any(|concern| concern.outage.is_some())
         && let Some(target) = machines.iter().find(|m| m.name_any() == target)
         && let Some(node) = node_name(target, None)
-        && let Some(answer) = probe(ctx, config, target).await
-        && let Err(own) = control_plane::check(client, &node, &answer).await
+        && let Some((answer, serving)) = probe(ctx, config, target).await
+        && let Err(own) = control_plane::check(client, &node, &answer, serving).await
     {
         peers.own = Some(own.outage());
     }
@@ -53,10 +54,18 @@ pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Opti
     Some(concern)
 }
 
-async fn probe(ctx: &Context, config: &TalosConfig, machine: &TalosMachine) -> Option<Answer> {
+async fn probe(
+    ctx: &Context,
+    config: &TalosConfig,
+    machine: &TalosMachine,
+) -> Option<(Answer, Serving)> {
     let deadline = ctx.settings.etcd_deadline;
-    let talos = ctx.connect(config, &machine.spec.address);
-    who(&talos.ok()?, false, deadline).await.ok()
+    let talos = ctx.connect(config, &machine.spec.address).ok()?;
+    let answer = who(&talos, false, deadline).await.ok()?;
+    Some((
+        answer,
+        Box::pin(api_server::serving(ctx, machine, &talos)).await,
+    ))
 }
 
 async fn concern(
@@ -65,7 +74,7 @@ async fn concern(
     config: &TalosConfig,
     peer: &TalosMachine,
 ) -> Option<Concern> {
-    let (name, answer) = (peer.name_any(), probe(ctx, config, peer).await);
+    let (name, (answer, serving)) = (peer.name_any(), probe(ctx, config, peer).await.unzip());
     let node_name = node_name(peer, answer.as_ref().and_then(|a| a.node_name.as_deref()))?;
     let node = DirectReader::new(client.clone())
         .get_cluster::<Node>(&node_name)
@@ -79,7 +88,7 @@ async fn concern(
         }
         (_, Ok(Some(node))) if let Some(cordon) = Concern::cordon(&name, &node) => cordon,
         (answer, Ok(_)) => {
-            let cause = control_plane::check(client, &node_name, &answer?)
+            let cause = control_plane::check(client, &node_name, &answer?, serving?)
                 .await
                 .err()?;
             Concern::components(&name, cause.outage(), cause)

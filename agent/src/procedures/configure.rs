@@ -27,10 +27,10 @@ pub use self::report::{
     reverted, titles, waits_for,
 };
 pub use self::state::State;
-use crate::engine::Outcome;
 use crate::engine::procedure::drive;
-use crate::engine::state::MachineStates;
+use crate::engine::state::{MachineStates, Slot};
 use crate::engine::steps::Run;
+use crate::engine::{Outcome, Pool};
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -43,10 +43,11 @@ pub async fn run(
     machine: &TalosMachine,
     order: &'static dyn Order,
     readers: &Semaphore,
+    lender: Option<&Slot<Pool>>,
 ) -> Result<Option<Duration>, PassError> {
     let outcome = drive(
         ctx,
-        &Configure(key, order, readers),
+        &Configure(key, order, readers, lender),
         &mut open(states, key).await,
     )
     .await;

@@ -12,6 +12,6 @@ mod state;
 mod tests;
 
 pub use execute::UpgradeComponents;
-pub use inspect::{Inspection, connect, pull};
+pub use inspect::{Inspection, connect, pull, retagged};
 pub use orders::components;
 pub use state::State;

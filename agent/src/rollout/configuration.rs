@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::machine::ConfigurationEntry;
-use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_api::reason::Reason;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
+use ichor_machine_config::disruption::precedes_boot;
 use ichor_machine_config::{
     Change, ParsedPatch, PlanError, changes, due, is_newer, on_record, wanted,
 };
@@ -15,7 +17,8 @@ use ichor_rules::unique::is_of_one_cluster;
 use tokio::sync::Semaphore;
 
 use super::order::CanaryFirst;
-use crate::engine::state::{EngineState, MachineStates};
+use crate::engine::Pool;
+use crate::engine::state::{EngineState, MachineStates, Slot};
 use crate::error::PassError;
 use crate::procedures::configure::{
     self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason,
@@ -78,17 +81,20 @@ impl State {
     }
 }
 
-/// Configures the machine if its turn has come. Returns when to continue, if at all.
+/// Configures the machine if its turn has come. Returns when to continue, if at all. `lender` is
+/// the lock of an operation that waits for the machine to boot.
 pub async fn run(
     ctx: &Context,
     state: &State,
     key: &Key,
     machine: &TalosMachine,
+    lender: Option<Slot<Pool>>,
 ) -> Result<Option<Duration>, PassError> {
-    let (due, operation) = (
-        is_due(ctx, &state.matches, machine),
-        key.operation(Key::CONFIGURE),
-    );
+    let operation = key.operation(Key::CONFIGURE);
+    let due = match is_due(ctx, &state.matches, machine) {
+        Due::Locked(_) if lender.is_some() => Due::Now,
+        due => due,
+    };
     if matches!(due, Due::Locked(_)) {
         let ticket = Ticket {
             operation: &operation,
@@ -109,6 +115,7 @@ pub async fn run(
                 machine,
                 &CanaryFirst,
                 &state.readers,
+                lender.as_ref(),
             )
             .await;
         }
@@ -287,6 +294,49 @@ pub(crate) fn has_pending_work(
             || pending.any(|group| boot::hold(group, machine, all, &Reboots::default()).is_none())
             || boot::is_reverting(machine)
             || overwritten(machine).is_some())
+}
+
+/// The changes without a reboot that `machine` is about to receive. Empty if they are blocked.
+pub(crate) fn imminent_changes(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+) -> Vec<Change> {
+    use ConfigurationReason::{Conflict, NotWell, Refused};
+    let is_stopped = |m: &TalosMachine| {
+        m.damage().is_some()
+            || !is_true(m, READY)
+            || m.is_being_deleted()
+            || (matches!(reported_reason(m), Some(Conflict | NotWell | Refused))
+                && !configure::reports_held_change(m))
+    };
+    // The record of a closed window or a pause stays until the machine's next pass.
+    let has_ended = |reason: &str| {
+        [Reason::WindowClosed, Reason::RolloutPaused]
+            .map(Reason::as_str)
+            .contains(&reason)
+            && super::gates::schedule(cluster, crate::runtime::time::now()).is_ok()
+    };
+    let is_blocked = is_stopped(machine)
+        || machine
+            .configuration_obstacle()
+            .is_some_and(|stored| !has_ended(&stored.reason))
+        || machine
+            .installer_facts()
+            .is_some_and(|facts| facts.staged_configuration && !machine.waits_for_boot());
+    let Some(patches) = ctx.patches().filter(|_| is_managed(machine) && !is_blocked) else {
+        return Vec::new();
+    };
+    let mut changes = outstanding(&due(&patches, machine, all), on_record(machine), machine);
+    changes.retain(|change| precedes_boot(change, machine));
+    if CanaryFirst
+        .ahead(machine, &changes, &patches, all)
+        .is_some_and(is_stopped)
+    {
+        changes.clear();
+    }
+    changes
 }
 
 /// Whether the machine has been adopted and has joined.

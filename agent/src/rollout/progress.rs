@@ -278,11 +278,13 @@ pub fn summarize(
         } else {
             String::new()
         };
-        (
-            phase,
-            machine.reason.as_str(),
-            format!("{others}{}: {}", machine.name, machine.message),
-        )
+        // A backup concerns the whole cluster, although one machine's start requests it.
+        let message = if machine.reason == Reason::BackingUp.as_str() {
+            machine.message.clone()
+        } else {
+            format!("{others}{}: {}", machine.name, machine.message)
+        };
+        (phase, machine.reason.as_str(), message)
     } else if let Some(next) = next {
         (Pending, next.reason.as_str(), next.message.clone())
     } else {

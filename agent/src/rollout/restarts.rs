@@ -5,16 +5,17 @@ use ichor_api::reason::{Reason, is_obstacle};
 use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
+use super::configuration::imminent_changes;
 use super::gates;
 use super::schedule::{Health, Machine, Schedule, State, Wait};
 use super::survey::{Survey, is_delaying};
 use super::waiver::Waiver;
 use crate::engine::Blocked;
-use crate::procedures::configure::reported_reason;
+use crate::procedures::configure::{is_in_progress, reported_reason};
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
-use ichor_machine_config::disruption::is_restarting;
+use ichor_machine_config::disruption::{is_restarting, restarts_api_server};
 
 /// Checks that the healthy `machine` may receive such a change now. `all` must be a direct read.
 pub async fn check(
@@ -65,7 +66,51 @@ async fn pass_gates(
     survey
         .pass_gates(ctx, &managed, cluster, None, waiver)
         .await?;
-    may_start(&survey, cluster, machine, all)
+    may_start(&survey, cluster, machine, all)?;
+    holder_goes_last(ctx, cluster, machine, all).await
+}
+
+/// The virtual IP then moves only once, and to an API server that is healthy with the change.
+/// The order is only a preference, so the wait for each other machine is bounded.
+async fn holder_goes_last(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+) -> Result<(), Blocked> {
+    let restarts = |m: &TalosMachine| {
+        imminent_changes(ctx, cluster, m, all)
+            .iter()
+            .any(|(entry, _)| restarts_api_server(&entry.map))
+    };
+    // The other control planes wait for an open entry.
+    if machine.holds_virtual_ip()
+        && !is_in_progress(machine)
+        && restarts(machine)
+        && let Some(first) = all
+            .iter()
+            .find(|m| m.is_control_plane() && !m.holds_virtual_ip() && restarts(m))
+    {
+        let observed = ctx
+            .observed
+            .clusters
+            .get(&cluster.uid().unwrap_or_default());
+        let waited =
+            observed
+                .holder_waits
+                .lock()
+                .await
+                .note(&first.name_any(), true, ctx.clock.now());
+        if waited >= Some(ctx.settings.configuration_trial) {
+            return Ok(());
+        }
+        let message = format!(
+            "waiting for {}, because the holder of the virtual IP restarts its API server last",
+            first.name_any()
+        );
+        return Err(Blocked::new(Reason::Waiting, message));
+    }
+    Ok(())
 }
 
 fn may_start(

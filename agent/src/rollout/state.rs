@@ -21,7 +21,7 @@ use crate::runtime::table::Table;
 pub struct OperationState {
     engine: EngineState,
     /// The lock that the machines of a rollout share.
-    pub(super) pool: Slot<Pool>,
+    pub pool: Slot<Pool>,
     /// The machines that may hold a share of the lock.
     sharers: Slot<BTreeSet<String>>,
     /// Held during a status write, so that the machines do not conflict with each other.

@@ -4,9 +4,12 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::drain::workloads;
 use ichor_rules::membership::{is_member, may_be_member};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
 
 use super::boot_changes::is_for_configuration;
 use super::progress::describe;
@@ -34,9 +37,15 @@ pub fn is_named(operation: &TalosOperation) -> bool {
 
 /// Workers reboot first. An upgrade starts with the control planes, and etcd's leader is the last of
 /// them, so that leadership moves only once. A machine that the last release damaged leads its role.
-fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool, bool) {
+/// Before leadership, the number of database primaries among `pods` decides.
+fn rank(
+    machine: &TalosMachine,
+    upgraded: Option<&TalosCluster>,
+    pods: &[Pod],
+) -> (bool, bool, usize, bool) {
+    let primaries = workloads::primaries(pods, machine);
     let Some(cluster) = upgraded else {
-        return (machine.is_control_plane(), false, false);
+        return (machine.is_control_plane(), false, primaries, false);
     };
     let leader = cluster
         .status
@@ -45,7 +54,22 @@ fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool,
     (
         !machine.is_control_plane(),
         !machine.is_damaged_by_installation(),
+        primaries,
         leader.is_some() && leader == machine.identity().etcd_member_name.as_ref(),
+    )
+}
+
+/// The database primaries of a cluster. Any order is safe, so a failed read does not block the rollout.
+async fn primaries(ctx: &Context, namespace: &str, cluster: &str) -> Option<Vec<Pod>> {
+    let cluster = ctx.watched_cluster(namespace, cluster)?;
+    let pods = Api::all(ctx.credentials.kubernetes(&cluster).await.ok()?);
+    let params = ListParams::default().labels(workloads::PRIMARIES);
+    Some(
+        tokio::time::timeout(ctx.settings.send_within, pods.list(&params))
+            .await
+            .ok()?
+            .ok()?
+            .items,
     )
 }
 
@@ -72,7 +96,10 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         selected.retain(|m| may_be_member(m) && has_work(operation, cluster, m));
     }
     selected.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
-    selected.sort_by_cached_key(|m| rank(m, upgraded.as_ref()));
+    let pods = Box::pin(primaries(ctx, namespace, cluster))
+        .await
+        .unwrap_or_default();
+    selected.sort_by_cached_key(|m| rank(m, upgraded.as_ref(), &pods));
     let named = target.and_then(|target| target.machines.clone());
     let mut names = named.unwrap_or_else(|| selected.iter().map(|m| m.name_any()).collect());
     let find = |name: &String| all.iter().find(|m| m.metadata.name.as_ref() == Some(name));
@@ -145,7 +172,7 @@ mod tests {
         let [follower, leader, worker] = [("controlplane", Some("follower")), ("controlplane", Some("leader")), ("worker", None)].map(|(role, member)| {
             let spec = json!({"clusterRef": {"name": "demo"}, "role": role, "address": "node.test"});
             let machine = from_value(json!({"metadata": {}, "spec": spec, "status": {"identity": {"etcdMemberName": member}}})).unwrap();
-            rank(&machine, Some(&cluster))
+            rank(&machine, Some(&cluster), &[])
         });
         assert!(follower < leader && leader < worker);
     }

@@ -66,7 +66,9 @@ pub fn unfinished(machine: &TalosMachine) -> Option<&'static str> {
     } else if (is_open && !machine.awaits_trial() && !is_given_up) || overwritten(machine).is_some()
     {
         "configuration change"
-    } else if machine.intent().is_some() {
+    } else if machine.intent().is_some()
+        || (machine.handover().is_some() && !machine.is_being_deleted())
+    {
         "Talos request"
     } else {
         return None;

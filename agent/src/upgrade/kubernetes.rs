@@ -253,7 +253,15 @@ impl Upgrade<'_> {
             .machines
             .iter()
             .filter(|m| !components(step, m.is_control_plane()).is_empty());
-        changed.map(kube::ResourceExt::name_any).collect()
+        let mut changed: Vec<_> = changed.collect();
+        if step == KubernetesStep::ApiServer {
+            // The address then moves only once, and to a server that has been upgraded.
+            changed.sort_by_key(|m| m.holds_virtual_ip() && m.damage().is_none());
+        }
+        changed
+            .into_iter()
+            .map(kube::ResourceExt::name_any)
+            .collect()
     }
 
     /// The machines that no user has skipped.

@@ -6,6 +6,8 @@ use ichor_api::{TalosCluster, TalosOperation};
 use tokio::sync::Mutex;
 
 use super::kubernetes::{self, AppliedManifests};
+use super::patches::PatchWaits;
+use super::prefetch::Prefetch;
 use super::{backup, history, preflight};
 use crate::engine::rollout::Rollout;
 use crate::engine::{Blocked, Outcome};
@@ -20,6 +22,8 @@ pub struct UpgradeStages {
     /// The machines that have passed a Talos upgrade's preflight. Each is checked again at its turn.
     preflighted: Mutex<HashSet<String>>,
     manifests: Mutex<Option<AppliedManifests>>,
+    patch_waits: Mutex<PatchWaits>,
+    prefetch: Mutex<Prefetch>,
 }
 
 #[async_trait::async_trait]
@@ -36,6 +40,7 @@ impl Stages for UpgradeStages {
         cluster: &TalosCluster,
         survey: &Survey,
     ) -> Result<(), Blocked> {
+        Box::pin(self.prefetch.lock().await.start(ctx, operation, cluster)).await;
         let mut passed = self.preflighted.lock().await;
         preflight::check(ctx, rollout, &mut passed, operation, cluster, survey).await
     }
@@ -48,6 +53,10 @@ impl Stages for UpgradeStages {
         machine: &str,
         reads: Reads,
     ) -> Result<(), Blocked> {
+        self.patch_waits
+            .lock()
+            .await
+            .check(ctx, cluster, operation, machine)?;
         backup::backup_gate(ctx, cluster, operation, machine, reads == Reads::Direct).await
     }
 

@@ -151,7 +151,7 @@ reasons! {
         NotUpgradable,
         /// A machine's installer image cannot be derived.
         InstallerUnknown,
-        /// The installer does not fit a machine's platform or Secure Boot setting.
+        /// The installer does not fit a machine's platform, Secure Boot setting or overlay.
         InstallerMismatch,
         /// The upgrade would drop kernel arguments.
         KernelArgsEndangered,
@@ -602,6 +602,10 @@ words! {
         UpgradeKubernetes,
         /// Another control plane removes the dead etcd member of a machine that joins again.
         ReplaceMember,
+        /// A short configuration trial moves the virtual IP to another control plane.
+        MoveVirtualIP,
+        /// The machine's original configuration is applied after that trial.
+        RestoreVirtualIP,
         /// A call that this release does not know. Never stored.
         Unknown,
     }

@@ -2,6 +2,7 @@
 //! Ichor's API: custom resources, conditions, labels and annotations. This crate does no I/O. The
 //! safety rules are in `ichor-rules`.
 
+pub mod api_server;
 pub mod audit;
 pub mod backup;
 pub mod cluster;

@@ -433,7 +433,7 @@ pub struct DrainPodStatus {
     /// When the drain started waiting for the pod. Absent if the pod has kept the drain from starting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
     pub reason: String,
     /// The PodDisruptionBudget that blocks the pod's eviction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -536,6 +536,15 @@ pub struct TalosMachineStatus {
     /// Whether the API server of this control plane is ready. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server_ready: Option<bool>,
+    /// The API server of this control plane. Absent if the talosconfig lacks the role `os:admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_server: Option<crate::api_server::ApiServerStatus>,
+    /// The handover of a virtual IP, until the machine has its original configuration again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Box<crate::api_server::Handover>>,
+    /// Set while extension services keep the machine in the Talos stage `booting`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_wait: Option<crate::recovery::BootWait>,
     /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,

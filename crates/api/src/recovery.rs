@@ -48,6 +48,15 @@ pub struct Recovery {
     pub skipped: bool,
 }
 
+/// A boot that waits for extension services.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BootWait {
+    /// The version of the rules for this wait. If an earlier release of Ichor left patches waiting for the boot, they are applied only after a user resumes or reboots the machine.
+    pub rules_version: i32,
+}
+
 /// The type of a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

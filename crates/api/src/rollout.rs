@@ -29,6 +29,13 @@ pub struct RolloutSpec {
     /// Allows automatic reboots of the only control plane or the last worker. Only a GitOps service account or a user with the RBAC verb `override` can enable it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
+    /// Moves a layer 2 virtual IP to another control plane before an upgrade or a patch restarts the API server of its holder.
+    #[serde(
+        default,
+        rename = "moveVirtualIP",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub move_virtual_ip: bool,
     /// The periods in which the agent may start automatic work that drains or restarts something. Defaults to any time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
@@ -154,6 +161,7 @@ impl TalosCluster {
             paused: false,
             delay: None,
             allow_downtime: false,
+            move_virtual_ip: false,
             windows: Vec::new(),
             health_checks: Vec::new(),
         };

@@ -71,6 +71,10 @@ pub struct InstallerChoice {
         inner(length(max = 128), regex(pattern = r"^[a-z0-9][a-z0-9._/-]*$"))
     )]
     pub extensions: Vec<String>,
+    /// The name of the overlay in the repository's schematic, such as `rpi_generic`, or `none`. A machine that runs an overlay may not boot without it, so it changes its schematic only if this field or `extensions` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(min = 1, max = 128))]
+    pub overlay: Option<String>,
 }
 
 /// What the machine reports about its running system. Upgrades derive its installer image from this.
@@ -95,6 +99,12 @@ pub struct InstallerFacts {
     /// The running system extensions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extensions: Vec<String>,
+    /// The name of the overlay in the running schematic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<String>,
+    /// The names of the schematic's kernel arguments that only an installer before Talos 1.14 would drop, because the machine boots with GRUB and lacks `machine.install`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub legacy_endangered_kernel_args: Vec<String>,
     /// The installer image in the machine configuration. Upgrades do not update it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured_image: Option<String>,

@@ -25,6 +25,8 @@ pub enum Procedure {
     MemberReplacement,
     /// A configuration change.
     Configuration,
+    /// The handover of a virtual IP.
+    Handover,
 }
 
 /// All fail points, in the order in which their procedures pass them.
@@ -63,6 +65,13 @@ pub const POINTS: &[(Procedure, &str)] = &[
     (Procedure::KubernetesUpgrade, "kubernetes-after-call"),
     (Procedure::KubernetesUpgrade, "kubernetes-after-settled"),
     (Procedure::KubernetesUpgrade, "kubernetes-after-manifests"),
+    (Procedure::Handover, "handover-after-intent"),
+    (Procedure::Handover, "handover-after-permit"),
+    (Procedure::Handover, "handover-after-call"),
+    (Procedure::Handover, "handover-restore-after-intent"),
+    (Procedure::Handover, "handover-restore-after-permit"),
+    (Procedure::Handover, "handover-restore-after-call"),
+    (Procedure::Handover, "handover-after-end"),
     (Procedure::Restore, "restore-after-rescue"),
     (Procedure::Restore, "restore-after-plan"),
     (Procedure::Restore, "restore-reset-after-intent"),

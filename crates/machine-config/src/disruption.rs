@@ -4,6 +4,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, TalosOperation};
 
 use crate::record::read_record;
+use crate::risk::{covers, table};
 use crate::wanted::{current, withhold};
 use crate::{Change, Effect, Wanted, boot, changes, on_record, risk::risk, title};
 
@@ -12,6 +13,11 @@ pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
     let restarts =
         own.is_open() && (boot::is_verifying(own) || risk(&own.map, &own.key, None).restarts);
     own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
+}
+
+/// Whether a change of the field or document `map` restarts the API server.
+pub fn restarts_api_server(map: &str) -> bool {
+    covers(table::API_SERVER, map) && risk(map, "", None).restarts
 }
 
 /// Whether a configuration change is disrupting `machine` now.
@@ -87,7 +93,8 @@ pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
     )
 }
 
-fn precedes_boot(change: &Change, machine: &TalosMachine) -> bool {
+/// Whether `change` takes effect without a reboot.
+pub fn precedes_boot(change: &Change, machine: &TalosMachine) -> bool {
     risk(&change.0.map, &change.0.key, None).class.effect() != Effect::AtBoot
         && !boot::contains(machine.pending_boot_changes(), change)
 }

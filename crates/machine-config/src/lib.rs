@@ -16,6 +16,7 @@ mod earlier_releases;
 mod entries;
 mod entry;
 mod etcd_arguments;
+pub mod extension_services;
 pub mod forms;
 mod merge;
 pub mod patch_text;
@@ -25,6 +26,7 @@ mod risk;
 pub mod schema;
 #[cfg(test)]
 mod tests;
+pub mod virtual_ip;
 mod wanted;
 pub mod yaml;
 

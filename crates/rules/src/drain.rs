@@ -6,6 +6,7 @@
 mod budget;
 mod cordon;
 mod selector;
+pub mod workloads;
 
 pub use budget::{
     Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,

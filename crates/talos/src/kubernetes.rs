@@ -1,9 +1,11 @@
 //! Reads what Talos knows about Kubernetes on a machine.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
+use std::net::IpAddr;
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tonic::Response;
 
 use crate::client::TalosClient;
@@ -56,7 +58,48 @@ pub struct Manifest {
     pub objects: String,
 }
 
+/// The settings of a control plane's API server.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApiServer {
+    /// The image, which may be Talos' default.
+    pub image: String,
+    /// The port on which the server listens.
+    pub local_port: Option<u16>,
+    #[expect(clippy::zero_sized_map_values, reason = "the values may be secret")]
+    extra_args: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+impl ApiServer {
+    /// Whether the machine configuration sets the flag `name`.
+    pub fn has_flag(&self, name: &str) -> bool {
+        self.extra_args
+            .as_ref()
+            .is_some_and(|flags| flags.contains_key(name))
+    }
+}
+
 impl TalosClient {
+    /// The settings of the API server. `None` on a worker.
+    pub async fn api_server(&self) -> Result<Option<ApiServer>, CallError> {
+        let (_, namespace, kind, id) = COMPONENTS[0];
+        self.find_yaml(namespace, kind, id).await
+    }
+
+    /// The virtual IPs that the machine holds now.
+    pub async fn virtual_ips(&self) -> Result<Vec<IpAddr>, CallError> {
+        let all = self
+            .list("network-config", "AddressSpecs.net.talos.dev")
+            .await?;
+        // The IDs have the form `vip/LINK/LINK/ADDRESS/BITS`.
+        let ids = all
+            .into_iter()
+            .filter_map(|resource| Some(resource.metadata?.id));
+        Ok(ids
+            .filter_map(|id| id.strip_prefix("vip/")?.rsplit('/').nth(1)?.parse().ok())
+            .collect())
+    }
+
     /// The image of a program in [`COMPONENTS`], which may be Talos' default. `None` if it is disabled.
     pub async fn kubernetes_image(&self, program: &str) -> Result<Option<String>, CallError> {
         #[derive(Deserialize)]

@@ -6,7 +6,7 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
 
-use crate::compatibility::{OLDEST_UPGRADABLE, release};
+use crate::compatibility::{OLDEST_UPGRADABLE, UKI_COMMAND_LINE, release};
 use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
 use crate::{Blocker, Installer, Minor, Version, etcd};
@@ -76,17 +76,39 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
             ));
         }
     }
-    if !facts.endangered_kernel_args.is_empty() {
+    check_kernel_args(name, &facts.endangered_kernel_args)?;
+    if facts.staged_configuration && !running::has_own_staged(machine) {
+        return Err(staged(machine));
+    }
+    Ok(())
+}
+
+/// The checks that apply to an upgrade to a version, but neither to a rollback nor to an explicit image.
+pub fn check_planned(
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    installer: &Installer,
+) -> Result<(), Blocker> {
+    if let Some(facts) = machine.installer_facts()
+        && installer
+            .version
+            .as_ref()
+            .is_none_or(|v| v.minor() < UKI_COMMAND_LINE)
+    {
+        check_kernel_args(name(machine), &facts.legacy_endangered_kernel_args)?;
+    }
+    crate::overlay::check(cluster, machine, None)
+}
+
+fn check_kernel_args(name: &str, endangered: &[String]) -> Result<(), Blocker> {
+    if !endangered.is_empty() {
         return Err(Blocker::new(
             Reason::KernelArgsEndangered,
             format!(
                 "an upgrade would drop these kernel arguments of {name}: {}. Add any that its schematic lacks to one in spec.upgrades.installers. Then remove machine.install.extraKernelArgs, and set machine.install.grubUseUKICmdline to true",
-                facts.endangered_kernel_args.join(", ")
+                endangered.join(", ")
             ),
         ));
-    }
-    if facts.staged_configuration && !running::has_own_staged(machine) {
-        return Err(staged(machine));
     }
     Ok(())
 }

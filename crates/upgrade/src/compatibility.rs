@@ -54,3 +54,6 @@ pub fn releases() -> &'static [Release] {
 pub fn release(talos: Minor) -> Option<&'static Release> {
     releases().iter().find(|release| release.talos == talos)
 }
+
+/// The first installer that gives GRUB the image's command line if `machine.install` is absent.
+pub const UKI_COMMAND_LINE: Minor = Minor(1, 14);

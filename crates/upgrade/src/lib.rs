@@ -10,6 +10,7 @@ pub mod etcd;
 pub mod extensions;
 mod image;
 pub mod kubernetes;
+pub mod overlay;
 mod plan;
 pub mod rollback;
 pub mod running;
@@ -18,7 +19,7 @@ mod tests;
 mod version;
 
 pub use blocker::Blocker;
-pub use checks::{check_backup, check_install, check_kubernetes};
+pub use checks::{check_backup, check_install, check_kubernetes, check_planned};
 pub use image::{
     EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
     predates_last_upgrade,

@@ -404,6 +404,8 @@ impl Planner<'_> {
                 .require(installer(self.cluster, member.machine, &to));
             if let Some(image) = &image {
                 self.plan.require(check_machine(member.machine, image));
+                self.plan
+                    .require(crate::check_planned(self.cluster, member.machine, image));
             }
             self.plan
                 .require(etcd::check(member.machine, &member.talos, &to));

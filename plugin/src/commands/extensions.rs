@@ -1,6 +1,7 @@
 //! `kubectl ichor extensions`: lists, adds and removes system extensions by name.
 
 pub(super) mod availability;
+pub(super) mod differences;
 mod edit;
 mod entries;
 mod list;

@@ -1,5 +1,6 @@
 //! `kubectl ichor upgrade` and `plan upgrade`: preview and set the target versions of a cluster.
 
+mod clients;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -9,7 +10,7 @@ use ichor_api::upgrade::Component;
 use ichor_text::printable;
 
 use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
-use crate::commands::extensions::availability;
+use crate::commands::extensions::{availability, differences};
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::factory::Factories;
@@ -231,5 +232,14 @@ pub(super) async fn preview(
     let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
     let unchecked = Box::pin(checked).await;
     preview.notes.extend(unchecked);
+    let differences = Box::pin(differences::check(
+        &mut preview.plan,
+        cluster,
+        &machines,
+        factories,
+    ))
+    .await;
+    preview.notes.extend(differences);
+    Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
     Ok(preview)
 }

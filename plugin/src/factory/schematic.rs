@@ -40,6 +40,13 @@ impl Schematic {
         names.filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
+    /// The name of its overlay.
+    pub fn overlay(&self) -> Option<&str> {
+        self.value["overlay"]["name"]
+            .as_str()
+            .filter(|name| !name.is_empty())
+    }
+
     /// The same schematic with other extensions, or `None` if its text cannot be edited.
     pub fn with_extensions(&self, names: &[String]) -> Option<Self> {
         Self::parse(File::read(&self.text)?.set_structure(0, &EXTENSIONS, &json!(names))?)

@@ -203,6 +203,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         let mut spec = json!({
             "controlPlane": {"count": count},
             "talos": {"credentialsSecretRef": {"name": secret}},
+            "rollout": {"moveVirtualIP": true},
         });
         if found.mode == Mode::Observe {
             spec["mode"] = json!(found.mode);

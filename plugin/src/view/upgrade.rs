@@ -1,8 +1,11 @@
 //! Renders upgrade plans, and the upgrade state of a cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ichor_api::conditions::READY;
 use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::drain::workloads::Interruption;
 use ichor_rules::membership::may_be_member;
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count, printable};
@@ -27,6 +30,23 @@ pub struct Preview {
     holds: Vec<String>,
     /// What the upgrade may wait for.
     pub notes: Vec<String>,
+    /// The workloads that the drains interrupt.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub interruptions: BTreeMap<Interruption, BTreeSet<String>>,
+    /// Why the Kubernetes API is interrupted, if it is.
+    #[serde(rename = "apiInterruption", skip_serializing_if = "Option::is_none")]
+    pub api_interruption: Option<ApiInterruption>,
+}
+
+/// Why an upgrade interrupts the Kubernetes API.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub enum ApiInterruption {
+    /// The cluster has one control plane.
+    SoleControlPlane,
+    /// `spec.rollout.moveVirtualIP` is not set.
+    HandoverDisabled,
+    /// Ichor cannot move the cluster's virtual IP.
+    HandoverUnsupported,
 }
 
 impl Preview {
@@ -48,6 +68,8 @@ impl Preview {
             plan,
             holds,
             notes,
+            interruptions: BTreeMap::new(),
+            api_interruption: None,
         }
     }
 
@@ -100,9 +122,37 @@ impl Preview {
             lines.extend([String::new(), format!("{}. {title}", index + 1)]);
             lines.extend(details.iter().map(|line| format!("   {line}")));
         }
+        let interrupted = self.interrupted(shown);
+        if !interrupted.is_empty() {
+            lines.extend([String::new(), "The upgrade interrupts:".to_owned()]);
+            lines.extend(interrupted.iter().map(|line| format!("  {line}")));
+        }
         lines.extend((!self.notes.is_empty()).then(String::new));
         lines.extend(self.notes.iter().cloned());
         escaped(lines)
+    }
+
+    fn interrupted(&self, shown: usize) -> Vec<String> {
+        let api = self.api_interruption.map(|cause| match cause {
+            ApiInterruption::SoleControlPlane => "The Kubernetes API, whenever the only control plane restarts it",
+            ApiInterruption::HandoverDisabled => "The Kubernetes API at its virtual IP, for about 45 seconds. To avoid that, set spec.rollout.moveVirtualIP to true",
+            ApiInterruption::HandoverUnsupported => "The Kubernetes API at its virtual IP, for about 45 seconds, because Ichor cannot move that address",
+        });
+        let workloads = self.interruptions.iter().map(|(kind, names)| {
+            let title = match kind {
+                Interruption::SingleReplica => "Workloads with one Ready replica",
+                Interruption::Job => "Jobs, which fail if they have no retries left",
+                Interruption::Switchover => "Databases, for a switchover",
+            };
+            format!(
+                "{title}: {}",
+                abridged(&names.iter().map(String::as_str).collect::<Vec<_>>(), shown)
+            )
+        });
+        api.map(str::to_owned)
+            .into_iter()
+            .chain(workloads)
+            .collect()
     }
 }
 

@@ -40,6 +40,7 @@ TalosCluster:
   # Leaving Observe needs override-or-git, which depends on the stored object.
   - {field: spec.mode, values: [Manage, Observe]}
   - {field: spec.rollout.allowDowntime, needs: override-or-git, values: [true]}
+  - {field: spec.rollout.moveVirtualIP, values: [true]}
   - {field: spec.rollout.delay, values: [1m]}
   - field: spec.rollout.healthChecks
     needs: list
@@ -57,7 +58,7 @@ TalosCluster:
   - field: spec.upgrades.installers
     needs: override-or-git
     values:
-      - [{repository: registry.test/installer, extensions: [siderolabs/zfs], target: &role {role: worker}}]
+      - [{repository: registry.test/installer, extensions: [siderolabs/zfs], overlay: none, target: &role {role: worker}}]
       - [{repository: registry.test/installer, target: &machines {machines: [a]}}]
       - - repository: registry.test/installer
           target: &selector

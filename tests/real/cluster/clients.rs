@@ -22,15 +22,20 @@ pub struct Writes {
     pub acknowledged: BTreeSet<u32>,
     /// The longest time between two acknowledgments.
     pub longest_pause: Duration,
+    /// The start and the end of each pause in which a write failed.
+    pub outages: Vec<(Instant, Instant)>,
 }
 
 impl Writes {
     /// Numbers and sends writes until `stop` is canceled and one more has succeeded.
     async fn record(stop: &CancellationToken, write: impl AsyncFn(u32) -> bool) -> Self {
         let (mut acknowledged, mut longest_pause) = (BTreeSet::new(), Duration::ZERO);
-        let mut last = Instant::now();
+        let (mut last, mut outages) = (Instant::now(), Vec::new());
         for number in 0.. {
             if tokio::time::timeout(TIMEOUT, write(number)).await == Ok(true) {
+                if number > 0 && !acknowledged.contains(&(number - 1)) {
+                    outages.push((last, Instant::now()));
+                }
                 acknowledged.insert(number);
                 if last.elapsed() > 2 * TIMEOUT {
                     println!("a client resumed after {:.0?}", last.elapsed());
@@ -50,6 +55,7 @@ impl Writes {
         Self {
             acknowledged,
             longest_pause,
+            outages,
         }
     }
 
@@ -68,7 +74,7 @@ impl Writes {
 /// Creates ConfigMaps through the virtual IP.
 pub async fn write_to_api(cluster: &Cluster, stop: &CancellationToken) -> Writes {
     let api: Api<ConfigMap> =
-        Api::namespaced(cluster.client_of_virtual_ip().await.unwrap(), "default");
+        Api::namespaced(cluster.client_of(VIRTUAL_IP).await.unwrap(), "default");
     let write = async |number| {
         let mut map = ConfigMap::default();
         map.metadata.name = Some(format!("row-{number}"));

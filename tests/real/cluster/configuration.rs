@@ -50,7 +50,7 @@ fn one_node_reverts_a_misspelled_flag() {
 const LAB_PATCH: &str = "\
 machine: {certSANs: [ADDRESS]}
 ---
-{apiVersion: v1alpha1, kind: Layer2VIPConfig, name: 10.77.0.100, link: eth0}
+{apiVersion: v1alpha1, kind: Layer2VIPConfig, name: 10.77.0.5, link: eth0}
 ---
 {apiVersion: v1alpha1, kind: KubeProxyConfig, mode: iptables}
 ---

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
-use ichor_api::conditions::BACKED_UP;
+use ichor_api::conditions::{BACKED_UP, CONFIG_APPLIED};
 use ichor_api::names::CLUSTERS_NAMESPACE;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused};
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_bed::assets::workspace_root;
 use ichor_bed::backups::Backups;
 use ichor_bed::cluster::{Cluster, Layout, MINUTE};
 use ichor_bed::real_talos::FIRST_WORKER;
@@ -16,7 +17,11 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::clients::{Database, stored_in_api, write_to_api};
-use super::{agents, apply, install, message, report, run, scenario_with, until_operations};
+use super::timeline::{self, Lane, Timeline};
+use super::{
+    agents, apply, chart, install, message, probes, reason, report, run, scenario_with,
+    until_machines, until_operations,
+};
 
 const OLD: &str = "v1.13.9";
 const NEW: &str = "v1.14.1";
@@ -64,60 +69,115 @@ fn one_commit_upgrades_three_nodes_under_a_database() {
     };
     scenario_with(layout, async |cluster| {
         install(cluster).await;
-        let database = Database::start(cluster).await;
-        let (client, home) = (cluster.client.clone(), cluster.terminal.home());
-        let gateway = [10, 77, 0, 1].into();
-        let _bucket = Backups::start(client, CLUSTERS_NAMESPACE, "main", home, gateway)
+        probes::deploy(cluster).await;
+        if std::env::var_os("ICHOR_EXAMPLE_PATCH").is_some() {
+            apply_example_patch(cluster).await;
+        }
+        Box::pin(upgrade_under_a_database(cluster)).await;
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::copy(
+                cluster.logs.join("chart.svg"),
+                workspace_root().join("docs/reference/upgrade-clients.svg"),
+            )
+            .unwrap();
+        }
+    });
+}
+
+async fn apply_example_patch(cluster: &Cluster) {
+    let file = workspace_root().join("deploy/examples/patches/api-server-shutdown.yaml");
+    commit(cluster, |spec| {
+        spec["configuration"] = json!({"settle": "1s"});
+    })
+    .await;
+    let apply = format!("sed s/demo/main/ '{}' | kubectl apply -f -", file.display());
+    run(cluster, &apply).await;
+    until_machines(cluster, "the patch", 15 * MINUTE, |all| {
+        all.iter()
+            .all(|m| reason(m, CONFIG_APPLIED) == Some("Applied"))
+    })
+    .await;
+}
+
+/// Upgrades Talos and Kubernetes with one commit, and checks what the clients notice.
+pub async fn upgrade_under_a_database(cluster: &Cluster) {
+    let database = Database::start(cluster).await;
+    let (client, home) = (cluster.client.clone(), cluster.terminal.home());
+    let gateway = [10, 77, 0, 1].into();
+    let _bucket = Backups::start(client, CLUSTERS_NAMESPACE, "main", home, gateway)
+        .await
+        .unwrap();
+    let primary = Database::primary(cluster).await;
+    let plan = run(cluster, &format!("kubectl ichor plan reboot {primary}")).await;
+    assert!(plan.contains("CloudNativePG"), "{plan}");
+
+    let plan = run(
+        cluster,
+        &format!("kubectl ichor plan upgrade --talos {NEW} --kubernetes {KUBERNETES}"),
+    )
+    .await;
+    assert!(
+        plan.contains("switchover: Cluster database/db")
+            && !plan.contains("Warning")
+            && !plan.contains("virtual IP"),
+        "{plan}"
+    );
+
+    let (stop, started) = (CancellationToken::new(), Instant::now());
+    let upgrade = async {
+        commit(cluster, |spec| {
+            spec["talos"]["version"] = json!(NEW);
+            spec["kubernetes"]["version"] = json!(KUBERNETES);
+        })
+        .await;
+        until_up_to_date(cluster, 2).await;
+        report(
+            "Talos 1.13 to 1.14 and Kubernetes 1.33 to 1.34 on three nodes",
+            started,
+        );
+        Database::until_healthy(cluster).await;
+        stop.cancel();
+    };
+    let timeline = Timeline::new(started);
+    let (api, rows, violations, ()) = tokio::join!(
+        write_to_api(cluster, &stop),
+        database.write(&stop),
+        probes::record(cluster, &timeline, &stop),
+        upgrade
+    );
+    timeline.add_outages(Lane::VirtualIp, &api.outages);
+    timeline.add_outages(Lane::Database, &rows.outages);
+    let lanes = timeline.finish();
+    timeline::report(&lanes);
+    std::fs::write(cluster.logs.join("chart.svg"), chart::draw(&lanes)).unwrap();
+    api.verify(
+        "the API through the virtual IP",
+        &stored_in_api(cluster).await,
+    );
+    rows.verify("PostgreSQL", &database.stored().await);
+
+    for node in 1..=3 {
+        assert_eq!(cluster.nodes.boots(node), [OLD, NEW]);
+        let etcd = cluster
+            .nodes
+            .client(node)
+            .unwrap()
+            .etcd_status()
             .await
             .unwrap();
-        let primary = Database::primary(cluster).await;
-        let plan = run(cluster, &format!("kubectl ichor plan reboot {primary}")).await;
-        assert!(plan.contains("CloudNativePG"), "{plan}");
-
-        let (stop, started) = (CancellationToken::new(), Instant::now());
-        let upgrade = async {
-            commit(cluster, |spec| {
-                spec["talos"]["version"] = json!(NEW);
-                spec["kubernetes"]["version"] = json!(KUBERNETES);
-            })
-            .await;
-            until_up_to_date(cluster, 2).await;
-            report(
-                "Talos 1.13 to 1.14 and Kubernetes 1.33 to 1.34 on three nodes",
-                started,
-            );
-            Database::until_healthy(cluster).await;
-            stop.cancel();
-        };
-        let (api, rows, ()) =
-            tokio::join!(write_to_api(cluster, &stop), database.write(&stop), upgrade);
-        api.verify(
-            "the API through the virtual IP",
-            &stored_in_api(cluster).await,
-        );
-        rows.verify("PostgreSQL", &database.stored().await);
-
-        for node in 1..=3 {
-            assert_eq!(cluster.nodes.boots(node), [OLD, NEW]);
-            let etcd = cluster
-                .nodes
-                .client(node)
-                .unwrap()
-                .etcd_status()
-                .await
-                .unwrap();
-            assert_eq!(etcd.storage_version, "3.7.0");
-        }
-        let kubelets = run(cluster, "kubectl get nodes -o jsonpath={..kubeletVersion}").await;
-        assert_eq!(kubelets, [KUBERNETES; 3].join(" "));
-        assert_backup_came_first(cluster).await;
-        agents(cluster).await;
-        run(
-            cluster,
-            "kubectl ichor why; kubectl ichor doctor; kubectl ichor history",
-        )
-        .await;
-    });
+        assert_eq!(etcd.storage_version, "3.7.0");
+    }
+    let kubelets = run(cluster, "kubectl get nodes -o jsonpath={..kubeletVersion}").await;
+    assert_eq!(kubelets, [KUBERNETES; 3].join(" "));
+    assert_backup_came_first(cluster).await;
+    agents(cluster).await;
+    run(
+        cluster,
+        "kubectl ichor why; kubectl ichor doctor; kubectl ichor history",
+    )
+    .await;
+    assert!(violations.is_empty(), "{violations:?}");
+    assert_eq!(lanes[&Lane::Primary].len(), 2, "one switchover");
 }
 
 async fn assert_backup_came_first(cluster: &Cluster) {
@@ -143,10 +203,41 @@ async fn assert_backup_came_first(cluster: &Cluster) {
     .await;
 }
 
+/// Gives the new Talos image an extension service that waits for its configuration.
+async fn add_waiting_service(cluster: &Cluster) {
+    let service = json!({"name": "vpn", "container": {"entrypoint": "/probe"}, "depends": [{"configuration": true}], "restart": "always"});
+    let script = format!(
+        "root=../nodes/cp-1/{NEW}/usr/local; install -D \"$(command -v probe)\" $root/lib/containers/vpn/probe
+         mkdir -p $root/etc/containers; echo '{service}' >$root/etc/containers/vpn.yaml"
+    );
+    run(cluster, &script).await;
+}
+
+/// Waits until the upgrade names that service, and then adds the patch that lets the boot finish.
+async fn configure_waiting_service(cluster: &Cluster) {
+    let names_it = |all: &[TalosOperation]| {
+        all.iter()
+            .any(|o| message(o).contains("service ext-vpn: Waiting for extension service config"))
+    };
+    until_operations(cluster, "the waiting service", 10 * MINUTE, names_it).await;
+    commit(cluster, |spec| {
+        spec["configuration"] = json!({"settle": "1s"});
+    })
+    .await;
+    let document =
+        "{apiVersion: v1alpha1, kind: ExtensionServiceConfig, name: vpn, environment: [KEY=value]}";
+    let metadata =
+        json!({"name": "vpn", "labels": {"ichor.maesh.dev/credentials": "configuration"}});
+    apply(cluster, json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"patch": document}})).await;
+    let spec = json!({"clusterRef": {"name": "main"}, "target": {"role": "controlplane"}, "patchFrom": {"secretKeyRef": {"name": "vpn", "key": "patch"}}});
+    apply(cluster, json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": "vpn"}, "spec": spec})).await;
+}
+
 #[test]
 fn a_single_node_upgrades_with_allow_downtime() {
     scenario_with(old_talos(1), async |cluster| {
         install(cluster).await;
+        add_waiting_service(cluster).await;
         let started = Instant::now();
         commit(cluster, |spec| {
             spec["talos"]["version"] = json!(NEW);
@@ -154,6 +245,7 @@ fn a_single_node_upgrades_with_allow_downtime() {
                 (json!({"allowDowntime": true}), json!({"backup": "Skip"}));
         })
         .await;
+        configure_waiting_service(cluster).await;
         until_up_to_date(cluster, 1).await;
         report("Talos 1.13 to 1.14 on a single node", started);
         assert_eq!(cluster.nodes.boots(1), [OLD, NEW]);

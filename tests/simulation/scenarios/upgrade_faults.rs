@@ -1,6 +1,7 @@
 //! Talos and Kubernetes upgrades that fail or are interrupted.
 
 mod daemon_sets;
+mod extension_services;
 mod extensions;
 mod holds;
 mod kubernetes;

@@ -229,6 +229,7 @@ impl World {
         );
         let (bucket, reaches_bucket) = (self.bucket.clone(), is_online.clone());
         let network = self.network(Arc::new(is_online));
+        let world = Arc::downgrade(self);
         let replica = Replica {
             instance: Instance {
                 pod_name: pod.name().to_owned(),
@@ -243,7 +244,13 @@ impl World {
             client,
             controllers: tokio::runtime::Handle::current(),
             api: Arc::new(kube::Config::new(http::Uri::default())),
-            connect: Arc::new(move |_| Ok(admin.clone())),
+            connect: Arc::new(move |config| {
+                Ok(if config.tls_server_name.is_some() {
+                    super::api_servers::client(world.clone(), &config)
+                } else {
+                    admin.clone()
+                })
+            }),
             network,
             open_bucket: Arc::new(move |config| bucket.open(config, reaches_bucket.clone())),
             clock: Arc::new(clock::Monotonic),

@@ -276,7 +276,7 @@ impl World {
             }
             "Upgrade"
                 if machine.role == Role::ControlPlane
-                    && minor(&machine.pulled().pop().unwrap())
+                    && minor(machine.pulled().iter().rfind(|image| !image.contains("/kube")).unwrap())
                         > minor(&machine.system().version) =>
             {
                 self.check_backup(name);

@@ -13,5 +13,5 @@ cached talos "${BASH_SOURCE[0]}" "$here"/talos/{node,lab,talosctl}/*.go <(echo "
 cp -al "$release"/{root,etcd,version} "$dir/"
 build "$here/talos" "$dir/" ./node ./lab github.com/siderolabs/discovery-service/cmd/discovery-service
 build "$here/talos" "$dir/" -tags tcell_minimal,grpcnotrace ./talosctl
-ln "$dir/node" "$dir/root/usr/bin/runc"; ln "$dir/node" "$dir/kubelet"
+ln "$dir/node" "$dir/root/usr/bin/runc"; ln "$dir/node" "$dir/kubelet"; ln "$dir/node" "$dir/probe"
 finish

@@ -51,8 +51,9 @@ prepare() {
   gitops) make gitops ;;
   image) make gitops image; tests/support/go/build-tools.sh ;;
   talos) make lab-talos ;;
-  cluster)
+  cluster | cilium)
     make lab-release
+    [ "$1" != cilium ] || provide ICHOR_CILIUM tests/support/go/build-cilium.sh
     # shellcheck source=tests/support/go/cluster-env.sh
     source tests/support/go/cluster-env.sh
     ;;

@@ -1,11 +1,14 @@
 //! Writes the result of a probe to a TalosMachine's status.
 
-use ichor_api::common::one_line;
+use ichor_api::api_server::ApiServerStatus;
+use ichor_api::common::{find_condition, one_line};
 use ichor_api::conditions::{
-    CONTROL_PLANE_READY, JOINED, MachineReadyReason, NotJoinedReason, READY, SchedulableReason,
+    CONFIG_APPLIED, CONTROL_PLANE_READY, ConfigurationReason, JOINED, MachineReadyReason,
+    NotJoinedReason, READY, SchedulableReason,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
-use ichor_api::recovery::Recovery;
+use ichor_api::recovery::{BootWait, Recovery};
+use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_rules::unique::Same;
 
@@ -33,6 +36,10 @@ pub struct Found {
     pub talos_version: Option<String>,
     pub kubernetes_version: Option<String>,
     pub api_server_version: Option<String>,
+    /// `None`: unchanged or unreadable.
+    pub api_server: Option<ApiServerStatus>,
+    /// Whether extension services keep the machine from finishing its boot. `None`: unknown.
+    pub awaits_services: Option<bool>,
     /// The talosconfig's roles cannot read the API server's version, so an earlier one would go stale.
     pub lacks_admin: bool,
     pub maintenance: Option<MaintenanceStatus>,
@@ -60,6 +67,8 @@ impl Found {
             talos_version: None,
             kubernetes_version: None,
             api_server_version: None,
+            api_server: None,
+            awaits_services: None,
             lacks_admin: false,
             maintenance: None,
             platform: None,
@@ -128,6 +137,9 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         }
         status.identity = Some(identity);
     }
+    if let Some(waits) = found.awaits_services {
+        status.boot_wait = waits.then(|| boot_wait(status));
+    }
     let plain = |version: String| one_line(&version, 64);
     if let Some(version) = found.talos_version {
         status.set_talos_version(&plain(version));
@@ -144,6 +156,11 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     status.maintenance = found.maintenance;
     if found.api_server_version.is_some() || found.lacks_admin {
         status.api_server_version = found.api_server_version.map(plain);
+    }
+    if found.api_server.is_some() || found.lacks_admin {
+        status.api_server = found.api_server;
+    } else if let Some(server) = &mut status.api_server {
+        server.holds_virtual_ip = false;
     }
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
@@ -164,4 +181,21 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     } else {
         all.retain(|c| c.type_ != CONTROL_PLANE_READY);
     }
+}
+
+fn boot_wait(status: &TalosMachineStatus) -> BootWait {
+    status.boot_wait.clone().unwrap_or_else(|| {
+        // Only an earlier release leaves a status with installer facts but without this list.
+        let is_inherited = status.wiped_volumes.is_none()
+            && status.installer.is_some()
+            && find_condition(&status.conditions, CONFIG_APPLIED)
+                .is_some_and(|c| c.reason == ConfigurationReason::Waiting.as_str());
+        let mut wait = BootWait::default();
+        wait.rules_version = if is_inherited {
+            AUTOMATIC_RESUME
+        } else {
+            CURRENT
+        };
+        wait
+    })
 }

@@ -50,7 +50,7 @@ pub fn readiness(
     if !answered.running {
         return not_ready(format!(
             "Talos is not running normally: its stage is {}",
-            answered.stage
+            answered.progress()
         ));
     }
     (Reason::Healthy, "the machine is healthy".to_owned())

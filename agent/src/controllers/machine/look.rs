@@ -8,19 +8,20 @@ use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::roles::Ability;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
+use ichor_upgrade::kubernetes::image_version;
 
 use super::found::Found;
 use super::health::{Member, lacks_uuid, membership, readiness, recorded_member, registration};
 use super::unanswered::{unanswered, unmanaged};
-use super::{identity, moved};
+use super::{api_server, identity, moved};
 use crate::drain;
 use crate::error::PassError;
+use crate::probe::etcd;
 use crate::probe::facts::Answer;
 use crate::probe::installation::System;
 use crate::probe::node::{is_down, node};
 use crate::probe::owner;
 use crate::probe::{NoAnswer, may_reconfigure, who};
-use crate::probe::{control_plane, etcd};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::safeguards::mode::{self, Work};
@@ -146,18 +147,26 @@ async fn identified(
         // The Node was read before it was uncordoned.
         ctx.wake(machine);
     }
-    let api_server_version = if control_plane && !lacks_admin {
-        crate::probe::components::api_server_version(client).await
+    let settings = if control_plane && !lacks_admin {
+        client.api_server().await.ok().flatten()
     } else {
         None
     };
-    let control_plane = if control_plane
+    let (control_plane, api_server) = if control_plane
         && let Some(node) = &identity.node_name
         && let Ok(kubernetes) = ctx.credentials.kubernetes(cluster).await
     {
-        Some(control_plane::check(&kubernetes, node, &answered).await)
+        let check = api_server::check(
+            ctx,
+            machine,
+            (client, &answered),
+            (&kubernetes, node),
+            settings.as_ref(),
+        );
+        let (checked, status) = Box::pin(check).await;
+        (Some(checked), status)
     } else {
-        None
+        (None, None)
     };
     Ok(Found {
         ready: ConditionStatus::from(matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)),
@@ -167,7 +176,10 @@ async fn identified(
         identity: Some(identity),
         talos_version: Some(answered.version.tag),
         schedulable: node.as_ref().map(|n| n.schedulable),
-        api_server_version,
+        api_server_version: settings.and_then(|s| Some(image_version(&s.image)?.to_string())),
+        api_server,
+        awaits_services: Some(!answered.waiting_services.is_empty())
+            .filter(|waits| *waits || answered.running),
         lacks_admin,
         kubernetes_version: node.map(|n| n.kubelet_version),
         elsewhere: None,

@@ -8,7 +8,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::disruption::is_disruptive;
+use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
     Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record,
 };
@@ -55,6 +55,7 @@ pub(super) struct Observed {
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
+    awaits_services: bool,
     /// The check that blocks the change.
     pub obstacle: Option<Box<Obstacle>>,
     /// The state of the Node just before a change that restarts something.
@@ -76,6 +77,19 @@ impl Observed {
             plan.trial != Trial::None
                 || (plan.effect == Effect::Live && !plan.entries.iter().any(is_disruptive))
         })
+    }
+
+    /// Whether the call restarts a healthy API server, and does not undo a damaging change.
+    pub fn restarts_api_server(&self) -> bool {
+        let mut entries = self.snapshot.plan.iter().flat_map(|plan| &plan.entries);
+        self.begins_disruption()
+            && self.machine.damage().is_none()
+            && entries.any(|own| is_disruptive(own) && restarts_api_server(&own.map))
+    }
+
+    /// Whether the change needs no trial, and the machine's boot may be waiting for it.
+    pub fn unblocks_boot(&self) -> bool {
+        self.awaits_services && matches!(&self.snapshot.plan, Ok(plan) if is_live(plan))
     }
 
     pub fn is_in_trial(&self) -> bool {
@@ -102,6 +116,8 @@ pub(super) struct Readings<'a> {
     pub boot_id: Option<&'a str>,
     /// The machine has booted since its trial began. Talos does not reboot for a trial.
     pub is_new_boot: bool,
+    /// Extension services keep the machine in the stage `booting`.
+    pub awaits_services: bool,
     pub talos: Option<TalosClient>,
     pub is_restored: bool,
 }
@@ -190,6 +206,7 @@ pub(super) fn assess(
         }
         repairs =
             may_repair(plan, &recorded, &health) && !(awaits_trial && plan.effect == Effect::Tried);
+        repairs |= read.awaits_services && is_live(plan);
         let replacing = RecordIndex::new(plan.entries.iter().filter(|new| new.is_open()));
         replaces_unverified = recorded
             .iter()
@@ -293,6 +310,7 @@ pub(super) fn assess(
         talos: read.talos.zip(persistent),
         reverts,
         checked: None,
+        awaits_services: read.awaits_services,
         obstacle: None,
         baseline: None,
         node: None,
@@ -344,4 +362,8 @@ fn may_repair(
     plan.entries.iter().filter(|new| new.is_open()).all(|new| {
         !recorded.matching(new).is_empty() && (is_own_fault || new.state == EntryState::TakenBack)
     })
+}
+
+fn is_live(plan: &Plan) -> bool {
+    plan.effect == Effect::Live && plan.trial == Trial::None
 }

@@ -16,10 +16,12 @@ use super::record::{Record, is_in_progress};
 use super::report::{OUTDATED_CRD, report, reported_reason, set_applied, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
-use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
+use crate::engine::state::Slot;
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::engine::virtual_ip::{self, Next};
+use crate::engine::{Outcome, Pool};
 use crate::error::PassError;
 use crate::probe::volumes;
 use crate::runtime::context::Context;
@@ -31,7 +33,13 @@ use crate::status::events;
 use crate::status::overwrite::{self, Overwritten};
 use crate::status::write;
 
-pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order, pub &'a Semaphore);
+/// The last field is the lock of an operation that waits for the machine to boot.
+pub(super) struct Configure<'a>(
+    pub &'a Key,
+    pub &'static dyn Order,
+    pub &'a Semaphore,
+    pub Option<&'a Slot<Pool>>,
+);
 
 impl Procedure for Configure<'_> {
     type State = State;
@@ -80,6 +88,18 @@ impl Procedure for Configure<'_> {
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
         let (key, machine) = (self.0, &observed.machine);
+        let restarts =
+            step == Step::Send && !run.state.has_limited_lock && observed.restarts_api_server();
+        let step = match Box::pin(virtual_ip::advance(ctx, run, machine, restarts)).await? {
+            Some(Next::Return(outcome)) => return Ok(outcome.into()),
+            Some(Next::Wait(cause)) => Step::Wait(cause),
+            None => step,
+        };
+        if step == Step::AcquireLock && observed.unblocks_boot() && run.borrow(self.3).await {
+            let outcome = Box::pin(apply(ctx, key, run, &observed)).await;
+            run.release(ctx).await;
+            return outcome.map(Pass::Over);
+        }
         // Before the step, because it may record the change as applied.
         if let (Ok(plan), Some((client, name))) = (&observed.snapshot.plan, &observed.node)
             && !plan.node.is_empty()

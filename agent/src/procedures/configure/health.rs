@@ -13,8 +13,10 @@ use serde_json::Value;
 use self::Unhealthy::Dependency;
 use super::planning::Planned;
 use super::state::State;
+use crate::probe::api_server;
 use crate::probe::etcd::Observation;
 use crate::probe::facts::{Answer, NodeFact};
+use crate::runtime::context::Context;
 
 /// Name prefixes of the Talos controllers that turn settings into Kubernetes components.
 const RENDERERS: [&str; 6] = [
@@ -62,7 +64,7 @@ pub(super) fn check_machine(
     if !answer.running {
         return Err(Unhealthy::Machine(format!(
             "Talos is at stage {}",
-            answer.stage
+            answer.progress()
         )));
     }
     match node {
@@ -101,6 +103,8 @@ pub(super) fn check_machine(
 
 /// Checks the components, name servers, time servers and volumes that the unverified entries configure.
 pub(super) async fn check_entries(
+    ctx: &Context,
+    machine: &TalosMachine,
     talos: &TalosClient,
     planned: &Planned,
     recorded: &[ConfigurationEntry],
@@ -109,6 +113,12 @@ pub(super) async fn check_entries(
     let plan = &planned.plan;
     if plan.trial == Trial::Runs {
         check_components(talos, plan).await?;
+    }
+    // Before a change, a failed probe must not make that change count as a repair.
+    if recorded.iter().any(restarts_one)
+        && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
+    {
+        return Err(Unhealthy::Machine(cause.to_string()));
     }
     check_network(talos, planned, state).await?;
     let applied = RecordIndex::new(

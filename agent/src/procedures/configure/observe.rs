@@ -5,7 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ichor_api::machine::EntryState;
+use ichor_api::operation::OperationPhase;
 use ichor_api::recovery::Recovery;
+use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
@@ -157,7 +159,9 @@ pub(super) async fn observe(
                 check_machine(&machine, answer, &node, observation.as_ref(), plan),
                 &planned,
             ) {
-                (Ok(()), Ok(planned)) => check_entries(talos, planned, &recorded, state).await,
+                (Ok(()), Ok(planned)) => {
+                    check_entries(ctx, &machine, talos, planned, &recorded, state).await
+                }
                 (health, _) => health,
             };
             (planned, health, Some(answer.boot_id.as_str()))
@@ -190,6 +194,10 @@ pub(super) async fn observe(
     let readings = Readings {
         halt: is_halted.then(|| ichor_rules::mode::cause(&cluster)),
         is_new_boot,
+        awaits_services: target
+            .answer()
+            .is_some_and(|answer| !answer.waiting_services.is_empty())
+            && may_unblock_boot(ctx, &machine),
         order,
         machine: machine.clone(),
         all: &others,
@@ -271,6 +279,24 @@ pub(super) async fn observe(
     snapshot.intent = intent.map(|facts| (facts, ours));
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
+}
+
+/// Whether the rules of the machine's wait, or of a user's operation on it, allow patches during a boot.
+fn may_unblock_boot(ctx: &Context, machine: &TalosMachine) -> bool {
+    let wait = machine.status.as_ref().and_then(|s| s.boot_wait.as_ref());
+    let operations = ctx.watched_operations(
+        &machine.namespace().unwrap_or_default(),
+        &machine.spec.cluster_ref.name,
+    );
+    let is_resumed = operations
+        .iter()
+        .filter(|o| {
+            o.phase() == OperationPhase::Running && (o.has_rules(CORRECTIONS) || !o.is_rollout())
+        })
+        .flat_map(|o| &o.status)
+        .flat_map(|status| &status.machines)
+        .any(|entry| entry.name == machine.name_any() && entry.boot_id.is_some());
+    wait.is_some_and(|wait| wait.rules_version >= CORRECTIONS || is_resumed)
 }
 
 /// The record for a change that restarts nothing. Only the first machine to get a value is followed.

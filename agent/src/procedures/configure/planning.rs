@@ -3,6 +3,7 @@
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::virtual_ip::{StillWithdrawn, is_withdrawn};
 use ichor_machine_config::{
     Context, Effect, Entry, Plan, Trial, Wanted, is_in_between, is_of, on_record, plan, title,
     undecryptable, without_staged,
@@ -22,6 +23,8 @@ pub(super) enum PlanError {
     Read(#[from] CallError),
     #[error(transparent)]
     Unsupported(#[from] ichor_machine_config::PlanError),
+    #[error(transparent)]
+    Handover(#[from] StillWithdrawn),
     #[error("{0}")]
     Unreachable(String),
 }
@@ -62,6 +65,9 @@ impl Planner<'_> {
         record: &mut Record,
     ) -> Result<Planned, PlanError> {
         let (active, persistent) = talos.configurations().await?;
+        if is_withdrawn(&active) {
+            return Err(StillWithdrawn.into());
+        }
         // Talos reports a persistent configuration only after the first write since a boot.
         let is_written = persistent.is_some();
         let persistent = persistent.unwrap_or_else(|| active.clone());

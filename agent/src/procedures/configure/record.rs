@@ -137,6 +137,7 @@ pub fn outstanding(
 pub fn is_in_progress(machine: &TalosMachine) -> bool {
     let intent = machine.intent();
     on_record(machine).iter().any(ConfigurationEntry::is_open)
+        || machine.handover().is_some()
         || intent.is_some_and(|intent| intent.call() == IntentStep::Configure)
 }
 

@@ -19,6 +19,7 @@ use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::rollout::Rollout;
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::engine::virtual_ip::{self, Next};
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
@@ -69,8 +70,19 @@ impl Procedure for UpgradeComponents<'_> {
         ctx: &Context,
         run: &mut Run<State>,
         observed: Observed,
-        step: Step,
+        mut step: Step,
     ) -> Result<Pass<Observed>, PassError> {
+        if let Some(machine) = &observed.subject.machine {
+            let restarts = step == Step::Send && observed.restarts_api_server();
+            match Box::pin(virtual_ip::advance(ctx, run, machine, restarts)).await? {
+                Some(Next::Return(outcome)) => return Ok(outcome.into()),
+                Some(Next::Wait(cause)) if observed.facts.in_flight => step = Step::Wait(cause),
+                Some(Next::Wait(cause)) => {
+                    step = Step::Block(Blocked::new(BlockedReason::OutcomeUnknown, cause));
+                }
+                None => {}
+            }
+        }
         Ok(Box::pin(self.run_step(ctx, run, &observed, step))
             .await?
             .into())

@@ -38,6 +38,9 @@ pub(super) async fn check(
         if !running.is_ready {
             return Err(not_ready(&format!("{component} is not ready")));
         }
+        if let (Component::ApiServer, Some(Err(cause))) = (component, &machine.serving) {
+            return Err(not_ready(&cause.to_string()));
+        }
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use ichor_api::kubernetes::KubernetesReason::{
     ConfigurationInProgress, ImageUnavailable, RemovedFeatureInUse,
 };
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::virtual_ip::{StillWithdrawn, is_withdrawn};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::Namespace;
@@ -17,6 +18,7 @@ use kube::ResourceExt as _;
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
 use crate::engine::state::Slot;
+use crate::probe::api_server::{self, Serving};
 use crate::probe::components::{self, ComponentError, Images};
 use crate::probe::facts::{Answer, TargetFact};
 use crate::probe::look;
@@ -75,6 +77,7 @@ pub struct Inspection {
     pub talos: TalosClient,
     pub configuration: String,
     pub images: Images,
+    pub serving: Serving,
     /// The next boot would use another configuration than the active one.
     has_pending_change: bool,
     reboot: Command,
@@ -106,6 +109,7 @@ impl Inspection {
             .arg(machine.name_any())
             .namespace(machine.namespace().unwrap_or_default());
         Ok(Self {
+            serving: Box::pin(api_server::serving(ctx, machine, &talos)).await,
             answer,
             talos,
             configuration,
@@ -117,6 +121,9 @@ impl Inspection {
 
     /// Talos replaces the whole configuration, which would discard a staged one or keep a trial.
     pub(super) fn check_settled(&self) -> Result<(), Blocked> {
+        if is_withdrawn(&self.configuration) {
+            return Err(Blocked::check(StillWithdrawn));
+        }
         if !self.has_pending_change {
             return Ok(());
         }
@@ -162,15 +169,7 @@ pub async fn pull(
     images: &Images,
     version: &Version,
 ) -> Result<(), Blocked> {
-    let images = images.iter().map(|(&component, image)| {
-        let namespace = if component == Component::Kubelet {
-            Namespace::System
-        } else {
-            Namespace::Cri
-        };
-        (retag(image, version), namespace)
-    });
-    let polled = Pull::of(pull, images.collect())
+    let polled = Pull::of(pull, retagged(images, version))
         .await
         .poll(ctx, talos, operation)
         .await;
@@ -181,4 +180,17 @@ pub async fn pull(
             Blocked::new(ImageUnavailable, printable(&message))
         }
     })
+}
+
+/// `version` of each image, with its containerd namespace.
+pub fn retagged(images: &Images, version: &Version) -> Vec<(String, Namespace)> {
+    let images = images.iter().map(|(&component, image)| {
+        let namespace = if component == Component::Kubelet {
+            Namespace::System
+        } else {
+            Namespace::Cri
+        };
+        (retag(image, version), namespace)
+    });
+    images.collect()
 }

@@ -21,7 +21,7 @@ use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::probe::recovery::{NodeState, passed_checks};
-use crate::probe::{components, machines, peers};
+use crate::probe::{components, control_plane, machines, peers};
 use crate::runtime::context::Context;
 use crate::safeguards::{Checked, Safeguards};
 use crate::status::overwrite::{Overwritten, overwritten};
@@ -41,6 +41,19 @@ pub struct Observed {
     pub checked: Option<Checked>,
     /// The state of the Node just before its kubelet is upgraded.
     pub baseline: Option<Box<Recovery>>,
+}
+
+impl Observed {
+    /// Whether the call changes the image of the API server.
+    pub fn restarts_api_server(&self) -> bool {
+        let image = self
+            .inspection
+            .as_ref()
+            .and_then(|found| found.images.get(&Component::ApiServer));
+        !self.restores_edit
+            && image
+                .is_some_and(|image| image_version(image).as_ref() != Some(&self.orders.version))
+    }
 }
 
 pub(super) async fn observe(
@@ -140,11 +153,12 @@ pub(super) async fn observe(
     let may_restart = observed.orders.components == Component::ALL
         && !observed.orders.awaits_recovery
         && waited < Some(ctx.settings.configuration_health / 2);
-    observed.facts.found = if is_stable && !may_restart {
-        Found::Stable
-    } else {
-        found
-    };
+    observed.facts.found =
+        if is_stable && (!may_restart || Box::pin(have_restarted(ctx, &observed)).await) {
+            Found::Stable
+        } else {
+            found
+        };
     if observed.facts.lock_held
         && observed.edited.is_some()
         && observed.orders.components.contains(&Component::Kubelet)
@@ -152,6 +166,19 @@ pub(super) async fn observe(
         observed.baseline = Box::pin(baseline(ctx, &observed.subject)).await?;
     }
     Ok(observed)
+}
+
+/// Whether the new kubelet has replaced all static pods.
+async fn have_restarted(ctx: &Context, observed: &Observed) -> bool {
+    let subject = &observed.subject;
+    if let (Some(machine), Some(cluster)) = (&subject.machine, &subject.cluster)
+        && let Some(record) = machine.recovery()
+        && record.kubernetes_target.as_deref() == subject.operation.kubernetes_target()
+        && let Ok(client) = ctx.credentials.kubernetes(cluster).await
+    {
+        return control_plane::have_restarted(&client, &record.node_name, &record.changed_at).await;
+    }
+    false
 }
 
 async fn baseline(ctx: &Context, subject: &Objects) -> Result<Option<Box<Recovery>>, PassError> {

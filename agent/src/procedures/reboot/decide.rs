@@ -461,7 +461,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
         }
         Seen::Machine(answer) if !answer.running => format!(
             "waiting for Talos to finish booting (stage {})",
-            answer.stage
+            answer.progress()
         ),
         Seen::Machine(_) if s.node_ready != Some(true) => {
             "waiting for the Node to become Ready".to_owned()

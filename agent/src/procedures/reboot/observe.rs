@@ -31,8 +31,8 @@ use crate::probe::etcd::{self, History, Observation};
 use crate::probe::facts::{DrainFact, NodeFact};
 use crate::probe::owner::{self, Owner};
 use crate::probe::peers::{self, maintenance};
+use crate::probe::{api_server, control_plane, machines};
 use crate::probe::{complete, look, node_name, read_node};
-use crate::probe::{control_plane, machines};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
 use crate::runtime::waiters::Priority;
@@ -374,7 +374,20 @@ async fn probe(
             && snapshot.left_boot.is_some()
             && snapshot.node_ready == Some(true)
         {
-            let checked = Box::pin(control_plane::recovered(client, talos, name, answer)).await;
+            let serving = Box::pin(api_server::serving(ctx, found, talos)).await;
+            let rebooted_at = found
+                .recovery()
+                .filter(|record| record.boot_id == snapshot.left_boot)
+                .map(|record| &record.changed_at);
+            let checked = Box::pin(control_plane::recovered(
+                client,
+                talos,
+                name,
+                answer,
+                serving,
+                rebooted_at,
+            ))
+            .await;
             snapshot.static_pods = checked.err().map(|cause| cause.to_string());
         }
     }

@@ -1,6 +1,7 @@
 //! Decides whether a machine may receive a change at all.
 
 use ichor_api::config_record::HeldReason;
+use ichor_text::shell::Command;
 
 use super::node;
 use super::ownership::Ownership;
@@ -8,7 +9,7 @@ use super::step::Planner;
 use crate::entry::{Entry, MOVED, is_within};
 use crate::forms::{Component, Form};
 use crate::record::codec::{self, ABSENT, KeyError};
-use crate::{checks, risk};
+use crate::{checks, disruption, extension_services, risk};
 
 /// Why a change is held. The message follows the name of the entry.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +50,10 @@ pub(super) enum Held {
         "deleting it would remove {0}, which no patch may change. Delete single fields instead"
     )]
     Protected(String),
+    #[error(
+        "the extension {0} is installed, and its service could block the next boot without this document. Restore the patch, or remove the extension: {1}"
+    )]
+    ExtensionInstalled(String, String),
     #[error("it must change together with {0}, which is held")]
     SameMove(String, HeldReason),
     #[error(
@@ -101,6 +106,22 @@ pub(super) fn check(
     }
     if let Some(form) = deleted_in_other_form(planner, own) {
         return Err(Held::NotMoved(form));
+    }
+    if own.target.value.is_none()
+        && let Some(extension) = extension_services::configured_by(context.machine, entry)
+        && !planner.recorded.get(entry).is_some_and(|old| old.is_open())
+        && !disruption::undoes(context.machine, [entry.title()])
+    {
+        let metadata = &context.machine.metadata;
+        let remove = Command::new("kubectl ichor extensions remove")
+            .arg(extension)
+            .flag("--machine", metadata.name.as_deref().unwrap_or_default())
+            .flag("--of", &context.machine.spec.cluster_ref.name)
+            .namespace(metadata.namespace.as_deref().unwrap_or_default());
+        return Err(Held::ExtensionInstalled(
+            extension.to_owned(),
+            remove.to_string(),
+        ));
     }
     let is_protected =
         |path: &&String| entry.is_container() && risk::refusal(path, false).is_some();

@@ -244,3 +244,8 @@ pub const POSSIBLY_SECRET: &str = "machine.files machine.env machine.pods machin
     ContainerConfig EnvironmentConfig EtcFileConfig KubeAPIServerConfig.env \
     KubeControllerManagerConfig.env KubeCredentialProviderConfig KubeExternalManifestConfig \
     KubeInlineManifestConfig KubeSchedulerConfig.env KubeStaticPodConfig RegistryAuthConfig";
+
+/// The settings that restart the API server when they change.
+pub const API_SERVER: &str = "cluster.apiServer cluster.controlPlane cluster.network KubeAPIServerConfig \
+    KubeAdmissionControlConfig KubeAuditPolicyConfig KubeAuthenticationConfig KubeAuthorizerConfig \
+    KubeClusterConfig KubeNetworkConfig KubeServiceAccountConfig";

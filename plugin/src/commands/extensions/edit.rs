@@ -373,7 +373,18 @@ impl<'m> Group<'m> {
             schematic: &id,
             ..self.repository
         };
+        // Only an agent whose CRD has the field reports an overlay.
+        let has_overlay = self
+            .machines
+            .iter()
+            .filter_map(|m| m.installer_facts())
+            .any(|facts| facts.overlay.is_some());
         Ok(Assignment {
+            overlay: self
+                .schematic
+                .overlay()
+                .filter(|_| has_overlay)
+                .map(str::to_owned),
             repository: repository.to_string(),
             extensions: if is_supported {
                 self.extensions.clone()

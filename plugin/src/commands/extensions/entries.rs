@@ -15,6 +15,7 @@ const NAMES: usize = 256;
 pub(super) struct Assignment<'m> {
     pub repository: String,
     pub extensions: Vec<String>,
+    pub overlay: Option<String>,
     pub machines: Vec<&'m TalosMachine>,
 }
 
@@ -24,6 +25,7 @@ impl Assignment<'_> {
             target,
             repository: self.repository.clone(),
             extensions: self.extensions.clone(),
+            overlay: self.overlay.clone(),
         }
     }
 }
@@ -117,6 +119,7 @@ mod tests {
         Assignment {
             repository: repository.to_owned(),
             extensions: Vec::new(),
+            overlay: None,
             machines: named.collect(),
         }
     }

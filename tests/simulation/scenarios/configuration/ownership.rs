@@ -101,6 +101,8 @@ fn external_trial_after_a_boot_is_not_persisted() {
         let theirs = format!("{before}---\n{}", document("KmsgLogConfig", "name: tried"));
         worker.reconfigure(theirs, ApplyMode::Try(Duration::from_mins(1)));
         create(world, "swap", "worker", SYSCTL);
+        // For ten minutes after its end, such a trial looks like one that is running.
+        clock::minutes(10).await;
         until(world, "swap", "Applied").await;
         let now = worker.config();
         assert!(

@@ -24,8 +24,9 @@ use crate::real_talos::{FIRST_WORKER, Kubernetes, RealTalos, address, variable};
 /// The unit of every timeout in a real cluster.
 pub const MINUTE: Duration = Duration::from_mins(1);
 
-/// The address that moves between the control planes.
-pub const VIRTUAL_IP: &str = "10.77.0.100";
+/// The address that moves between the control planes. It is below the nodes' own addresses, so the
+/// kubelet and etcd would choose it if Talos did not exclude it.
+pub const VIRTUAL_IP: &str = "10.77.0.5";
 
 /// The nodes of a new cluster, and the versions that they start with.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,6 +39,8 @@ pub struct Layout {
     pub previous_talos: bool,
     /// Starts with Kubernetes 1.33 instead of 1.34. The registry has the images of both.
     pub previous_kubernetes: bool,
+    /// Runs Cilium instead of Flannel and kube-proxy.
+    pub cilium: bool,
 }
 
 impl Layout {
@@ -82,7 +85,9 @@ impl Cluster {
             &[current.join("bin"), addons.join("bin")],
         )?;
         let older = optional(layout.previous_kubernetes, "ICHOR_PREVIOUS_KUBERNETES")?;
+        let cilium = optional(layout.cilium, "ICHOR_CILIUM")?;
         let kubernetes = Kubernetes {
+            cilium: cilium.clone(),
             versions: older.into_iter().chain([current]).collect(),
             previous_talos: optional(layout.previous_talos, "ICHOR_PREVIOUS_TALOS")?,
             addons,
@@ -113,6 +118,13 @@ impl Cluster {
             address(1),
         );
         terminal.run(&script).await?;
+        if let Some(cilium) = cilium {
+            let apply = format!(
+                "until kubectl apply -f '{}/cilium.yaml' &>/dev/null; do sleep 3; done",
+                cilium.display()
+            );
+            terminal.run(&apply).await?;
+        }
         let client = connect(&terminal, None).await?;
         let cluster = Self {
             nodes,
@@ -148,15 +160,18 @@ impl Cluster {
         self.system_pods_ready().await
     }
 
-    /// The administrator's client for the API server that has the virtual IP.
-    pub async fn client_of_virtual_ip(&self) -> Result<Client> {
-        connect(&self.terminal, Some(VIRTUAL_IP)).await
+    /// The administrator's client for the API server at `host`.
+    pub async fn client_of(&self, host: &str) -> Result<Client> {
+        connect(&self.terminal, Some(host)).await
     }
 
-    /// Waits for each control plane's static pods, each node's kube-proxy and Flannel, and CoreDNS.
+    /// Waits for each control plane's static pods, the pod network, and CoreDNS.
     pub async fn system_pods_ready(&self) -> Result<()> {
         let layout = self.layout;
-        let expected = 3 * layout.control_planes + 2 * layout.nodes().count() + 2;
+        let nodes = layout.nodes().count();
+        // Each node has kube-proxy and Flannel, or Cilium's agent. Cilium also has two operators.
+        let network = nodes + if layout.cilium { nodes.min(2) } else { nodes };
+        let expected = 3 * layout.control_planes + network + 2;
         self.until(
             "the system pods to be ready",
             10 * MINUTE,

@@ -41,6 +41,8 @@ pub(crate) struct Kubernetes {
     pub previous_talos: Option<PathBuf>,
     /// The output of `tests/support/go/build-addons.sh`.
     pub addons: PathBuf,
+    /// The output of `tests/support/go/build-cilium.sh`, if Cilium replaces Flannel and kube-proxy.
+    pub cilium: Option<PathBuf>,
     /// The output of `tests/support/go/talos/release.sh`.
     pub release: PathBuf,
 }
@@ -98,6 +100,9 @@ impl RealTalos {
                 serve.arg("-kubernetes").arg(version);
             }
             serve.arg("-addons").arg(&kubernetes.addons);
+            if let Some(cilium) = &kubernetes.cilium {
+                serve.arg("-cilium").arg(cilium);
+            }
             serve.arg("-release").arg(&kubernetes.release);
             tokio::spawn(Self::watch_buttons(Arc::downgrade(&nodes)));
         } else {

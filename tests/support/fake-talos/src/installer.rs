@@ -85,6 +85,9 @@ pub struct System {
     pub signed: bool,
     /// The `extraKernelArgs` of its schematic.
     pub kernel_args: Vec<String>,
+    /// The name of the overlay in its schematic.
+    #[serde(default)]
+    pub overlay: Option<String>,
     /// Whether it boots with systemd-boot rather than GRUB.
     pub uki: bool,
 }
@@ -109,6 +112,11 @@ impl System {
             None => (Vec::new(), self.kernel_args.clone()),
         };
         Self {
+            overlay: if schematic == self.schematic {
+                self.overlay.clone()
+            } else {
+                built.and_then(Schematic::overlay).map(str::to_owned)
+            },
             version: version.to_owned(),
             factory: parts[0].to_owned(),
             extensions,
@@ -156,6 +164,7 @@ impl Boot {
             secure_boot: false,
             signed: false,
             kernel_args: Vec::new(),
+            overlay: None,
             uki: true,
         };
         Self {

@@ -28,6 +28,7 @@ mod etcd_daemon;
 mod etcd_model;
 mod etcd_service;
 mod events;
+mod extension_services;
 pub mod installer;
 mod kubelet;
 mod kubernetes;
@@ -41,6 +42,7 @@ mod saved;
 mod sequence;
 mod snapshot;
 mod static_pods;
+mod virtual_ip;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -92,6 +94,8 @@ struct Shared {
     /// The etcd cluster token, which separates the members of different simulated clusters.
     token: String,
     nodes: Vec<Arc<Node>>,
+    /// The candidates for the virtual IP, in the order in which they joined its election.
+    election: Mutex<Vec<String>>,
 }
 
 impl std::fmt::Debug for Shared {
@@ -182,6 +186,7 @@ impl SimCluster {
             etcd: model.map_or_else(EtcdClient::new, EtcdClient::of_model),
             switch: is_in_memory.then(wire::Switch::default),
             servers: Mutex::default(),
+            election: Mutex::default(),
             token: node::uuid(),
             nodes: plans
                 .into_iter()

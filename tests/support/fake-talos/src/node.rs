@@ -132,6 +132,8 @@ pub(super) struct Inner {
     pub(super) disk: Disk,
     /// The active configuration, if it differs from the one on disk.
     pub(super) active: Option<String>,
+    /// When a trial last began or ended, in Unix seconds.
+    pub(super) tried_at: Option<i64>,
     /// Whether a configuration was written since the last boot.
     pub(super) is_written: bool,
     /// What another client writes just before the next configuration is applied.
@@ -225,7 +227,7 @@ impl Node {
                 ephemeral: plan.configured,
             },
             active: None,
-            is_written: false,
+            tried_at: None, is_written: false,
             racing_write: None,
             cut_off: false,
             trial: no_trial,
@@ -360,6 +362,7 @@ impl Node {
                 node_id: inner.disk.node_id.clone(),
             }
         };
+        self.campaign(state.in_cluster);
         self.state.send_if_modified(|before| {
             let changed = *before != state;
             *before = state;
@@ -687,6 +690,13 @@ impl Node {
         !lock(&self.inner).trial.is_cancelled()
     }
 
+    /// Simulates a dry run. On Talos 1.13, it cancels the automatic rollback of a trial.
+    pub fn dry_run(&self) {
+        if self.version() < TalosVersion::V1_14 {
+            lock(&self.inner).trial.cancel();
+        }
+    }
+
     /// Simulates another client that writes `config` just before the next configuration is applied.
     pub fn write_before_next_apply(&self, config: String) {
         lock(&self.inner).racing_write = Some(config);
@@ -716,12 +726,13 @@ impl Node {
             }
             ApplyMode::Try(time) => {
                 inner.active = Some(config);
+inner.tried_at = Some(ichor_clock::now().as_second());
                 inner.trial = inner.life.child_token();
                 let (node, trial) = (Arc::clone(self), inner.trial.clone());
                 tokio::spawn(async move {
                     if tokio::time::timeout(time, trial.cancelled()).await.is_err() {
                         trial.cancel();
-                        super::lock(&node.inner).active = Some(active);
+                        node.update(|inner| { (inner.active, inner.tried_at) = (Some(active), Some(ichor_clock::now().as_second())); });
                         node.rewire();
                     }
                 });

@@ -192,7 +192,9 @@ impl Node {
         let up = async {
             loop {
                 sleep(self.timings().phase).await;
-                if self.role == Role::Worker || self.etcd.is_healthy() {
+                if (self.role == Role::Worker || self.etcd.is_healthy())
+                    && self.waiting_services().is_empty()
+                {
                     return;
                 }
             }

@@ -16,13 +16,14 @@ use serde_json::json;
 
 pub use schematic::Schematic;
 
-const EXTENSIONS: [(&str, &str); 8] = [
+const EXTENSIONS: [(&str, &str); 9] = [
     ("siderolabs/amd-ucode", "Microcode for AMD processors"),
     ("siderolabs/gvisor", "A sandboxed container runtime"),
     ("siderolabs/i915", "Drivers for Intel graphics"),
     ("siderolabs/intel-ucode", "Microcode for Intel processors"),
     ("siderolabs/iscsi-tools", "The iSCSI initiator"),
     ("siderolabs/qemu-guest-agent", "The agent for QEMU guests"),
+    ("siderolabs/tailscale", "A WireGuard-based VPN"),
     ("siderolabs/util-linux-tools", "Utilities such as fstrim"),
     ("siderolabs/zfs", "The ZFS file system"),
 ];

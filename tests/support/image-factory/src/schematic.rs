@@ -50,6 +50,11 @@ impl Schematic {
         &self.customization.system_extensions.official_extensions
     }
 
+    /// The name of its overlay.
+    pub fn overlay(&self) -> Option<&str> {
+        Some(&self.overlay.as_ref()?.name)
+    }
+
     /// Its kernel arguments.
     pub fn kernel_args(&self) -> &[String] {
         &self.customization.extra_kernel_args

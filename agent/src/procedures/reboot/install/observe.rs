@@ -17,6 +17,7 @@ use super::target::last_good_image;
 use crate::engine::Blocked;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::components::pinned;
+use crate::probe::control_plane::is_component;
 use crate::probe::installation::{System, bounded};
 use crate::procedures::reboot::decide::Seen;
 use crate::procedures::reboot::observe::Observed;
@@ -277,6 +278,8 @@ async fn verify(
     match status
         .unmet
         .iter()
+        // The reboot checks these pods itself, without waiting for Talos to refresh their status.
+        .filter(|(_, cause)| !cause.split(", ").all(is_component))
         .find(|(name, _)| !record.unmet_conditions.contains(name))
     {
         Some((name, cause)) => Err(refusal(

@@ -6,7 +6,9 @@ use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
 use ichor_talos::TalosClient;
-use ichor_upgrade::{Blocker, Installer, Version, check_install, extensions, running};
+use ichor_upgrade::{
+    Blocker, Installer, Version, check_install, check_planned, extensions, running,
+};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
@@ -89,6 +91,7 @@ impl Live {
             && self.machine.pending_installation().is_none()
         {
             check_extensions(ctx, cluster, &target)?;
+            check_planned(cluster, &self.machine, &target)?;
         }
         if self
             .machine

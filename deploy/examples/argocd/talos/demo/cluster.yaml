@@ -33,6 +33,7 @@ spec:
     # After the first worker is healthy, restart this many at a time, but at least one.
     maxUnavailable: 25%
   rollout:
+    moveVirtualIP: true
     delay: 2m
     windows:
       - {schedule: "0 9 * * TUE-THU", duration: 6h, timeZone: Europe/Berlin}

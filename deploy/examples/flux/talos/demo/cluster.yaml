@@ -33,6 +33,7 @@ spec:
     # Reboot in the next window when a patch requires it.
     reboots: Automatic
   rollout:
+    moveVirtualIP: true
     windows:
       - {schedule: "0 2 * * SUN", duration: 4h, timeZone: Europe/Berlin}
     healthChecks:

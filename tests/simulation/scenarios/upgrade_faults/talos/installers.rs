@@ -160,3 +160,54 @@ fn a_minor_upgrade_pulls_first_keeps_each_image_and_cannot_be_rolled_back_below_
         assert_eq!(until_complete(world, "again").await, [""; 0]);
     });
 }
+
+#[test]
+fn without_an_install_section_only_the_older_installer_endangers_kernel_arguments() {
+    on_one_worker(async |world| {
+        let node = world.machine(WORKER);
+        let mut config = ichor_bed::sim::documents(&node.config())[0].clone();
+        config["machine"]
+            .as_object_mut()
+            .unwrap()
+            .remove("install")
+            .unwrap();
+        node.reconfigure(config.to_string(), ApplyMode::Now);
+        boot(world, |system| {
+            (system.uki, system.kernel_args) = (false, vec!["iommu=pt".to_owned()]);
+        })
+        .await;
+        upgrade(world, "up", WORKER, VERSION);
+        assert_blocked(world, "KernelArgsEndangered", "iommu").await;
+        upgrade(world, "minor", WORKER, "v1.14.1");
+        until_complete(world, "minor").await;
+    });
+}
+
+#[test]
+fn an_entry_drops_an_overlay_only_with_consent() {
+    on_one_worker(async |world| {
+        boot(world, |system| {
+            (system.schematic, system.overlay) =
+                (Some("a".repeat(64)), Some("rpi_generic".to_owned()));
+        })
+        .await;
+        let entry = |schematic: &str, overlay: Option<&str>| {
+            let mut entry = json!({"target": {"role": "worker"}, "repository": format!("factory.test/metal-installer/{schematic}")});
+            crate::api::merge(&mut entry, &json!({"overlay": overlay}));
+            world.edit_cluster(json!({"upgrades": {"installers": [entry]}}));
+        };
+        entry(&"b".repeat(64), None);
+        assert_mentions(
+            &world.up_to_date("InstallerMismatch").await,
+            &["overlay: rpi_generic"],
+        );
+        entry(EMPTY_SCHEMATIC, Some("rpi_generic"));
+        upgrade(world, "up", WORKER, VERSION);
+        let blocked = until_reason(world, "up", "InstallerMismatch").await;
+assert_mentions(text(&blocked["status"]["message"]), &["from rpi_generic to none"]);
+assert_eq!(world.calls("Upgrade"), [""; 0]);
+        entry(EMPTY_SCHEMATIC, Some("none"));
+until_complete(world, "up").await;
+assert_eq!(world.machine(WORKER).system().overlay, None);
+    });
+}

@@ -2,6 +2,7 @@
 //!
 //! A node that runs Kubernetes has a proxy in front of its Talos API. The proxy writes `Reboot` or
 //! `Shutdown` to the file `button` in the node's directory, and the next Talos version to `installed`.
+//! A directory there with the name of a Talos version holds more files for the root of that version.
 
 use std::fs;
 use std::path::PathBuf;
@@ -52,6 +53,7 @@ impl RealTalos {
         if let Some(kubernetes) = &self.kubernetes {
             trees.extend(self.equip(node, kubernetes).await?);
         }
+        trees.extend(Some(dir.join(&version)).filter(|files| files.exists()));
         let defect = self.supply(node, |supply| supply.defect.clone());
         if let Some((_, script)) = defect.filter(|(broken, _)| *broken == version) {
             shell(&format!("ip netns exec {name} {script}")).await?;

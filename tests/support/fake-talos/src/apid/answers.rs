@@ -180,20 +180,20 @@ pub(super) fn apply(
         Mode::Auto | Mode::Reboot if recent || !caller.configured => Mode::NoReboot,
         mode => mode,
     };
-    if !wanted.dry_run {
-        if caller.configured {
-            let within = wanted
-                .try_mode_timeout
-                .and_then(|time| time.try_into().ok());
-            let mode = match mode {
-                Mode::Try => ApplyMode::Try(within.unwrap_or(Duration::from_secs(60))),
-                Mode::Staged => ApplyMode::Staged,
-                _ => ApplyMode::Now,
-            };
-            caller.node.reconfigure(config, mode);
-        } else {
-            caller.node.configure(Some(config));
-        }
+    if wanted.dry_run {
+        caller.node.dry_run();
+    } else if caller.configured {
+        let within = wanted
+            .try_mode_timeout
+            .and_then(|time| time.try_into().ok());
+        let mode = match mode {
+            Mode::Try => ApplyMode::Try(within.unwrap_or(Duration::from_secs(60))),
+            Mode::Staged => ApplyMode::Staged,
+            _ => ApplyMode::Now,
+        };
+        caller.node.reconfigure(config, mode);
+    } else {
+        caller.node.configure(Some(config));
     }
     Ok(ApplyConfigurationResponse {
         messages: vec![ApplyConfiguration {
@@ -311,6 +311,14 @@ pub(super) fn services(node: &Node, configured: bool) -> Vec<ServiceInfo> {
             .map(|(state, message)| (state.name(), message.as_str()))
             .collect();
         services.push(service("etcd", state.name(), healthy, &events));
+    }
+    for id in node.waiting_services() {
+        services.push(service(
+            &id,
+            "Waiting",
+            None,
+            &[("Waiting", "Waiting for extension service config")],
+        ));
     }
     services.sort_by(|a, b| a.id.cmp(&b.id));
     services

@@ -305,6 +305,14 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 format!("hostname: {}\ndomainname: \"\"\n", node.host_name()),
             )
         }
+        ("network-config", "AddressSpecs.net.talos.dev") => match node.virtual_ip() {
+            Some(ip) => one(
+                &format!("vip/eth0/eth0/{ip}/32"),
+                Vec::new(),
+                format!("address: {ip}/32\nlinkName: eth0\n"),
+            ),
+            None => none(),
+        },
         ("network", "DNSUpstreams.net.talos.dev") => {
             let healthy = network::finds_names(&node.active_config());
             let yaml = format!("addr: 192.0.2.53:53\nhealthy: \"{healthy}\"\n");
@@ -390,9 +398,11 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             let inner = lock(&node.inner);
             let (is_written, active) = (inner.is_written, inner.active.clone());
             drop(inner);
-            let is_other = active.is_some_and(|active| active != node.config());
+            // The revert of a trial is another change.
+            let is_other = active.is_some_and(|active| !is_written || active != node.config());
             if let Some(metadata) = all[0].metadata.as_mut().filter(|_| is_other) {
                 "2".clone_into(&mut metadata.version);
+if let (Some(updated), Some(at)) = (&mut metadata.updated, lock(&node.inner).tried_at) { updated.seconds = at; }
             }
             // After a boot, Talos does not expose the configuration that it loaded from disk.
             if is_written {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::cosi::resource;
 use crate::lock;
 use crate::node::Node;
+use crate::static_pods::extra_args;
 
 /// The resources of `kind`, if this module implements it.
 pub(super) fn resources(node: &Node, namespace: &str, kind: &str) -> Option<Vec<Resource>> {
@@ -44,11 +45,30 @@ pub(super) fn resources(node: &Node, namespace: &str, kind: &str) -> Option<Vec<
                 .filter(|(c, _)| c.name() == program);
             let settings = images.map(|(component, image)| match component {
                 Component::Proxy => json!({"proxyEnabled": true, "proxyImage": image}),
+                Component::ApiServer => api_server(node, &image),
                 _ => json!({"image": image}),
             });
             settings.map(|spec| make(id, spec)).collect()
         }
     })
+}
+
+fn api_server(node: &Node, image: &str) -> Value {
+    let flags = extra_args(
+        &node.active_config(),
+        "/cluster/apiServer",
+        "KubeAPIServerConfig",
+    );
+    let flags: Value = flags
+        .into_iter()
+        .map(|(name, value)| (name, json!({"values": [value]})))
+        .collect();
+    // Only an in-memory machine has an API server at its own address.
+    let port = node
+        .cluster()
+        .filter(|cluster| cluster.switch.is_some())
+        .map(|_| 6443);
+    json!({"image": image, "localPort": port, "extraArgs": flags})
 }
 
 /// The owner, ID and objects of each manifest.

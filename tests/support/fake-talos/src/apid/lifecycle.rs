@@ -108,7 +108,7 @@ pub(super) fn resources(node: &Node, kind: &str) -> Option<Vec<(String, Vec<u8>)
                 name: "schematic".to_owned(),
                 version,
                 author: format!("Image Factory (https://{}/)", system.factory),
-                extra_info: json!({"customization": {"extraKernelArgs": system.kernel_args}})
+                extra_info: json!({"overlay": {"name": system.overlay}, "customization": {"extraKernelArgs": system.kernel_args}})
                     .to_string(),
             });
             let all = extensions.chain(schematic).map(Some).enumerate();

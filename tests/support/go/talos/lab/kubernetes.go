@@ -5,10 +5,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/siderolabs/talos/pkg/machinery/config"
+	core "github.com/siderolabs/talos/pkg/machinery/config/config"
 	"github.com/siderolabs/talos/pkg/machinery/config/container"
 	"github.com/siderolabs/talos/pkg/machinery/config/types/k8s"
 	"github.com/siderolabs/talos/pkg/machinery/config/types/network"
@@ -16,11 +18,11 @@ import (
 )
 
 // virtualIP moves between the control planes. tests/support/bed/src/cluster has the same address.
-const virtualIP = "10.77.0.100"
+const virtualIP = "10.77.0.5"
 
 // adaptKubernetes changes the settings that cannot work in the lab, in the form that the
 // configuration has them, and gives a control plane the virtual IP.
-func adaptKubernetes(generated config.Provider) config.Provider {
+func adaptKubernetes(generated config.Provider, cilium bool) config.Provider {
 	// In nftables mode, kube-proxy loses Services with nft 1.0.6.
 	const proxyMode = "iptables"
 	kubelet := map[string]any{
@@ -31,11 +33,16 @@ func adaptKubernetes(generated config.Provider) config.Provider {
 		"evictionHard":                map[string]any{"nodefs.available": "500Mi"},
 		"imageGCHighThresholdPercent": 100,
 	}
-	documents := generated.Documents()
+	documents := slices.DeleteFunc(generated.Documents(), func(document core.Document) bool {
+		return cilium && document.Kind() == "KubeFlannelCNIConfig"
+	})
 	for _, document := range documents {
 		switch document := document.(type) {
 		case *k8s.KubeProxyConfigV1Alpha1:
 			document.ProxyMode = proxyMode
+			if cilium {
+				document.ProxyEnabled = new(false)
+			}
 		case *k8s.KubeletConfigV1Alpha1:
 			document.KubeletConfig.Object = kubelet
 		case *v1alpha1.Config:
@@ -44,6 +51,10 @@ func adaptKubernetes(generated config.Provider) config.Provider {
 			}
 			if settings := document.ClusterConfig.ProxyConfig; settings != nil { //nolint:staticcheck // Talos 1.13
 				settings.ModeConfig = proxyMode
+				if cilium {
+					settings.Disabled = new(true)
+					document.ClusterConfig.ClusterNetwork.CNI = &v1alpha1.CNIConfig{CNIName: "none"} //nolint:staticcheck // Talos 1.13
+				}
 			}
 		}
 	}

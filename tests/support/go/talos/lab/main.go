@@ -77,7 +77,7 @@ func until(what string, done func(context.Context) error) {
 
 // generated writes controlplane.yaml, worker.yaml and a talosconfig. An empty version means that
 // the nodes do not run Kubernetes.
-func generated(dir, mirror, discovery, endpoint, talos, version string, ips []string) {
+func generated(dir, mirror, discovery, endpoint, talos, version string, cilium bool, ips []string) {
 	contract := get(config.ParseContractFromVersion(talos))
 	bundle, err := secrets.NewBundle(secrets.NewFixedClock(time.Now().Add(-time.Hour)), contract)
 	must(err)
@@ -96,7 +96,7 @@ func generated(dir, mirror, discovery, endpoint, talos, version string, ips []st
 	for _, kind := range []role.Type{role.TypeControlPlane, role.TypeWorker} {
 		made := get(input.Config(kind))
 		if version != "" {
-			made = adaptKubernetes(made)
+			made = adaptKubernetes(made, cilium)
 		}
 		// Talos would wait for a time server.
 		text := append(get(made.Bytes()), "---\napiVersion: v1alpha1\nkind: TimeSyncConfig\nenabled: false\n"...)
@@ -139,6 +139,7 @@ func serve(dir string, args []string) {
 	flag.Func("talos", "output of build-talos-release.sh; may be repeated, and the nodes start with the first", collect(&talos))
 	flag.Func("kubernetes", "output of build-cluster.sh, likewise; without it, the kubelet is a stub", collect(&kubernetes))
 	addons := flag.String("addons", "", "output of build-addons.sh")
+	cilium := flag.String("cilium", "", "output of build-cilium.sh; with it, Talos deploys neither Flannel nor kube-proxy")
 	release := flag.String("release", "", "output of release.sh, served at /release/")
 	must(flag.CommandLine.Parse(args))
 	address, discovery, ips := flag.Arg(0), flag.Arg(1), flag.Args()[2:]
@@ -156,12 +157,16 @@ func serve(dir string, args []string) {
 			images.pushKubernetes(dir)
 		}
 		images.pushAddons(*addons)
+		images.pushProgram("ghcr.io/lab/probe:1", filepath.Join(filepath.Dir(get(os.Executable())), "probe"))
+		if *cilium != "" {
+			images.pushLayer("ghcr.io/cilium/cilium:lab", layer(*cilium, "cilium"), v1.Config{})
+		}
 		images.pushArchive(filepath.Join(*release, "image.tar"))
 		http.Handle("/release/", http.StripPrefix("/release/", http.FileServer(http.Dir(*release))))
 		endpoint, _, _ = strings.Cut(address, ":")
 		go balance(endpoint, ips)
 	}
-	generated(dir, address, discovery, endpoint, versionOf(talos[0]), version, ips)
+	generated(dir, address, discovery, endpoint, versionOf(talos[0]), version, *cilium != "", ips)
 	select {}
 }
 

@@ -5,6 +5,7 @@
 //	runc                          removes what a container may not request here, then executes runc
 //	kubelet                       runs no pods, and reports that it is healthy
 //	flannel                       replaces Flannel's CNI plugin
+//	probe                         serves HTTP in a pod, and tests cluster DNS and a Service on request
 package main
 
 import (
@@ -35,6 +36,8 @@ func main() {
 		kubelet()
 	case "flannel":
 		flannel()
+	case "probe":
+		probe()
 	case "inside":
 		inside(os.Args[1], os.Args[2], os.Args[3:])
 	default:
@@ -125,6 +128,7 @@ func inside(dir, name string, trees []string) {
 
 	mount("sysfs", "/sys", "", unix.MS_RDONLY)
 	must(unix.Mount("cgroup2", root+"/sys/fs/cgroup", "cgroup2", 0, ""))
+	must(unix.Mount("bpf", root+"/sys/fs/bpf", "bpf", 0, ""))
 
 	// Devices: none of the host's disks.
 	mount("tmpfs", "/dev", "mode=755", 0)

@@ -1,0 +1,90 @@
+//! Checks the API server of a control plane, and decides whether the agent relies on its `/readyz`.
+
+use ichor_api::TalosMachine;
+use ichor_api::api_server::ApiServerStatus;
+use ichor_api::operation::OperationPhase::{Paused, Running};
+use ichor_machine_config::disruption::is_restarting;
+use ichor_talos::TalosClient;
+use ichor_talos::kubernetes::ApiServer;
+use kube::{Client, ResourceExt as _};
+
+use crate::engine::virtual_ip;
+use crate::probe::api_server::{ProbeError, probe};
+use crate::probe::control_plane::{self, NotReady};
+use crate::probe::facts::Answer;
+use crate::runtime::context::Context;
+use crate::status::events;
+
+/// Returns the readiness of the control plane on `node`, and the new value of `status.apiServer`.
+pub async fn check(
+    ctx: &Context,
+    machine: &TalosMachine,
+    (talos, answer): (&TalosClient, &Answer),
+    (kubernetes, node): (&Client, &str),
+    settings: Option<&ApiServer>,
+) -> (Result<(), NotReady>, Option<ApiServerStatus>) {
+    let Some((settings, port)) = settings.and_then(|s| Some((s, s.local_port?))) else {
+        return (
+            control_plane::check(kubernetes, node, answer, None).await,
+            None,
+        );
+    };
+    let (result, addresses) = tokio::join!(probe(ctx, machine, port), talos.virtual_ips());
+    let mut status = machine.api_server().cloned().unwrap_or_default();
+    let addresses = addresses.unwrap_or_default();
+    status.holds_virtual_ip = !addresses.is_empty();
+    // The configuration is read only until the handover is known to be supported.
+    status.can_move_virtual_ip = match status.can_move_virtual_ip {
+        _ if addresses.is_empty() => None,
+        Some(true) => Some(true),
+        _ => talos
+            .configuration()
+            .await
+            .ok()
+            .map(|text| virtual_ip::trial(&answer.version.tag, &text, &addresses).is_some()),
+    };
+    status.terminates_watches = settings.has_flag("shutdown-watch-termination-grace-period");
+    let cause = match result {
+        // If the probe worked before a disruption, its failure is an effect of that disruption.
+        Err(cause @ ProbeError::Unreachable(_))
+            if !(status.probed && is_disrupted(ctx, machine)) =>
+        {
+            cause
+        }
+        result => {
+            status.probed = true;
+            return (
+                control_plane::check(kubernetes, node, answer, Some(result)).await,
+                Some(status),
+            );
+        }
+    };
+    let checked = control_plane::check(kubernetes, node, answer, None).await;
+    if checked.is_err() {
+        return (checked, machine.api_server().map(|_| status));
+    }
+    if machine.api_server().is_none_or(|old| old.probed) {
+        let note = format!(
+            "Ichor relies on the readiness of the API server's pod, because {cause}. Allow the agent to reach port {port} of this machine"
+        );
+        events::configuration_warning(ctx, machine, "ReadinessProbeFailed", &note).await;
+    }
+    status.probed = false;
+    (checked, Some(status))
+}
+
+fn is_disrupted(ctx: &Context, machine: &TalosMachine) -> bool {
+    let operations = ctx.watched_operations(
+        &machine.namespace().unwrap_or_default(),
+        &machine.spec.cluster_ref.name,
+    );
+    let mut entries = operations
+        .iter()
+        .filter(|o| !o.phase().is_over())
+        .flat_map(|o| &o.status)
+        .flat_map(|s| &s.machines);
+    is_restarting(machine)
+        || entries.any(|entry| {
+            entry.name == machine.name_any() && matches!(entry.phase, Running | Paused)
+        })
+}

@@ -1,0 +1,69 @@
+//! Pulls the images of the next Kubernetes upgrade while a Talos upgrade runs. Failures are left to
+//! the preflight of the Kubernetes upgrade, which pulls the same images again.
+
+use std::collections::HashMap;
+
+use ichor_api::conditions::READY;
+use ichor_api::operation::OperationPhase::{Complete, Pending};
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_upgrade::Version;
+use kube::ResourceExt as _;
+
+use crate::engine::pull::Pull;
+use crate::engine::state::Slot;
+use crate::probe::components;
+use crate::procedures::kubernetes::{connect, retagged};
+use crate::rollout::progress::entries;
+use crate::runtime::context::Context;
+use crate::status::is_true;
+
+/// The one attempt for each control plane. A worker needs only two small images.
+#[derive(Default)]
+pub struct Prefetch(HashMap<String, Slot<Pull>>);
+
+impl Prefetch {
+    /// Starts a pull on one idle control plane, if another machine is rebooting.
+    pub async fn start(
+        &mut self,
+        ctx: &Context,
+        operation: &TalosOperation,
+        cluster: &TalosCluster,
+    ) -> Option<()> {
+        cluster
+            .target_version(Component::Kubernetes)
+            .filter(|_| operation.installs_talos() && operation.is_automatic())?;
+        entries(operation)
+            .iter()
+            .find(|m| m.boot_id.is_some() && !m.phase.is_over())?;
+        let all = ctx.watched_of(&cluster.namespace()?, &cluster.name_any());
+        // The last machine goes first, so that its own reboot does not interrupt the pull.
+        let machine: &TalosMachine = entries(operation)
+            .iter()
+            .rev()
+            .filter(|entry| {
+                matches!(entry.phase, Pending | Complete)
+                    && !entry.skipped
+                    && !self.0.contains_key(&entry.name)
+            })
+            .find_map(|entry| {
+                all.iter().find(|m| {
+                    m.is_control_plane() && m.name_any() == entry.name && is_true(m, READY)
+                })
+            })?;
+        let pull = self.0.entry(machine.name_any()).or_default().clone();
+        let plan = ichor_upgrade::plan(cluster, all.iter().map(AsRef::as_ref));
+        let version: &Version = &plan
+            .hops
+            .iter()
+            .find(|hop| hop.component == Component::Kubernetes)?
+            .to;
+        let (_, talos) = connect(ctx, cluster, machine).await.ok()?;
+        let images = retagged(&components::enabled(&talos).await.ok()?, version);
+        Pull::of(pull, images)
+            .await
+            .start(ctx, &talos, operation)
+            .await;
+        Some(())
+    }
+}
