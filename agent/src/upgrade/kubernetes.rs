@@ -322,6 +322,10 @@ impl Upgrade<'_> {
     /// The gates of the steps that start no machine.
     async fn pass_gates(&self) -> Result<Admitted, Blocked> {
         self.check_schedule()?;
+        self.admit().await
+    }
+
+    async fn admit(&self) -> Result<Admitted, Blocked> {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let admitted =
             mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;

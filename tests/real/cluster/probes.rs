@@ -206,6 +206,6 @@ fn step(operation: &TalosOperation, node: usize) -> Option<&'static str> {
         KubernetesStep::Kubelet => "kubelet",
         _ if entry.boot_id.is_some() => "reboot",
         _ if entry.reason == "Drain" => "drain",
-_ => "install",
+        _ => "install",
     })
 }

@@ -211,7 +211,11 @@ fn the_plan_names_the_interruptions_and_the_primary_goes_last() {
 fn a_rolling_reboot_takes_the_primary_last() {
     without_workers(async |world| {
         run_database(world).await;
-        world.create(OPERATION, "all", json!({"reboot": {"target": {"role": "controlplane"}}}));
+        world.create(
+            OPERATION,
+            "all",
+            json!({"reboot": {"target": {"role": "controlplane"}}}),
+        );
         until_complete(world, "all").await;
         assert_eq!(world.calls("Reboot"), ["cp-1", "cp-3", "cp-2"]);
     });
@@ -236,5 +240,20 @@ fn kubernetes_images_are_pulled_during_the_talos_upgrade() {
                 "{name}"
             );
         }
+    });
+}
+
+#[test]
+fn cluster_dns_is_upgraded_after_kube_proxy() {
+    without_workers(async |world| {
+        world.faults().network_fails_on = Some(world.machine("cp-1").system().version);
+        world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
+        let dns = || world.api.get(DEPLOYMENT, "kube-system", "coredns");
+        world.operation_with("ApplyingManifests").await;
+        clock::seconds(30).await;
+        assert!(dns().is_none());
+        world.faults().network_fails_on = None;
+        world.settle().await;
+        assert!(dns().is_some());
     });
 }

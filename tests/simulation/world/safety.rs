@@ -276,8 +276,13 @@ impl World {
             }
             "Upgrade"
                 if machine.role == Role::ControlPlane
-                    && minor(machine.pulled().iter().rfind(|image| !image.contains("/kube")).unwrap())
-                        > minor(&machine.system().version) =>
+                    && minor(
+                        machine
+                            .pulled()
+                            .iter()
+                            .rfind(|image| !image.contains("/kube"))
+                            .unwrap(),
+                    ) > minor(&machine.system().version) =>
             {
                 self.check_backup(name);
             }

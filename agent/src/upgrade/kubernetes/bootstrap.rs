@@ -59,6 +59,8 @@ pub struct Admin {
 #[derive(Default)]
 pub struct Applied {
     pub unapplied: Vec<UnappliedManifest>,
+    /// The remaining manifests wait for the rollouts of the applied ones.
+    pub is_partial: bool,
     workloads: Vec<(Api<DynamicObject>, Id)>,
 }
 
@@ -99,7 +101,14 @@ impl Admin {
     }
 
     /// Applies the manifests of the control plane `talos`. Safe to repeat.
-    pub async fn apply(mut self, talos: &TalosClient) -> Result<Applied, ManifestError> {
+    ///
+    /// `defers_dns` stops before CoreDNS while the network's pods restart. A Node without kube-proxy
+    /// would keep sending queries to the old CoreDNS pods.
+    pub async fn apply(
+        mut self,
+        talos: &TalosClient,
+        defers_dns: bool,
+    ) -> Result<Applied, ManifestError> {
         let mut manifests = talos.manifests().await?;
         if !manifests.iter().any(|manifest| manifest.is_builtin) {
             return Err(ManifestError::Empty);
@@ -109,6 +118,10 @@ impl Admin {
         let (mut applied, mut seen) = (Applied::default(), BTreeSet::new());
         let mut is_complete = true;
         for manifest in manifests {
+            if defers_dns && manifest.id == "11-core-dns" && applied.unfinished().await?.is_some() {
+                applied.is_partial = true;
+                return Ok(applied);
+            }
             let parsed = serde_saphyr::from_str::<Vec<serde_json::Value>>(&manifest.objects).ok();
             let parsed = parsed
                 .and_then(|list| serde_json::from_value::<Vec<DynamicObject>>(list.into()).ok());

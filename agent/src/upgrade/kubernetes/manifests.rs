@@ -44,10 +44,20 @@ impl Upgrade<'_> {
                 Timers::new(settings.timer_gap()),
             ),
         };
-        let Some(workload) = applied.unfinished().await.map_err(failed)? else {
+        let unfinished = applied.unfinished().await.map_err(failed)?;
+        let stalled_for = unfinished
+            .as_ref()
+            .and_then(|workload| timers.note(workload, true, self.ctx.clock.now()));
+        if applied.is_partial && stalled_for.is_none_or(|time| time >= settings.retry * 2) {
+            // The step has begun, so it no longer waits for a window or a health check.
+            let _admitted = self.admit().await?;
+            *waiting = Some(AppliedManifests(Box::pin(self.send(false)).await?, timers));
+            return Ok(Outcome::Again);
+        }
+        let Some(workload) = unfinished else {
             return self.complete(applied.unapplied, None).await;
         };
-        if timers.note(&workload, true, self.ctx.clock.now()) < Some(settings.configuration_boot) {
+        if stalled_for < Some(settings.configuration_boot) {
             *waiting = Some(AppliedManifests(applied, timers));
             self.report(
                 Running,
@@ -87,11 +97,15 @@ impl Upgrade<'_> {
             .await
             .map_err(|error| failed(error.into()))?;
         gates::health_checks(&managed, self.cluster, &[]).await?;
+        self.send(true).await
+    }
+
+    async fn send(&self, defers_dns: bool) -> Result<Applied, Blocked> {
         let (_, talos) = connect(self.ctx, self.cluster, self.first_control_plane()?).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await
             .map_err(failed)?;
-        let applied = admin.apply(&talos).await.map_err(failed)?;
+        let applied = admin.apply(&talos, defers_dns).await.map_err(failed)?;
         failpoint::hit("kubernetes-after-manifests");
         Ok(applied)
     }

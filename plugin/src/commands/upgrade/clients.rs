@@ -86,7 +86,9 @@ fn describe_drains(
         .collect();
     preview.interruptions = interruptions(pods, |pod| {
         let is_own = pod.metadata.namespace.as_deref() == Some(names::AGENT_NAMESPACE);
-let policy = node_of(pod).filter(|_| !is_own).and_then(|node| policies.get(node));
+        let policy = node_of(pod)
+            .filter(|_| !is_own)
+            .and_then(|node| policies.get(node));
         policy.is_some_and(|policy| {
             classify(pod, policy, DrainContext { node_dead: false }) == Disposition::Evict
         })

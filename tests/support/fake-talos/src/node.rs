@@ -227,7 +227,8 @@ impl Node {
                 ephemeral: plan.configured,
             },
             active: None,
-            tried_at: None, is_written: false,
+            tried_at: None,
+            is_written: false,
             racing_write: None,
             cut_off: false,
             trial: no_trial,
@@ -726,13 +727,16 @@ impl Node {
             }
             ApplyMode::Try(time) => {
                 inner.active = Some(config);
-inner.tried_at = Some(ichor_clock::now().as_second());
+                inner.tried_at = Some(ichor_clock::now().as_second());
                 inner.trial = inner.life.child_token();
                 let (node, trial) = (Arc::clone(self), inner.trial.clone());
                 tokio::spawn(async move {
                     if tokio::time::timeout(time, trial.cancelled()).await.is_err() {
                         trial.cancel();
-                        node.update(|inner| { (inner.active, inner.tried_at) = (Some(active), Some(ichor_clock::now().as_second())); });
+                        node.update(|inner| {
+                            (inner.active, inner.tried_at) =
+                                (Some(active), Some(ichor_clock::now().as_second()));
+                        });
                         node.rewire();
                     }
                 });

@@ -204,10 +204,13 @@ fn an_entry_drops_an_overlay_only_with_consent() {
         entry(EMPTY_SCHEMATIC, Some("rpi_generic"));
         upgrade(world, "up", WORKER, VERSION);
         let blocked = until_reason(world, "up", "InstallerMismatch").await;
-assert_mentions(text(&blocked["status"]["message"]), &["from rpi_generic to none"]);
-assert_eq!(world.calls("Upgrade"), [""; 0]);
+        assert_mentions(
+            text(&blocked["status"]["message"]),
+            &["from rpi_generic to none"],
+        );
+        assert_eq!(world.calls("Upgrade"), [""; 0]);
         entry(EMPTY_SCHEMATIC, Some("none"));
-until_complete(world, "up").await;
-assert_eq!(world.machine(WORKER).system().overlay, None);
+        until_complete(world, "up").await;
+        assert_eq!(world.machine(WORKER).system().overlay, None);
     });
 }

@@ -402,7 +402,11 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             let is_other = active.is_some_and(|active| !is_written || active != node.config());
             if let Some(metadata) = all[0].metadata.as_mut().filter(|_| is_other) {
                 "2".clone_into(&mut metadata.version);
-if let (Some(updated), Some(at)) = (&mut metadata.updated, lock(&node.inner).tried_at) { updated.seconds = at; }
+                if let (Some(updated), Some(at)) =
+                    (&mut metadata.updated, lock(&node.inner).tried_at)
+                {
+                    updated.seconds = at;
+                }
             }
             // After a boot, Talos does not expose the configuration that it loaded from disk.
             if is_written {
