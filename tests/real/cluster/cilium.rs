@@ -30,10 +30,10 @@ async fn restrict_the_agent(cluster: &Cluster) {
     assert_eq!(connections(cluster).await, ["open"; 4]);
     // The lab's bucket does not listen on port 443.
     let bucket = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"ipBlock": {"cidr": "10.77.0.1/32"}}]}]});
-    let policies = workspace_root().join("deploy/network-policy");
+    let policies = workspace_root().join("deploy/network-policy/cilium");
     run(
         cluster,
-        &format!("kubectl apply -f '{}'", policies.display()),
+        &format!("kubectl apply -k '{}'", policies.display()),
     )
     .await;
     apply(cluster, json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "bucket", "namespace": "ichor-system"}, "spec": bucket})).await;

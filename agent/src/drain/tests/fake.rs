@@ -430,7 +430,7 @@ pub(super) fn budget_refusal(budget: &str) -> (u16, Value) {
     )
 }
 
-/// A ready pod of a ReplicaSet on `worker-1`, with label `app`.
+/// A ready pod of a StatefulSet on `worker-1`, with label `app`.
 pub(super) fn pod(name: &str, app: &str) -> Value {
     json!({
         "metadata": {
@@ -438,7 +438,7 @@ pub(super) fn pod(name: &str, app: &str) -> Value {
             "labels": { "app": app },
             "creationTimestamp": "2026-05-01T00:00:00Z",
             "ownerReferences": [{
-                "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": true,
+                "apiVersion": "apps/v1", "kind": "StatefulSet", "name": app, "uid": app, "controller": true,
             }],
         },
         "spec": { "nodeName": "worker-1", "containers": [], "terminationGracePeriodSeconds": 0 },

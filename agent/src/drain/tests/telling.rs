@@ -98,7 +98,7 @@ async fn returning_pods_are_reported_with_their_controller() {
     fake.world().pods = vec![made("pinned-2", "2026-06-01T12:00:11Z")];
     let pass = Ask::after(&first).run(&fake).await;
     let told = pass.came_back.as_deref().unwrap();
-    for part in ["default/pinned-2", "spec.nodeName", "ReplicaSet pinned"] {
+    for part in ["default/pinned-2", "spec.nodeName", "StatefulSet pinned"] {
         assert!(told.contains(part), "{part}: {told}");
     }
     // A blocked drain also reports returning pods.

@@ -238,6 +238,9 @@ impl Advisor<'_> {
                 format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
                 ichor("resume", &format!("tcp/{patch}")),
             ),
+            Some(ConfigurationReason::Refused) if machine.status.iter().flat_map(|s| &s.held_changes).any(|held| held.map == "ExtensionServiceConfig" && held.value.is_none()) => {
+                Advice::note("The machine keeps the ExtensionServiceConfig until you remove its extension.")
+            }
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),

@@ -85,7 +85,14 @@ impl Advisor<'_> {
         let remedy = Cause::parse(&matter.on.reason)
             .and_then(Cause::remedy)
             .filter(|_| is_stopped);
-        let fix = remedy.and_then(|remedy| self.remedy(remedy, operation, matter));
+        let awaits_services = |m: &&&ichor_api::TalosMachine| {
+            name_of(&m.metadata) == machine
+                && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
+        };
+        let fix = self.group.machines.iter().find(awaits_services).map(|_| Advice::note(format!(
+ "{machine} finishes its boot when its extension services have started. If a service waits for its configuration, add a patch with its ExtensionServiceConfig, which the machine receives while it boots."
+)));
+        let fix = fix.or_else(|| self.remedy(remedy?, operation, matter));
         match (operation.phase(), fix) {
             (OperationPhase::Complete, _) => {
                 Advice::note(format!("Power {machine} on to return it to service."))

@@ -57,15 +57,15 @@ pub(in crate::commands) async fn check(
             } else {
                 "may remove"
             };
-            warn(format!(
-                "the new installer {verb} the extensions {}",
-                dropped.join(", ")
-            ));
+            warn(format!("the new installer {verb} {}", dropped.join(", ")));
         }
         if let (Some(old), Some(schematic)) = (old_overlay, schematic) {
             let new = schematic.overlay().unwrap_or(overlay::NONE);
             if let Err(blocker) = overlay::check(cluster, machine, Some(new)) {
                 let unchecked = overlay::check(cluster, machine, None).err();
+                if unchecked.is_none() {
+                    warn("the agent trusts the entry, and does not wait for the correction of its overlay. To stop the upgrade, set spec.rollout.paused".to_owned());
+                }
                 plan.blockers
                     .retain(|known| Some(known) != unchecked.as_ref());
                 plan.blockers.push(blocker);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ichor_api::rollout::natural_order;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::drain::workloads::{interruptions, node_of, primaries};
@@ -115,6 +116,26 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
         .collect();
     if changed.is_empty() {
         return;
+    }
+    // The order of the first step. etcd's leadership matters only for reboots.
+    let rank = |name: &str| {
+        let machine = control_planes.iter().find(|m| name_of(&m.metadata) == name);
+        (
+            machine.is_none(),
+            machine.is_some_and(|m| m.holds_virtual_ip()),
+        )
+    };
+    for hop in preview
+        .plan
+        .hops
+        .iter_mut()
+        .filter(|hop| hop.component == Component::Kubernetes)
+    {
+        hop.machines.sort_by(|a, b| {
+            rank(&a.name)
+                .cmp(&rank(&b.name))
+                .then_with(|| natural_order(&a.name, &b.name))
+        });
     }
     let holder = control_planes
         .iter()

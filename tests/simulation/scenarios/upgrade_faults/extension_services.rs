@@ -74,7 +74,7 @@ fn one_commit_adds_an_extension_and_one_removes_it_with_its_configuration() {
                 world,
                 "kubectl ichor plan upgrade --factory none",
                 0,
-                &["may remove the extensions tailscale"],
+                &["may remove tailscale"],
             )
             .await;
             until_installed(world).await;
@@ -112,6 +112,10 @@ fn a_booting_machine_names_the_service_and_receives_its_patch_under_the_upgrades
             world
                 .until(2, "the machine names the service", is_named)
                 .await;
+            assert_mentions(
+                &world.run_command("kubectl ichor why").await.stdout,
+                &["add a patch"],
+            );
 
             configure(world);
             world.reach("call-ApplyConfiguration", &first).await;

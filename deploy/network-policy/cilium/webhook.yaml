@@ -1,4 +1,4 @@
-# With agent.yaml and Cilium, keeps pods from sending forged admission requests to the agent. The
+# Keeps pods from sending forged admission requests to the agent. The
 # API servers use the host network, so this policy does not affect them.
 apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy

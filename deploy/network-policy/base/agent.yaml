@@ -12,7 +12,7 @@ spec:
       app.kubernetes.io/name: ichor-agent
   policyTypes: [Ingress, Egress]
   ingress:
-    # Admission requests. cilium.yaml closes this port to pods.
+    # Admission requests. ../cilium closes this port to pods.
     - ports: [{port: 9443}]
     # Metrics
     - ports: [{port: 8080}]
