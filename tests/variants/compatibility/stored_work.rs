@@ -164,6 +164,7 @@ fn a_rollout_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         create(env, &[patch("etcd", "cp-1", text)], &[]).await;
         env.until_cordoned("cp-1", true).await;
         cancel(env, "/rolloutHold").await;
+        let leader = json!(env.cluster().await.status)["etcd"]["leader"].take();
         env.until_cordoned("cp-1", false).await;
         let objects = [
             TALOS_CLUSTER,
@@ -173,12 +174,13 @@ fn a_rollout_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         load(env, "2a6af6d", "rollout-hold", &objects).await;
         env.free("cp-1").await;
 
+        let mut expected = vec!["ApplyConfiguration of cp-1", "Reboot of cp-1"];
+        if leader == "cp-1" {
+            expected.insert(1, "EtcdForfeitLeadership of cp-1");
+        }
         is_held_until_resumed(env, 0).await;
         patches::until(env, "etcd", "Applied").await;
-        assert_eq!(
-            env.changing_calls(),
-            ["ApplyConfiguration of cp-1", "Reboot of cp-1"]
-        );
+        assert_eq!(env.changing_calls(), expected);
     });
 }
 
