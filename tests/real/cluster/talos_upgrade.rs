@@ -203,9 +203,13 @@ async fn assert_backup_came_first(cluster: &Cluster) {
     .await;
 }
 
-/// Gives the new Talos image an extension service that waits for its configuration.
+/// Talos writes this file for a registry mirror.
+const AWAITED_FILE: &str = "/etc/cri/conf.d/hosts/vpn.test/hosts.toml";
+
+/// Gives the new Talos image an extension service that waits for a file. In a container, Talos
+/// does not pass an ExtensionServiceConfig to its service, so the service cannot wait for that.
 async fn add_waiting_service(cluster: &Cluster) {
-    let service = json!({"name": "vpn", "container": {"entrypoint": "/probe"}, "depends": [{"configuration": true}], "restart": "always"});
+    let service = json!({"name": "vpn", "container": {"entrypoint": "/probe"}, "depends": [{"path": AWAITED_FILE}], "restart": "always"});
     let script = format!(
         "root=../nodes/cp-1/{NEW}/usr/local; install -D \"$(command -v probe)\" $root/lib/containers/vpn/probe
          mkdir -p $root/etc/containers; echo '{service}' >$root/etc/containers/vpn.yaml"
@@ -215,17 +219,14 @@ async fn add_waiting_service(cluster: &Cluster) {
 
 /// Waits until the upgrade names that service, and then adds the patch that lets the boot finish.
 async fn configure_waiting_service(cluster: &Cluster) {
-    let names_it = |all: &[TalosOperation]| {
-        all.iter()
-            .any(|o| message(o).contains("service ext-vpn: Waiting for extension service config"))
-    };
+    let wait = format!("service ext-vpn: Waiting for file {AWAITED_FILE:?} to exist");
+    let names_it = |all: &[TalosOperation]| all.iter().any(|o| message(o).contains(&wait));
     until_operations(cluster, "the waiting service", 10 * MINUTE, names_it).await;
     commit(cluster, |spec| {
         spec["configuration"] = json!({"settle": "1s"});
     })
     .await;
-    let document =
-        "{apiVersion: v1alpha1, kind: ExtensionServiceConfig, name: vpn, environment: [KEY=value]}";
+    let document = "{apiVersion: v1alpha1, kind: RegistryMirrorConfig, name: vpn.test, endpoints: [{url: 'https://mirror.test'}]}";
     let metadata =
         json!({"name": "vpn", "labels": {"ichor.maesh.dev/credentials": "configuration"}});
     apply(cluster, json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"patch": document}})).await;
