@@ -6,6 +6,7 @@ use ichor_api::operation::OperationPhase::Complete;
 use ichor_bed::assets::workspace_root;
 use ichor_bed::cluster::{Cluster, Layout, MINUTE};
 use ichor_bed::real_talos::address;
+use ichor_bed::wait::until;
 use serde_json::json;
 
 use super::talos_upgrade::upgrade_under_a_database;
@@ -42,13 +43,23 @@ async fn restrict_the_agent(cluster: &Cluster) {
     assert_eq!(connections(cluster).await, ["blocked"; 4]);
     run(
         cluster,
-        "kubectl label namespace probes ichor.maesh.dev/metrics=true; sleep 15",
+        "kubectl label namespace probes ichor.maesh.dev/metrics=true",
     )
     .await;
-    assert_eq!(
-        connections(cluster).await,
-        ["open", "blocked", "open", "blocked"]
-    );
+    // Cilium delays the new identity of each pod by up to 30 seconds.
+    let only_metrics_are_open = async || {
+        let found = connections(cluster).await;
+        (found == ["open", "blocked", "open", "blocked"])
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    };
+    until(
+        2 * MINUTE,
+        "the metrics port to open",
+        only_metrics_are_open,
+    )
+    .await
+    .unwrap();
     // At least one of the three API servers has no agent on its own node.
     for node in 1..=3 {
         run(
