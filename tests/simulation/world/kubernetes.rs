@@ -169,7 +169,7 @@ impl World {
                 );
             }
             if !is_control_plane {
-                taints.extend(configured_taints(&machine.config()));
+                taints.extend(machine.registration_taints());
             }
             let object =
                 json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": taints}});
@@ -460,20 +460,4 @@ pub fn workload(name: &str, replicas: Option<usize>) -> Value {
             "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": name}]}},
         },
     })
-}
-
-/// The taints with which a kubelet registers its Node.
-fn configured_taints(config: &str) -> Vec<Value> {
-    let documents = ichor_bed::sim::documents(config);
-    let maps = documents
-        .iter()
-        .flat_map(|document| [&document["taints"], &document["machine"]["nodeTaints"]]);
-    let taints = maps
-        .filter_map(Value::as_object)
-        .flatten()
-        .map(|(key, taint)| match text(taint).split_once(':') {
-            Some((value, effect)) => json!({"key": key, "value": value, "effect": effect}),
-            None => json!({"key": key, "effect": taint}),
-        });
-    taints.collect()
 }

@@ -12,6 +12,27 @@ use super::{Node, Role, TalosVersion};
 const AUTHENTICATION_ARGUMENTS: [&str; 3] = ["anonymous-auth", "authentication-config", "oidc-"];
 const AUDIT_RULE_FIELDS: &str = "level namespaces nonResourceURLs omitManagedFields omitStages resources userGroups users verbs";
 
+impl Node {
+    /// The taints with which the kubelet registers its Node. Talos passes them on since 1.14.
+    pub fn registration_taints(&self) -> Vec<Value> {
+        let documents = crate::documents(&self.active_config());
+        let maps = documents
+            .iter()
+            .filter(|_| self.version() >= TalosVersion::V1_14)
+            .flat_map(|document| [&document["taints"], &document["machine"]["nodeTaints"]]);
+        let taints = maps
+            .filter_map(Value::as_object)
+            .flatten()
+            .map(
+                |(key, taint)| match taint.as_str().and_then(|text| text.split_once(':')) {
+                    Some((value, effect)) => json!({"key": key, "value": value, "effect": effect}),
+                    None => json!({"key": key, "effect": taint}),
+                },
+            );
+        taints.collect()
+    }
+}
+
 /// The configuration that Talos generates for the simulator's default version.
 pub fn configuration(role: Role) -> String {
     configuration_for(role, TalosVersion::V1_14)

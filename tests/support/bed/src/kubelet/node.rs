@@ -73,7 +73,12 @@ impl NodeIdentity {
                 json!([{"key": CONTROL_PLANE, "effect": "NoSchedule"}])
             }
             NodeRole::Bed => json!([{"key": BED_TAINT, "effect": "NoSchedule"}]),
-            _ => json!([]),
+            NodeRole::Worker => self
+                .machine
+                .iter()
+                .flat_map(|machine| machine.registration_taints())
+                .collect(),
+            NodeRole::ControlPlane { schedulable: true } => json!([]),
         }
     }
 
