@@ -3,6 +3,7 @@
 mod addresses;
 pub mod api_access;
 mod fit;
+mod network;
 mod patches;
 pub mod prepare;
 pub mod rejoin;

@@ -1511,6 +1511,12 @@ spec:
                         type: string
                       description: The saved labels.
                       type: object
+                    left_behind:
+                      description: The saved `status.leftBehind`.
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      type: array
                     name:
                       description: The name of the TalosMachine.
                       type: string

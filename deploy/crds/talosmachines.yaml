@@ -447,6 +447,13 @@ spec:
                       - Conflict
                       - TakenBack
                       type: string
+                    successors:
+                      description: >-
+                        The patches that began to set the entry after another patch had adopted it. If
+                        they have `spec.adopt`, they replace that patch's values when it is deleted.
+                      items:
+                        type: string
+                      type: array
                     value:
                       description: >-
                         The value that the patches specify. If several patches are merged, it lists the
@@ -973,6 +980,39 @@ spec:
                 description: The kubelet version that the machine's Node reports.
                 nullable: true
                 type: string
+              leftBehind:
+                description: >-
+                  Adopted values that stayed on the machine when their patch was deleted or
+                  retargeted. A later patch with `spec.adopt` replaces them if it sets the same entry.
+                items:
+                  description: >-
+                    An adopted value that stays on the machine although its patch no longer manages
+                    it.
+                  properties:
+                    key:
+                      description: The map key or document name, if any.
+                      type: string
+                    map:
+                      description: The field path or document kind.
+                      type: string
+                    masked:
+                      description: >-
+                        Whether the value currently has no effect, because other patches repeat or
+                        override it.
+                      type: boolean
+                    patch:
+                      description: The TalosConfigPatch that adopted the value.
+                      type: string
+                    value:
+                      description: The patch's last value, as in `status.configuration`.
+                      type: string
+                  required:
+                  - key
+                  - map
+                  - patch
+                  - value
+                  type: object
+                type: array
               maintenance:
                 description: >-
                   Unverified information from the machine at `spec.address`. Set only while that

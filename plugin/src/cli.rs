@@ -28,7 +28,7 @@ use self::complete::{
     complete_context, complete_machine, complete_machine_or_node, complete_namespace,
     complete_object, complete_status_target, complete_why_target,
 };
-pub use self::config::{ConfigPlanArgs, ImportArgs, RenderArgs};
+pub use self::config::{CleanBaseArgs, ConfigPlanArgs, ImportArgs, RenderArgs};
 pub use self::extensions::{ExtensionsAction, ExtensionsArgs, ExtensionsScope};
 pub use self::kinds::{Kind, Named};
 pub use self::machines::{AddArgs, ResetArgs, RollbackArgs};
@@ -521,6 +521,14 @@ pub enum ConfigAction {
         after_help = "Examples:\n  kubectl ichor config render -f demo.yaml --base generated --output-dir out"
     )]
     Render(RenderArgs),
+    /// Remove the settings that belong in patches from base configurations, without contacting a cluster
+    ///
+    /// For a join Secret, prints the new manifest, which contains the cluster's keys.
+    #[command(
+        name = "clean-base",
+        after_help = "Examples:\n  kubectl ichor config clean-base base --output-dir clean-base"
+    )]
+    CleanBase(CleanBaseArgs),
 }
 
 /// What can be planned.

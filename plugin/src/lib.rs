@@ -137,6 +137,9 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         Command::Config {
             action: ConfigAction::Render(args),
         } => return render::run(args, output, env, io),
+        Command::Config {
+            action: ConfigAction::CleanBase(args),
+        } => return config::clean_base::run(args, output, io),
         Command::Version(args) if args.client => return version::client_only(output, io),
         _ => {}
     }
@@ -161,6 +164,12 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     dispatch(cli, session, env, io).await
 }
 
+/// Creates the future in a frame of its own. Unoptimized code would otherwise reserve stack space
+/// for the futures of all commands together.
+fn boxed<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::pin(create())
+}
+
 /// Runs a command that uses the cluster, and returns its exit code.
 pub async fn dispatch(
     cli: &Cli,
@@ -173,37 +182,31 @@ pub async fn dispatch(
     let outcome = match &cli.command {
         Command::Init(args) => {
             let namespace = cli.connection.namespace.as_deref();
-            Box::pin(init::run(&session, args, namespace, output, io)).await
+            boxed(|| init::run(&session, args, namespace, output, io)).await
         }
         Command::Doctor { timeout } => {
-            Box::pin(doctor::run(
-                &session,
-                timeout.0.unwrap_or_default(),
-                output,
-                io,
-            ))
-            .await
+            boxed(|| doctor::run(&session, timeout.0.unwrap_or_default(), output, io)).await
         }
         Command::Backup { action } => {
-            Box::pin(commands::backup::run(&session, action, output, io)).await
+            boxed(|| commands::backup::run(&session, action, output, io)).await
         }
         Command::Status(args) => match &args.name {
             Some(Named {
                 name,
                 kind: Some(Kind::Operation),
-            }) => Box::pin(operation::status(&session, name, args.watch, output, io)).await,
-            _ => Box::pin(status::run(&session, args, output, io)).await,
+            }) => boxed(|| operation::status(&session, name, args.watch, output, io)).await,
+            _ => boxed(|| status::run(&session, args, output, io)).await,
         },
-        Command::Report(args) => Box::pin(report::run(&session, args, output, io)).await,
-        Command::Add(args) => Box::pin(add::run(&session, args, output, env, io)).await,
-        Command::Reset(args) => Box::pin(remove::reset::run(&session, args, output, env, io)).await,
-        Command::Rollback(args) => Box::pin(rollback::run(&session, args, output, io)).await,
+        Command::Report(args) => boxed(|| report::run(&session, args, output, io)).await,
+        Command::Add(args) => boxed(|| add::run(&session, args, output, env, io)).await,
+        Command::Reset(args) => boxed(|| remove::reset::run(&session, args, output, env, io)).await,
+        Command::Rollback(args) => boxed(|| rollback::run(&session, args, output, io)).await,
         Command::Why {
             machine,
             all_namespaces,
         } => {
             let machine = machine.as_ref();
-            let explained = Box::pin(why::run(&session, machine, *all_namespaces, output, io));
+            let explained = boxed(|| why::run(&session, machine, *all_namespaces, output, io));
             explained.await.map_err(why::suggest_restore)
         }
         Command::Plan { action, machine } => {
@@ -211,16 +214,16 @@ pub async fn dispatch(
                 machine: machine.clone().unwrap_or_default(),
             };
             let action = action.as_ref().unwrap_or(&default);
-            Box::pin(plan_command::run(&session, action, output, env, io)).await
+            boxed(|| plan_command::run(&session, action, output, env, io)).await
         }
         Command::Remove(args) if args.cancel => {
-            Box::pin(remove::cancel(&session, &args.write, output, env, io)).await
+            boxed(|| remove::cancel(&session, &args.write, output, env, io)).await
         }
         Command::Remove(args) => {
             let (write, overridden) = (&args.write, args.override_);
-            Box::pin(remove::run(&session, write, overridden, output, env, io)).await
+            boxed(|| remove::run(&session, write, overridden, output, env, io)).await
         }
-        Command::Replace(args) => Box::pin(replace::run(&session, args, output, env, io)).await,
+        Command::Replace(args) => boxed(|| replace::run(&session, args, output, env, io)).await,
         Command::Reboot {
             selection,
             mode,
@@ -228,56 +231,40 @@ pub async fn dispatch(
         } => {
             let (selection, action) = (Selection::new(selection)?, NodeAction::Reboot);
             let mode = (*mode == Mode::Powercycle).then_some(RebootMode::PowerCycle);
-            Box::pin(operate::run(
-                &session, selection, *how, action, mode, output, io,
-            ))
-            .await
+            boxed(|| operate::run(&session, selection, *how, action, mode, output, io)).await
         }
         Command::Shutdown { machine, how } => {
             let selection = Selection::Names(std::slice::from_ref(machine));
             let action = NodeAction::Shutdown;
-            Box::pin(operate::run(
-                &session, selection, *how, action, None, output, io,
-            ))
-            .await
+            boxed(|| operate::run(&session, selection, *how, action, None, output, io)).await
         }
         Command::Upgrade(args) => {
-            Box::pin(commands::upgrade::run(
-                &session,
-                &args.write,
-                args.override_,
-                output,
-                env,
-                io,
-            ))
-            .await
+            boxed(|| commands::upgrade::run(&session, &args.write, args.override_, output, env, io))
+                .await
         }
         Command::Extensions { action } => {
-            Box::pin(commands::extensions::run(&session, action, output, env, io)).await
+            boxed(|| commands::extensions::run(&session, action, output, env, io)).await
         }
-        Command::Pause(args) => Box::pin(pause::run(&session, args, output, env, io)).await,
-        Command::Resume(args) => Box::pin(resume::run(&session, args, output, env, io)).await,
+        Command::Pause(args) => boxed(|| pause::run(&session, args, output, env, io)).await,
+        Command::Resume(args) => boxed(|| resume::run(&session, args, output, env, io)).await,
         Command::Approve(args) => {
             let action = Action::Approve;
             let args = &cli::GatedArgs {
                 replace_member: args.replace_member,
                 ..args.gated.clone()
             };
-            Box::pin(approve::run(&session, action, args, output, env, io)).await
+            boxed(|| approve::run(&session, action, args, output, env, io)).await
         }
         Command::Reject(args) => {
             let action = Action::Reject;
-            Box::pin(approve::run(&session, action, args, output, env, io)).await
+            boxed(|| approve::run(&session, action, args, output, env, io)).await
         }
         Command::UpdatePatch(args)
         | Command::Config {
             action: ConfigAction::UpdatePatch(args),
         } => {
             let (write, overridden) = (&args.write, args.override_);
-            Box::pin(update_patch::run(
-                &session, write, overridden, output, env, io,
-            ))
-            .await
+            boxed(|| update_patch::run(&session, write, overridden, output, env, io)).await
         }
         Command::DeletePatch(args)
         | Command::Config {
@@ -285,12 +272,12 @@ pub async fn dispatch(
         } => {
             let args = args.write.gated(args.override_);
             let action = Action::DeletePatch;
-            Box::pin(approve::run(&session, action, &args, output, env, io)).await
+            boxed(|| approve::run(&session, action, &args, output, env, io)).await
         }
         Command::Override { action } => {
-            Box::pin(override_::run(&session, action, output, env, io)).await
+            boxed(|| override_::run(&session, action, output, env, io)).await
         }
-        Command::Where(args) => Box::pin(where_::run(&session, args, output, env, io)).await,
+        Command::Where(args) => boxed(|| where_::run(&session, args, output, env, io)).await,
         Command::Drain {
             action,
             name,
@@ -300,24 +287,24 @@ pub async fn dispatch(
                 Some(DrainAction::Status { name, watch }) => (name.as_str(), watch),
                 None => (name.as_deref().unwrap_or_default(), watch),
             };
-            Box::pin(drain::run(&session, name, *watch, output, io)).await
+            boxed(|| drain::run(&session, name, *watch, output, io)).await
         }
-        Command::Removal { action } => Box::pin(removal::run(&session, action, output, io)).await,
+        Command::Removal { action } => boxed(|| removal::run(&session, action, output, io)).await,
         Command::History { all_namespaces } => {
-            Box::pin(history::run(&session, *all_namespaces, output, io)).await
+            boxed(|| history::run(&session, *all_namespaces, output, io)).await
         }
         Command::Version(_) => version::run(&session, output, io).await,
         Command::Config {
             action: ConfigAction::Diff { machine },
-        } => Box::pin(config::diff(&session, machine.as_deref(), output, io)).await,
+        } => boxed(|| config::diff(&session, machine.as_deref(), output, io)).await,
         Command::Config {
             action: ConfigAction::Apply { machine },
-        } => Box::pin(config::apply(&session, machine, output, io)).await,
+        } => boxed(|| config::apply(&session, machine, output, io)).await,
         Command::Config {
             action: ConfigAction::Plan(args),
-        } => Box::pin(config::plan::run(&session, args, output, io)).await,
+        } => boxed(|| config::plan::run(&session, args, output, io)).await,
         Command::Config {
-            action: ConfigAction::Import(_) | ConfigAction::Render(_),
+            action: ConfigAction::Import(_) | ConfigAction::Render(_) | ConfigAction::CleanBase(_),
         }
         | Command::Completion(_)
         | Command::Complete { .. } => Ok(exit::DONE),

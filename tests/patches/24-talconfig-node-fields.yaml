@@ -1,4 +1,4 @@
-# Expected: config import turns the label, the module and the certificate name into patches, and names installDisk as left out (talhelper).
+# Expected: config import turns the label, the module, the certificate name and installDisk into patches (talhelper).
 clusterName: demo
 kubernetesVersion: v1.35.0
 endpoint: https://192.0.2.10:6443

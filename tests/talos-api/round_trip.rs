@@ -2,6 +2,8 @@
 //! configurations, and compares the results with them.
 
 mod changes;
+#[path = "../../crates/import/tests/import/history/model.rs"]
+mod history;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -184,6 +186,13 @@ fn normalized(config: &str) -> String {
             }
         }
     }
+    // An import shares single documents of the kinds that Talos looks up by name.
+    documents.sort_by_cached_key(|own| {
+        (!ichor_machine_config::ORDERED_KINDS
+            .iter()
+            .any(|kind| own["kind"] == *kind))
+        .then(|| own["name"].to_string())
+    });
     let texts: Vec<_> = documents
         .iter()
         .map(|own| yaml::render(&own.into()))
@@ -277,6 +286,80 @@ async fn round_trips(seeds: impl Iterator<Item = u64>) {
 async fn imported_clusters_are_adopted_and_render_to_their_originals() {
     let is_long = std::env::var_os("ICHOR_LONG").is_some();
     let seeds = if is_long { 0..312 } else { 0..10 };
-    // An empty audit policy, and a base from the one machine that has no installation settings.
-    round_trips(seeds.chain([24, 294])).await;
+    // Labels in their older form, an empty audit policy, and a base from the one machine that has no installation settings.
+    round_trips(seeds.chain([13, 24, 294])).await;
+}
+
+/// Talos appends a list item that the base already has, and Ichor does not.
+fn without_repeated_items(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(without_repeated_items),
+        Value::Array(items) => {
+            let mut seen = std::collections::BTreeSet::new();
+            items.retain(|item| seen.insert(item.to_string()));
+            items.iter_mut().for_each(without_repeated_items);
+        }
+        _ => {}
+    }
+}
+
+#[tokio::test]
+async fn after_a_history_machines_equal_what_talos_merges_from_the_base_and_the_patches() {
+    use proptest::strategy::{Strategy as _, ValueTree as _};
+
+    let count = if std::env::var_os("ICHOR_LONG").is_some() {
+        500
+    } else {
+        6
+    };
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
+    let mut stacks = Vec::new();
+    for minor in [13, 14].into_iter().cycle().take(count) {
+        let history = history::histories(minor)
+            .new_tree(&mut runner)
+            .unwrap()
+            .current();
+        let cluster = history::Cluster::run(&history, |minor, role| {
+            generated[role][usize::from(minor - 12)].clone()
+        })
+        .unwrap();
+        let mut patches = cluster.parsed();
+        patches.sort_by_key(|own| (own.patch.spec.priority, own.patch.metadata.name.clone()));
+        for machine in cluster
+            .machines
+            .iter()
+            .filter(|own| own.left_behind().is_empty())
+        {
+            let own = patches.iter().filter(|own| own.reaches(&machine.object));
+            // One patch for each entry, because Talos refuses a whole patch that deletes something absent.
+            let mut texts = Vec::new();
+            for entries in own.flat_map(|own| &own.entries) {
+                for entry in entries.keys() {
+                    let mut one = entries.clone();
+                    one.retain(|other| other == entry);
+                    texts.extend(ichor_machine_config::patch(&one, machine.object.spec.role));
+                }
+            }
+            stacks.push(json!({"config": machine.base, "patches": texts, "ours": machine.text}));
+        }
+    }
+    let merged: Vec<Patched> = talos("patch", &stacks).await;
+    for (stack, merged) in stacks.iter_mut().zip(merged) {
+        let documents = patch_text::documents(&merged.config)
+            .unwrap()
+            .into_iter()
+            .map(|(_, mut own)| {
+                without_repeated_items(&mut own);
+                own.to_string()
+            });
+        *stack = json!({"config": normalized(&documents.collect::<Vec<_>>().join("\n---\n")), "ours": normalized(stack["ours"].as_str().unwrap())});
+    }
+    let mut errors: Vec<String> = talos("merge", &stacks).await;
+    errors.retain(|error| !error.is_empty());
+    assert!(errors.is_empty() && stacks.len() > count, "{errors:#?}");
+    println!(
+        "proof: {} machines of {count} histories equal Talos' own merge",
+        stacks.len()
+    );
 }

@@ -3,6 +3,7 @@
 //! Each test brings the machines into a situation, replaces the objects with those in
 //! `tests/releases`, and starts a new agent on them.
 
+mod migrated;
 pub mod previous;
 mod schemas;
 mod stored_files;

@@ -45,6 +45,7 @@ fn entry(machine: &TalosMachine) -> TakenBack {
         spec: machine.spec.clone(),
         identity: machine.identity(),
         configuration,
+        left_behind: ichor_machine_config::remembered(machine).to_vec(),
         installation: machine.installation().cloned(),
     }
 }
@@ -96,6 +97,7 @@ pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
             ..MachineIdentity::default()
         };
         entry.configuration.clear();
+        entry.left_behind.clear();
         entry.installation = None;
         status.taken_back.push(entry);
     }
@@ -184,6 +186,7 @@ async fn recreate_one(
         }
         if status.configuration.is_empty() && identity.node_id == entry.identity.node_id {
             status.configuration.clone_from(&entry.configuration);
+            status.left_behind.clone_from(&entry.left_behind);
             if entry
                 .configuration
                 .iter()

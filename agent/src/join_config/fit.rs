@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::MachineRole;
+use ichor_machine_config::base::InstallDisk;
 use ichor_talos::model::Disk;
 use ichor_text::printable;
 use ichor_upgrade::Minor;
@@ -54,6 +55,8 @@ pub enum Misfit {
     Cluster(&'static str),
     #[error("the install disk is {wanted}, but the machine has only {found}")]
     Disk { wanted: String, found: String },
+    #[error("neither the base configuration nor a patch names the install disk in {0}")]
+    NoDisk(&'static str),
     #[error("the installer image is for Talos v{installer}, but the cluster runs v{running}")]
     Installer { installer: Minor, running: Minor },
     #[error("the host name {0} belongs to another machine, and spec.nodeName does not replace it")]
@@ -88,6 +91,17 @@ pub fn adapt(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
 /// Checks the settings that patches can change.
 pub fn check(text: &str, fit: &Fit<'_>) -> Result<(), Misfit> {
     let file = File::read(text).ok_or(Misfit::Unreadable)?;
+    match InstallDisk::of(text) {
+        InstallDisk::MissingInDocument => {
+            return Err(Misfit::NoDisk(
+                "provisioning.diskSelector of UnattendedInstallConfig",
+            ));
+        }
+        InstallDisk::MissingInField if fit.installs() && !fit.disks.is_empty() => {
+            return Err(Misfit::NoDisk("machine.install.disk"));
+        }
+        _ => {}
+    }
     if fit.installs() {
         check_installation(&file, fit)?;
     }

@@ -70,6 +70,8 @@ pub(super) async fn add(
         .flat_map(|said| &said.entries)
         .flat_map(|entries| entries.preview(machine.spec.role, version))
         .collect();
+    let mut models = peers.clone();
+    models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
     let mut unproven = Vec::new();
     values.retain(|entry, (value, _)| {
         let risks = previews
@@ -116,10 +118,15 @@ pub(super) async fn add(
             && own.iter().any(is_own);
         // A kubelet that has not started yet does not restart for its taints.
         let is_quiet = !risk.restarts || entry.map == "machine.nodeTaints";
-        is_own_network || (risk.class == Class::Live && is_quiet && !peers.iter().any(is_canary))
+        // No machine can prove the imported values of a role's only machine, and a base lacks them.
+        let is_imported = models.is_empty()
+            && own
+                .iter()
+                .any(|parsed| parsed.patch.spec.adopt && parsed.contributes(entry, value));
+        is_imported
+            || is_own_network
+            || (risk.class == Class::Live && is_quiet && !peers.iter().any(is_canary))
     });
-    let mut models = peers.clone();
-    models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
     // A pending edit must not cost the machine the value that the cluster runs with, such as its CNI.
     let proven: Vec<_> = values.keys().cloned().collect();
     let read = |peer| running_configuration(ctx, credentials, peer);

@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 
 use crate::join_config::addresses::static_addresses;
 use crate::join_config::fit::{Fit, Misfit, adapt, check};
-use crate::join_config::{api_access, patches, versions};
+use crate::join_config::{api_access, network, patches, versions};
 use crate::probe::node_name;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
@@ -33,6 +33,10 @@ pub(crate) enum Error {
     Secret(#[from] CredentialsError),
     #[error("the join configuration does not fit the machine: {cause}. Fix the configuration in Secret {}, or the patch that sets this value", printable(.secret))]
     Misfit { secret: String, cause: Misfit },
+    #[error(
+        "the first configuration lacks network settings that all healthy machines of this role have: {0}. Add them to a patch that targets the role, and wait until that patch is applied. If this machine does not need them, give it a patch that removes them with $patch: delete"
+    )]
+    Network(String),
     #[error("cannot read the machine's disks: {0}")]
     Disks(CallError),
     #[error("cannot read the machine's platform: {0}")]
@@ -68,27 +72,26 @@ pub(crate) async fn configuration(
     credentials: &TalosConfig,
     client: &TalosClient,
 ) -> Result<Prepared, Error> {
-    let name = machine.name_any();
-    let keys = [
-        format!("{name}.yaml"),
-        format!("{}-{name}.yaml", machine.spec.cluster_ref.name),
-        format!("{}.yaml", machine.spec.role.as_str()),
-    ];
+    let keys = machine.join_secret_keys();
     let text = ctx.credentials.configuration(cluster, &keys).await?;
     let disks = match client.disks().await {
         Err(CallError::NotSupported(_)) => Vec::new(),
         disks => disks.map_err(Error::Disks)?,
     };
     let like = peer_configuration(ctx, machine, machines, credentials).await?;
-    let others = healthy(machines)
-        .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted());
+    let mut others: Vec<_> = healthy(machines)
+        .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted())
+        .collect();
     // A machine with a new boot disk keeps its Node.
     let kept_name =
         ichor_rules::owners::replaced_member_id(machine).and_then(|_| node_name(machine, None));
     let fit = Fit {
         role: machine.spec.role,
         host_name: machine.spec.node_name.as_deref().or(kept_name.as_deref()),
-        taken_names: others.filter_map(|other| node_name(other, None)).collect(),
+        taken_names: others
+            .iter()
+            .filter_map(|other| node_name(other, None))
+            .collect(),
         disks: &disks,
         versions: healthy(machines)
             .filter_map(talos_version)
@@ -144,6 +147,18 @@ pub(crate) async fn configuration(
     }
     let unique = check_addresses(ctx, machine, machines, credentials, &prepared.text);
     unique.await.map_err(misfit)?;
+    others.retain(|other| other.spec.role == machine.spec.role);
+    let missing = Box::pin(network::missing(
+        ctx,
+        machine,
+        &others,
+        credentials,
+        &prepared.text,
+    ))
+    .await?;
+    if !missing.is_empty() {
+        return Err(Error::Network(ichor_rules::deletion::list(&missing)));
+    }
     Ok(prepared)
 }
 

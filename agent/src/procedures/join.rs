@@ -107,6 +107,7 @@ pub fn clear_record(status: &mut TalosMachineStatus) {
     status.configuration.clear();
     status.pending_boot_changes.clear();
     status.held_changes.clear();
+    status.left_behind.clear();
     status.boot_failure = None;
     status.recovery = None;
     status.configuration_obstacle = None;

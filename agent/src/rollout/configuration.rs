@@ -213,7 +213,8 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
         .is_some_and(|c| c.status != ConditionStatus::True)
         || machine.waits_for_boot()
         || boot::rejected_by(&patches, machine, &others).is_some()
-        || (!recorded.is_empty() && is_its_turn(ctx, machine));
+        || (!(recorded.is_empty() && ichor_machine_config::remembered(machine).is_empty())
+            && is_its_turn(ctx, machine));
     if is_due { Due::Now } else { Due::No }
 }
 

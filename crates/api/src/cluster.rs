@@ -571,6 +571,10 @@ pub struct TakenBack {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "anythings")]
     pub configuration: Vec<ConfigurationEntry>,
+    /// The saved `status.leftBehind`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "anythings")]
+    pub left_behind: Vec<crate::config_record::LeftBehind>,
     /// The machine's last Talos installation, which a rollback needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub installation: Option<crate::installation::Installation>,

@@ -42,3 +42,20 @@ pub enum HeldReason {
     /// The change cannot be applied to this machine, or could not be undone.
     Unsupported,
 }
+
+/// An adopted value that stays on the machine although its patch no longer manages it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LeftBehind {
+    /// The field path or document kind.
+    pub map: String,
+    /// The map key or document name, if any.
+    pub key: String,
+    /// The patch's last value, as in `status.configuration`.
+    pub value: String,
+    /// The TalosConfigPatch that adopted the value.
+    pub patch: String,
+    /// Whether the value currently has no effect, because other patches repeat or override it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub masked: bool,
+}

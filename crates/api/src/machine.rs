@@ -517,6 +517,9 @@ pub struct TalosMachineStatus {
     /// Configuration changes that are not applied to this machine, each with its reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_changes: Vec<crate::config_record::HeldChange>,
+    /// Adopted values that stayed on the machine when their patch was deleted or retargeted. A later patch with `spec.adopt` replaces them if it sets the same entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_behind: Vec<crate::config_record::LeftBehind>,
     /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_failure: Option<BootFailure>,
@@ -662,6 +665,9 @@ pub struct ConfigurationEntry {
     /// The patches with `spec.adopt` that took over a value that the machine already had. Their values stay when they are deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adopted_by: Vec<String>,
+    /// The patches that began to set the entry after another patch had adopted it. If they have `spec.adopt`, they replace that patch's values when it is deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub successors: Vec<String>,
     /// Encrypted copies of the long strings that are needed to restore `before` or `previous`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub saved: Vec<String>,
@@ -764,6 +770,17 @@ pub struct ResetRequest {
 }
 
 impl TalosMachine {
+    /// The keys of the join Secret that can hold the machine's configuration. The first that exists
+    /// is used, and the last is that of the role.
+    pub fn join_secret_keys(&self) -> [String; 3] {
+        let name = self.metadata.name.as_deref().unwrap_or_default();
+        [
+            format!("{name}.yaml"),
+            format!("{}-{name}.yaml", self.spec.cluster_ref.name),
+            format!("{}.yaml", self.spec.role.as_str()),
+        ]
+    }
+
     /// The token of a failed configuration trial. The annotation `resume` with this value repeats the trial.
     pub fn failed_trial(&self) -> Option<String> {
         let applied = self.condition(crate::conditions::CONFIG_APPLIED)?;

@@ -1,15 +1,15 @@
 //! Compares settings with what `talosctl gen config` writes, from which a new machine starts.
 
 use ichor_api::MachineRole;
+use ichor_machine_config::defaults::{
+    CONTROL_PLANE_FIELDS, DOCUMENTS, FIELDS, INSTALL_DISKS, Path,
+};
 use ichor_machine_config::schema::{self, LEGACY, Type};
-use ichor_machine_config::{Entry, yaml};
+use ichor_machine_config::{Entry, ORDERED_KINDS, yaml};
 
 use crate::identity::has_settings;
 use crate::problem::Problem;
 use crate::tree::{Node, Tree as _, deletion, document, identity, is_header, map, quoted, take};
-
-const FIELDS: &str = include_str!("defaults/v1.13.yaml");
-const DOCUMENTS: &str = include_str!("defaults/v1.14.yaml");
 
 /// Fields that mean the same when they are absent, and the images, which upgrades manage.
 const NEVER_DELETED: [&str; 6] = [
@@ -29,17 +29,6 @@ const SHARED_MAPS: [&str; 6] = [
     "nodeLabels",
     "labels",
     "taints",
-];
-
-/// The kind of a document, and a path in it that is generated only for control planes.
-const CONTROL_PLANE_FIELDS: [(&str, &str); 7] = [
-    ("", "machine.nodeLabels"),
-    ("", "cluster.apiServer"),
-    ("", "cluster.controllerManager"),
-    ("", "cluster.proxy"),
-    ("", "cluster.scheduler"),
-    ("KubeNodeConfig", "labels"),
-    ("KubeNodeConfig", "taints"),
 ];
 
 /// The generated settings of one role.
@@ -87,10 +76,7 @@ impl Defaults {
             {
                 Some(own) if own.get("$patch").is_some() => {}
                 Some(own) => complete(type_of(default), kind, own, default, &mut kept),
-                None => documents.push(document(
-                    kind,
-                    [("name", &quoted(name)), ("$patch", &quoted("delete"))],
-                )),
+                None => documents.push(deleted(default)),
             }
         }
         kept
@@ -107,53 +93,75 @@ impl Defaults {
         }
     }
 
-    /// Removes the generated values, and the documents that have no others.
+    /// Removes the generated values other than the install disk, and the documents that have no others.
     pub fn subtract(&self, documents: &mut Vec<Node>) {
-        documents.retain_mut(|own| {
-            let Some(default) = self.find(own) else {
-                return true;
-            };
-            subtract(type_of(default), own, &settings(default));
-            has_settings(own)
-        });
-    }
-
-    /// Returns what `setting` sets or deletes in `documents` to its generated state.
-    pub fn restore(&self, documents: &mut Vec<Node>, setting: &Node) {
-        let default = self.find(setting);
-        let index = documents
-            .iter()
-            .position(|own| identity(own) == identity(setting));
-        match (index, default) {
-            (Some(index), _) => {
-                let fields = settings(setting);
-                restore(type_of(setting), &mut documents[index], &fields, default);
-                if default.is_none() && !has_settings(&documents[index]) {
-                    documents.remove(index);
+        let displaced = self.displaced(documents);
+        for (index, mut own) in std::mem::take(documents).into_iter().enumerate() {
+            if displaced.contains(&index) {
+                // Talos appends a document that is deleted and created again.
+                documents.push(deleted(&own));
+            } else if let Some(mut default) = self.find(&own).cloned() {
+                take_all(&mut default, &INSTALL_DISKS);
+                subtract(type_of(&default), &mut own, &settings(&default));
+                if !has_settings(&own) {
+                    continue;
                 }
             }
-            (None, Some(default)) => {
-                let mut own = written(default);
-                *own.slot("apiVersion") = quoted(LEGACY);
-                documents.push(own);
-            }
-            (None, None) => {}
+            documents.push(own);
         }
     }
+
+    /// The positions of the documents that must be created again to keep their order: each from the
+    /// first generated one that follows a later document of its kind.
+    fn displaced(&self, documents: &[Node]) -> Vec<usize> {
+        let mut found = Vec::new();
+        for kind in ORDERED_KINDS {
+            let own = documents
+                .iter()
+                .enumerate()
+                .filter(|(_, own)| identity(own).0 == kind && own.get("$patch").is_none());
+            let mut last = 0;
+            let rest = own.skip_while(|(_, own)| {
+                let rank = self
+                    .possible
+                    .iter()
+                    .position(|default| identity(default) == identity(own))
+                    .unwrap_or(usize::MAX);
+                std::mem::replace(&mut last, rank) <= rank
+            });
+            found.extend(rest.map(|(index, _)| index));
+        }
+        found
+    }
+}
+
+/// A patch that deletes the document.
+fn deleted(own: &Node) -> Node {
+    let (kind, name) = identity(own);
+    document(
+        kind,
+        [("name", &quoted(name)), ("$patch", &quoted("delete"))],
+    )
 }
 
 fn generated(text: &str, role: MachineRole) -> Result<Vec<Node>, Problem> {
     let mut all = yaml::parse(text)?;
     all.retain_mut(|default| {
-        for (kind, path) in CONTROL_PLANE_FIELDS {
-            if role == MachineRole::Worker && identity(default).0 == kind {
-                take(default, path);
-            }
+        if role == MachineRole::Worker {
+            take_all(default, &CONTROL_PLANE_FIELDS);
         }
         let (kind, name) = identity(default);
         kind.is_empty() || Entry::new(kind, name).applies_to(role)
     });
     Ok(all)
+}
+
+fn take_all(document: &mut Node, paths: &[Path]) {
+    for (kind, path) in paths {
+        if document.at("kind").text().unwrap_or(LEGACY) == *kind {
+            take(document, path);
+        }
+    }
 }
 
 /// A document without its header.
@@ -226,39 +234,6 @@ fn subtract(ty: &Type, node: &mut Node, default: &Node) {
         }
         _ => true,
     });
-}
-
-fn restore(ty: &Type, own: &mut Node, setting: &Node, default: Option<&Node>) {
-    for (key, value) in setting.members() {
-        let (ty, default) = (ty.child(key), default.and_then(|default| default.get(key)));
-        let slot = own.slot(key);
-        if value.members().is_empty() || value.get("$patch").is_some() || ty.is("replace") {
-            *slot = default.map_or(Node::Null, written);
-        } else {
-            restore(ty, slot, value, default);
-        }
-        if slot.is_blank()
-            && default.is_none()
-            && let Node::Map(fields) = own
-        {
-            fields.retain(|(other, _)| other != key);
-        }
-    }
-}
-
-/// A default without the fields that only some versions have, or whose value is unknown.
-fn written(default: &Node) -> Node {
-    let Node::Map(fields) = default else {
-        return default.clone();
-    };
-    let fields = fields
-        .iter()
-        .filter(|(key, _)| !NEVER_DELETED.contains(&key.as_str()));
-    Node::Map(
-        fields
-            .map(|(key, value)| (key.clone(), written(value)))
-            .collect(),
-    )
 }
 
 fn is_same(a: &Node, b: &Node) -> bool {

@@ -30,7 +30,11 @@ impl Text {
 
     pub fn within(bytes: &[u8], limit: u64) -> Result<Self, Problem> {
         if bytes.len() as u64 >= limit {
-            return Err(PatchError::Exceeds(Limit::Size).into());
+            return Err(if limit == MAX_BYTES {
+                PatchError::Exceeds(Limit::Size).into()
+            } else {
+                Problem::LargeInput(limit >> 20)
+            });
         }
         let content = decode(bytes).ok_or(Problem::Encoding)?;
         Ok(Self {

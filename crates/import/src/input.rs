@@ -71,6 +71,9 @@ fn read_file(
         .map_err(|limit| in_file(path)(PatchError::Exceeds(limit).into()))?;
     let documents = placeholders::parse(&text.content).map_err(in_file(path))?;
     let first = documents.first().cloned().unwrap_or(Node::Null);
+    if rendered::is_resource(&first) {
+        return Err(in_file(path)(Problem::Resources));
+    }
     let is_literal = topf::is_config(&first) || omni::is_template(&first);
     let is_plain = !is_literal && !talhelper::is_config(&first);
     project.unreplaced = match (options.env_files, is_literal, is_plain) {

@@ -5,6 +5,8 @@
 //! checks. [`render()`] turns manifests back into configurations.
 //! The crate reads files and runs `sops`, but writes nothing and uses no cluster.
 
+mod audit;
+mod credentials;
 mod defaults;
 mod files;
 mod identity;
@@ -32,6 +34,7 @@ use std::path::{Path, PathBuf};
 use ichor_api::MachineRole;
 use serde_json::Value;
 
+pub use crate::audit::{BaseAudit, UnnamedDisk, clean_base};
 use crate::manifests::Imported;
 pub use crate::objects::{InvalidObject, decode, decode_patch};
 use crate::problem::Problem;
@@ -130,7 +133,9 @@ pub struct Manifests {
     pub secrets: Vec<Value>,
     /// The TalosConfigPatches.
     pub patches: Vec<Value>,
-    /// For each role, a complete configuration without any machine's own settings. It contains the
+    /// The files, variables, pods and other free text in `patches`, which may hide a credential.
+    pub plain_text: BTreeSet<String>,
+    /// For each role, a configuration without the settings of the patches. It contains the
     /// cluster's keys.
     pub bases: Vec<(MachineRole, String)>,
     /// How many machine configurations the patches were checked against, if that was requested.
@@ -204,7 +209,7 @@ impl Conversion<'_> {
         if !project.omitted.is_empty() && !options.partial {
             return Err(Error::Partial);
         }
-        if patches.is_empty() && project.bases.is_empty() {
+        if patches.is_empty() {
             return Err(Error::Empty);
         }
         if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
@@ -226,6 +231,7 @@ impl Conversion<'_> {
                 .collect(),
             checked: reference.map(|_| project.configurations.len()),
             bases: project.bases,
+            plain_text: project.plain_text,
             cluster,
         })
     }

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::{MachineRole, names};
 use ichor_machine_config::patch_text::{PatchError, limits};
-use ichor_machine_config::{Entries, Entry, Sensitivity, patch, read, yaml};
+use ichor_machine_config::{Entries, Entry, ORDERED_KINDS, Sensitivity, patch, read, yaml};
 use ichor_rules::credentials::Purpose;
 use serde_json::{Value, json};
 
 use crate::naming::{describe, slug};
-use crate::placeholders;
 use crate::problem::Problem;
 use crate::project::{Project, ROLES, Scope, Source};
-use crate::tree::{Node, identity};
+use crate::tree::identity;
+use crate::{credentials, placeholders};
 
 /// The TalosMachine label that selects the members of an Omni machine set.
 const MACHINE_SET: &str = "machine-set";
@@ -205,26 +205,26 @@ fn split(
         part.retain(keep);
         patch(&part, role)
     };
-    let is_secret = |entry: &&Entry| {
-        let text = text_of(&|other| other == *entry).unwrap_or_default();
-        let Ok(value) = yaml::parse(&text).map(Node::List) else {
-            return true;
-        };
-        match (
-            entries.sensitivity(entry),
-            project.variables.sensitivity(&value),
-        ) {
-            (Sensitivity::Secret, _)
-            | (_, Sensitivity::Secret)
-            | (Sensitivity::Possible, Sensitivity::Possible) => true,
-            (Sensitivity::Possible, _) | (_, Sensitivity::Possible) => mentions_credentials(&text),
-            _ => false,
+    let mut secret: BTreeSet<&Entry> = BTreeSet::new();
+    for entry in entries.keys() {
+        let text = text_of(&|other| other == entry).unwrap_or_default();
+        let sensitivity = entries.sensitivity(entry);
+        if source.content.was_encrypted
+            || credentials::are_likely(&text, sensitivity, &project.variables)
+        {
+            secret.insert(entry);
+        } else if sensitivity == Sensitivity::Possible && !text.is_empty() {
+            project
+                .plain_text
+                .insert(credentials::describe(entry, &text));
         }
-    };
-    let secret: BTreeSet<&Entry> = entries
-        .keys()
-        .filter(|entry| source.content.was_encrypted || is_secret(entry))
-        .collect();
+    }
+    // Documents keep their order only within one patch.
+    for kind in ORDERED_KINDS {
+        if secret.iter().any(|entry| entry.map == kind) {
+            secret.extend(entries.keys().filter(|entry| entry.map == kind));
+        }
+    }
     // A missing Secret must not leave the firewall without its rules.
     let has_secret_rule = secret.iter().any(|entry| entry.map == FIREWALL_RULE);
     let mut parts = Vec::new();
@@ -241,27 +241,6 @@ fn split(
         }
     }
     parts
-}
-
-/// Whether a setting has a word that usually accompanies credentials.
-fn mentions_credentials(text: &str) -> bool {
-    let text = text.to_lowercase();
-    [
-        "secret",
-        "passw",
-        "token",
-        "private key",
-        "_key",
-        "authkey",
-        "auth =",
-        "apikey",
-        "api-key",
-        "bearer ",
-        // The headers for downloading a manifest have hardly any other use.
-        "headers:",
-    ]
-    .iter()
-    .any(|word| text.contains(word))
 }
 
 fn name(source: &Source, suffix: &str, is_secret: bool, earlier: &[Imported]) -> String {

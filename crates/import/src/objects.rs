@@ -1,6 +1,6 @@
 //! Decodes manifests as the API server does, and names the field that prevents it.
 
-use ichor_api::TalosConfigPatch;
+use ichor_api::{TalosClusterSpec, TalosConfigPatch, TalosConfigPatchSpec, TalosMachineSpec};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -88,4 +88,25 @@ pub fn decode_patch(object: &Value) -> Result<TalosConfigPatch, InvalidObject> {
         return Err(invalid(object, "spec", problem));
     }
     Ok(patch)
+}
+
+/// The fields in the spec of `object` that decoding ignores.
+pub fn unknown_fields(object: &Value) -> Vec<String> {
+    fn ignored<T: DeserializeOwned>(object: &Value) -> Vec<String> {
+        let mut found = Vec::new();
+        let decoded: Result<T, _> = serde_ignored::deserialize(&object["spec"], |path| {
+            found.push(format!(
+                "spec.{} of {}",
+                path.to_string().replace("?.", ""),
+                title(object)
+            ));
+        });
+        decoded.map(|_| found).unwrap_or_default()
+    }
+    match object["kind"].as_str() {
+        Some("TalosCluster") => ignored::<TalosClusterSpec>(object),
+        Some("TalosConfigPatch") => ignored::<TalosConfigPatchSpec>(object),
+        Some("TalosMachine") => ignored::<TalosMachineSpec>(object),
+        _ => Vec::new(),
+    }
 }

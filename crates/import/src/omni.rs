@@ -9,7 +9,7 @@ use ichor_machine_config::yaml;
 use crate::files;
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
-use crate::tree::{Node, Tree as _, identity, reencode};
+use crate::tree::{Node, Tree as _, identity, map, reencode};
 
 const KINDS: [&str; 4] = ["Cluster", "ControlPlane", "Workers", "Machine"];
 
@@ -46,6 +46,7 @@ pub fn read(
                 "talos",
                 "kubernetes",
                 "features",
+                "install",
             ],
         );
         for section in ["talos", "kubernetes", "features"] {
@@ -79,6 +80,7 @@ pub fn read(
             ),
             _ => Scope::Role(role),
         };
+        add_install_disk(project, document, &origin, &scope);
         // Omni orders the patches of one level by their IDs, which start with a weight.
         let first_weight = if kind == "Cluster" { 200 } else { 400 };
         let mut patches: Vec<_> = project
@@ -113,6 +115,13 @@ pub fn read(
         }
     }
     Ok(())
+}
+
+fn add_install_disk(project: &mut Project<'_>, document: &Node, origin: &str, scope: &Scope) {
+    let install = document.at("install");
+    project.leave_others(install, &["disk"]);
+    let patch = map([("machine.install.disk", install.at("disk"))]);
+    project.add("install", origin, scope.clone(), Ok(vec![patch].into()));
 }
 
 fn inline(mut patch: Node) -> Result<Content, Problem> {

@@ -103,6 +103,8 @@ pub struct Project<'a> {
     pub may_lack_rules: bool,
     /// Fields that do not belong in a patch, by the advice for them.
     pub unmanaged: BTreeMap<&'static str, BTreeSet<String>>,
+    /// The free text that stays out of the Secrets, by name.
+    pub plain_text: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -121,6 +123,7 @@ impl<'a> Project<'a> {
             omitted: BTreeSet::new(),
             may_lack_rules: false,
             unmanaged: BTreeMap::new(),
+            plain_text: BTreeSet::new(),
             warnings: BTreeSet::new(),
         }
     }
@@ -154,13 +157,7 @@ impl<'a> Project<'a> {
             | "kernelArgs" => {
                 "to change the image, set spec.upgrades.installers of the TalosCluster"
             }
-            "installDisk"
-            | "installDiskSelector"
-            | "install"
-            | "endpoint"
-            | "clusterEndpoint"
-            | "secretsPath"
-            | "secretsProvider" => identity::ADVICE,
+            "endpoint" | "clusterEndpoint" | "secretsPath" | "secretsProvider" => identity::ADVICE,
             "ipAddress" | "ip" => "the address is spec.address of each TalosMachine",
             _ if field.starts_with("networkInterfaces.") => {
                 "not converted to link documents. To check the result, add --against"

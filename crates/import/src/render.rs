@@ -18,8 +18,9 @@ use serde_json::Value;
 
 use crate::objects::{self, InvalidObject, decode, decode_patch};
 use crate::problem::Problem;
+use crate::tree::Tree as _;
 use crate::verify::InMemory;
-use crate::{Env, files, identity};
+use crate::{BaseAudit, Env, files, identity};
 
 const KINDS: [&str; 4] = [
     "TalosCluster",
@@ -36,6 +37,24 @@ pub struct Rendered {
     pub unused: BTreeSet<String>,
     /// The TalosMachines and labels that are left out, because only the agent can set them.
     pub node_labels: BTreeSet<(String, String)>,
+    /// The TalosMachines whose `spec.nodeName` is not the host name in their configuration.
+    pub unnamed: BTreeSet<String>,
+    /// The fields that the API does not define, each with its object.
+    pub unknown_fields: Vec<String>,
+    /// Each machine with its base, and the name of that file if only this machine uses it.
+    bases: Vec<(TalosMachine, String, Option<String>)>,
+    patches: Vec<ParsedPatch>,
+}
+
+impl Rendered {
+    /// Finds what the bases contribute although no patch asks for it.
+    pub fn audit(&self) -> Result<BaseAudit> {
+        let mut audit = BaseAudit::default();
+        for (machine, text, own_file) in &self.bases {
+            audit.add(machine, text, own_file.clone(), &self.patches)?;
+        }
+        Ok(audit)
+    }
 }
 
 /// Why nothing was rendered. No message quotes a value, but names may contain unprintable characters.
@@ -136,6 +155,7 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
         .into_iter()
         .map(|patch| read_patch(patch, &objects))
         .collect::<Result<Vec<_>>>()?;
+    let (mut bases, mut unnamed) = (Vec::new(), BTreeSet::new());
     let mut unused: Vec<&ParsedPatch> = patches.iter().collect();
     let (mut all, mut node_labels) = (BTreeMap::new(), BTreeSet::new());
     for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", decode)? {
@@ -152,7 +172,17 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
         };
         unused.retain(|said| !said.reaches(&machine));
         let text = read_base(base, &name, &machine, env)?;
-        let (text, labels) = merge(text, &name, &machine, &patches, &talos)?;
+        let own_file = Some(format!("{name}.yaml")).filter(|file| base.join(file).exists());
+        bases.push((machine.clone(), text.clone(), own_file));
+        let (text, labels) = merge(text, &name, &machine, &patches, Some(&talos))?;
+        if machine
+            .spec
+            .node_name
+            .as_ref()
+            .is_some_and(|node| !has_host_name(&text, node))
+        {
+            unnamed.insert(name.clone());
+        }
         node_labels.extend(labels.into_iter().map(|label| (name.clone(), label)));
         let text = versions::set(text, machine.spec.role, &kubernetes, &installer.image)
             .ok_or_else(|| RenderError::Uneditable(name.clone()))?;
@@ -165,12 +195,24 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
     }
     Ok(Rendered {
         configurations: all,
+        bases,
+        unnamed,
+        unknown_fields: objects.iter().flat_map(objects::unknown_fields).collect(),
         node_labels,
         unused: unused
             .iter()
             .filter_map(|said| said.patch.metadata.name.clone())
             .collect(),
+        patches,
     })
+}
+
+fn has_host_name(text: &str, node: &str) -> bool {
+    let documents = yaml::parse(text).unwrap_or_default();
+    let mut names = documents
+        .iter()
+        .flat_map(|own| ["machine.network.hostname", "hostname"].map(|path| own.at(path).string()));
+    names.any(|name| name == node || name.split('.').next() == Some(node))
 }
 
 fn name_of(object: &Value) -> &str {
@@ -238,7 +280,7 @@ fn of_kind<T>(
     Ok(all)
 }
 
-fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<ParsedPatch> {
+pub(crate) fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<ParsedPatch> {
     let name = patch.metadata.name.clone().unwrap_or_default();
     // Guards protect running machines, and a base is not one.
     patch.spec.allow = guarded_paths().map(str::to_owned).collect();
@@ -260,7 +302,7 @@ fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<ParsedPa
     }
 }
 
-fn secret(objects: &[Value], name: &str, key: &str) -> Option<String> {
+pub(crate) fn secret(objects: &[Value], name: &str, key: &str) -> Option<String> {
     let secret = objects.iter().find(|object| {
         object["kind"] == "Secret" && object["metadata"]["name"] == name && object["sops"].is_null()
     })?;
@@ -288,16 +330,16 @@ fn read_base(directory: &Path, name: &str, machine: &TalosMachine, env: &Env) ->
 }
 
 /// The merged configuration, and the labels that it lacks because a kubelet may not set them.
-fn merge(
+pub(crate) fn merge(
     base: String,
     name: &str,
     machine: &TalosMachine,
     patches: &[ParsedPatch],
-    talos: &Version,
+    talos: Option<&Version>,
 ) -> Result<(String, Vec<String>)> {
-    let talos = talos.to_string();
+    let talos = talos.map(ToString::to_string);
     let context = Context {
-        talos_version: Some(&talos),
+        talos_version: talos.as_deref(),
         seal: Some(&InMemory),
         ..Context::new(patches, machine)
     };

@@ -3,13 +3,16 @@
 mod base;
 mod load;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
 use ichor_api::MachineRole;
 use ichor_api::config_patch::PATCH_LIMIT;
-use ichor_machine_config::{Class, Entry, Sensitivity, patch, risk, yaml};
+use ichor_machine_config::patch_text::{PatchError, limits::Limit};
+use ichor_machine_config::{Class, Entry, ORDERED_KINDS, Sensitivity, patch, risk, yaml};
 
+pub use self::load::is_resource;
+use crate::credentials::looks_random;
 use crate::defaults::Defaults;
 use crate::manifests::KUBERNETES_IMAGES;
 use crate::problem::Problem;
@@ -21,8 +24,8 @@ use crate::{Stdin, identity as keys};
 /// Leaves room below the limit of a patch for the settings that users add later.
 const SETTINGS_PER_PATCH: usize = 80;
 
-const CLUSTER: [(&str, &str); 3] = [
-    ("", "cluster.clusterName"),
+const NAME: [(&str, &str); 1] = [("", "cluster.clusterName")];
+const ENDPOINT: [(&str, &str); 2] = [
     ("", "cluster.controlPlane.endpoint"),
     ("KubeClusterConfig", ""),
 ];
@@ -39,11 +42,18 @@ const INDIVIDUAL_ARGUMENTS: [&str; 4] = [
     "provider-id",
 ];
 
-/// One entry of a machine, as a patch that sets nothing else.
-#[derive(PartialEq)]
+/// One entry of a machine, or all its documents of an ordered kind, as a patch that sets nothing else.
+#[derive(PartialEq, Eq, Hash)]
 struct Setting {
     entry: Entry,
     text: String,
+}
+
+/// Whether all machines have the same value, so that the base can supply it.
+#[derive(Clone, Copy)]
+struct Agreement {
+    endpoint: bool,
+    issuer: bool,
 }
 
 struct Machine {
@@ -59,6 +69,12 @@ pub fn read(
     stdin: &mut Stdin<'_>,
 ) -> Result<(), Problem> {
     let configurations = load::load(project, path, stdin)?;
+    let endpoints: HashSet<_> = configurations.iter().filter_map(endpoint).collect();
+    let issuers: HashSet<_> = configurations.iter().filter_map(issuer).collect();
+    let agreement = Agreement {
+        endpoint: endpoints.len() < 2,
+        issuer: issuers.len() < 2,
+    };
     let mut machines = Vec::new();
     for configuration in &configurations {
         if !project.hosts.insert(configuration.stem.clone()) {
@@ -75,7 +91,7 @@ pub fn read(
         {
             return Err(Problem::Expected("only one cluster in an import"));
         }
-        let documents = without_generated(project, configuration)?;
+        let documents = without_generated(project, configuration, agreement)?;
         machines.push(Machine {
             host: configuration.stem.clone(),
             role: configuration.role,
@@ -83,35 +99,12 @@ pub fn read(
         });
     }
     for role in ROLES.into_iter().filter(|_| with_bases) {
-        let mut all = machines.iter().zip(&configurations);
-        if let Some((machine, configuration)) = all.find(|(machine, _)| machine.role == role) {
-            let own = machine
-                .settings
-                .iter()
-                .filter(|setting| matches!(scope(setting, machine, &machines), Scope::Hosts(..)));
-            let text = base::derive(configuration, &own.collect::<Vec<_>>())?;
-            project.bases.push((role, text));
-        }
+        project
+            .bases
+            .extend(base::derive(&configurations, role)?.map(|text| (role, text)));
     }
     project.configurations = configurations;
-    let mut groups = vec![("all", Scope::Shared, Vec::new())];
-    groups.extend(ROLES.map(|role| (role.as_str(), Scope::Role(role), Vec::new())));
-    for machine in &machines {
-        groups.push((
-            "machine",
-            Scope::host(machine.role, &machine.host),
-            Vec::new(),
-        ));
-        for setting in &machine.settings {
-            let scope = scope(setting, machine, &machines);
-            if let Some((.., settings)) = groups.iter_mut().find(|group| group.1 == scope)
-                && !settings.contains(&setting)
-            {
-                settings.push(setting);
-            }
-        }
-    }
-    for (name, scope, settings) in groups {
+    for (name, scope, settings) in groups(&machines) {
         let origin = match &scope {
             Scope::Hosts(_, hosts) => hosts.concat(),
             _ => format!("{name} machines"),
@@ -121,6 +114,22 @@ pub fn read(
         }
     }
     Ok(())
+}
+
+fn endpoint(configuration: &Configuration) -> Option<&str> {
+    find(
+        &configuration.documents,
+        "cluster.controlPlane.endpoint",
+        "KubeClusterConfig",
+        "endpoint",
+    )
+}
+
+fn issuer(configuration: &Configuration) -> Option<&str> {
+    configuration
+        .documents
+        .iter()
+        .find_map(|own| own.at("issuer.issuerURL").text())
 }
 
 /// A value that is at `path` in the main document, or in `field` of a Talos 1.14 document.
@@ -140,6 +149,7 @@ fn find<'a>(documents: &'a [Node], path: &str, kind: &str, field: &str) -> Optio
 fn without_generated(
     project: &mut Project<'_>,
     configuration: &Configuration,
+    agreement: Agreement,
 ) -> Result<Vec<Node>, Problem> {
     let original = &configuration.documents;
     let mut documents = original.clone();
@@ -156,24 +166,22 @@ fn without_generated(
             configuration.stem
         ));
     }
-    let endpoint = find(
-        original,
-        "cluster.controlPlane.endpoint",
-        "KubeClusterConfig",
-        "endpoint",
-    );
     for document in &mut documents {
         if identity(document).0 == "KubeServiceAccountConfig"
-            && document.at("issuer.issuerURL").text() == endpoint
+            && agreement.issuer
+            && issuer(configuration) == endpoint(configuration)
         {
             take(document, "issuer.issuerURL");
         }
     }
     let secrets = keys::remove(project, &mut documents, &Scope::Role(configuration.role));
-    keys::leave_out(project, &mut documents, &CLUSTER, keys::ADVICE);
+    keys::leave_out(project, &mut documents, &NAME, keys::ADVICE);
+    if agreement.endpoint {
+        keys::leave_out(project, &mut documents, &ENDPOINT, keys::ADVICE);
+    }
     let advice = "to change the image, set spec.upgrades.installers of the TalosCluster";
     keys::leave_out(project, &mut documents, &INSTALLERS, advice);
-    // A key may have been copied to another setting, and free text may hold one without a label.
+    // A key may have been copied to another setting.
     for secret in secrets
         .iter()
         .flat_map(Node::scalars)
@@ -181,35 +189,8 @@ fn without_generated(
     {
         project.variables.mark_whole(secret, Sensitivity::Secret);
     }
-    let texts = documents.iter().flat_map(Node::scalars);
-    for word in texts.flat_map(random_words) {
-        project.variables.mark_whole(word, Sensitivity::Possible);
-    }
     defaults.subtract(&mut documents);
     Ok(documents)
-}
-
-fn looks_random(text: &str) -> bool {
-    text.len() >= 20
-        && text.contains(|c: char| c.is_ascii_digit())
-        && text.contains(char::is_alphabetic)
-}
-
-/// The parts of `text` that could be keys or tokens.
-fn random_words(text: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    for token in text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/-_".contains(c)) {
-        // Base64 and UUIDs contain separators. So do paths, but those have one case and few digits.
-        let has_both_cases =
-            token.contains(char::is_uppercase) && token.contains(char::is_lowercase);
-        let digits = token.chars().filter(char::is_ascii_digit).count();
-        if has_both_cases || digits > 4 {
-            found.push(token);
-        }
-        found.extend(token.split(['/', '-', '_']));
-    }
-    found.retain(|word| looks_random(word));
-    found
 }
 
 fn settings(
@@ -217,13 +198,20 @@ fn settings(
     configuration: &Configuration,
     documents: &[Node],
 ) -> Vec<Setting> {
-    let mut settings = Vec::new();
+    let mut settings: Vec<Setting> = Vec::new();
     for piece in documents.iter().flat_map(pieces) {
         let (entries, refusals) = ichor_machine_config::read(&yaml::render(&piece))
             .unwrap_or_else(|error| (ichor_machine_config::Entries::default(), vec![error]));
         for refusal in refusals {
             project.may_lack_rules |= piece.get("portSelector").is_some();
-            project.omit(&configuration.stem, refusal);
+            let problem = match refusal {
+                PatchError::Exceeds(Limit::Size | Limit::RenderedSize) => {
+                    Problem::LargeSetting(title(&piece))
+                }
+                PatchError::Exceeds(_) => Problem::InFile(title(&piece), Box::new(refusal.into())),
+                _ => refusal.into(),
+            };
+            project.omit(&configuration.stem, problem);
         }
         for image in entries.images() {
             project.leave_with(&image, KUBERNETES_IMAGES);
@@ -237,16 +225,35 @@ fn settings(
         {
             let mut one = entries.clone();
             one.retain(|other| other == entry);
-            match patch(&one, configuration.role) {
-                Some(text) => settings.push(Setting {
+            let series = settings.iter_mut().find(|other| {
+                other.entry.map == entry.map && ORDERED_KINDS.contains(&entry.map.as_str())
+            });
+            match (patch(&one, configuration.role), series) {
+                (Some(text), Some(series)) => series.text.extend(["---\n", &text]),
+                (Some(text), None) => settings.push(Setting {
                     entry: entry.clone(),
                     text,
                 }),
-                None => project.leave_with(&entry.title(), "workers do not use this setting"),
+                (None, _) => project.leave_with(&entry.title(), "workers do not use this setting"),
             }
         }
     }
     settings
+}
+
+/// The name of one of the [`pieces`].
+fn title(piece: &Node) -> String {
+    match (identity(piece), piece.members()) {
+        (("", _), [(section, content)]) => {
+            let fields = content.members().iter().map(|(field, _)| field.as_str());
+            [section.as_str()]
+                .into_iter()
+                .chain(fields)
+                .collect::<Vec<_>>()
+                .join(".")
+        }
+        ((kind, name), _) => ichor_machine_config::title(kind, name),
+    }
 }
 
 /// Divides a document, because a complete configuration can exceed the limits of one patch.
@@ -291,17 +298,42 @@ fn pieces(document: &Node) -> Vec<Node> {
     }
 }
 
-/// The widest scope in which all machines have `setting`.
-fn scope(setting: &Setting, machine: &Machine, machines: &[Machine]) -> Scope {
-    let has = |other: &Machine| other.settings.contains(setting);
-    let peers = || machines.iter().filter(|other| other.role == machine.role);
-    if peers().count() < machines.len() && machines.iter().all(has) {
-        Scope::Shared
-    } else if peers().all(has) && (peers().count() > 1 || !may_be_individual(setting)) {
-        Scope::Role(machine.role)
-    } else {
-        Scope::host(machine.role, &machine.host)
+/// The name, scope and settings of each patch. A setting has the widest scope whose machines all have it.
+fn groups(machines: &[Machine]) -> Vec<(&'static str, Scope, Vec<&Setting>)> {
+    let index = |machine: &Machine| usize::from(machine.role != ROLES[0]);
+    let (mut sizes, mut counts) = ([0_usize; 2], HashMap::<&Setting, [usize; 2]>::new());
+    for machine in machines {
+        sizes[index(machine)] += 1;
+        for setting in machine.settings.iter().collect::<HashSet<_>>() {
+            counts.entry(setting).or_default()[index(machine)] += 1;
+        }
     }
+    let mut groups = vec![("all", Scope::Shared, Vec::new())];
+    groups.extend(ROLES.map(|role| (role.as_str(), Scope::Role(role), Vec::new())));
+    let mut placed = HashSet::new();
+    for machine in machines {
+        let role = index(machine);
+        groups.push((
+            "machine",
+            Scope::host(machine.role, &machine.host),
+            Vec::new(),
+        ));
+        for setting in &machine.settings {
+            let count = counts[setting];
+            let group = if count == sizes && !sizes.contains(&0) {
+                0
+            } else if count[role] == sizes[role] && (sizes[role] > 1 || !may_be_individual(setting))
+            {
+                1 + role
+            } else {
+                groups.len() - 1
+            };
+            if placed.insert((group, setting)) {
+                groups[group].2.push(setting);
+            }
+        }
+    }
+    groups
 }
 
 /// Whether a value that only one machine shows could be wrong for the next machine of its role.
@@ -352,7 +384,11 @@ fn combine(settings: &[&Setting]) -> Result<Vec<Vec<Node>>, Problem> {
         for document in yaml::parse(&setting.text)? {
             let (kind, name) = identity(&document);
             // Documents of one kind keep their order, which matters for authorizers.
-            let key = (kind.to_owned(), name.to_owned());
+            let key = (
+                kind.to_owned(),
+                name.to_owned(),
+                document.get("$patch").is_some(),
+            );
             let index = names
                 .iter()
                 .position(|known| *known == key)

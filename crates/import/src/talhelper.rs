@@ -12,7 +12,7 @@ use ichor_machine_config::{Sensitivity, yaml};
 use self::fields::Patch;
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, quoted, reencode};
+use crate::tree::{Node, Tree as _, identity, quoted, reencode};
 use crate::{files, template};
 
 /// The files from which talhelper loads variables by default. Later files take precedence.
@@ -25,6 +25,8 @@ pub const ENV_FILES: [&str; 4] = [
 
 /// The minor version that talhelper assumes without `talosVersion`.
 const DEFAULT_MINOR: u32 = 13;
+
+const INSTALL: &str = "UnattendedInstallConfig";
 
 /// Lists that a node adds to those of its role, unless it sets the given switch.
 const ADDITIVE: [(&str, &str); 3] = [
@@ -152,7 +154,17 @@ impl Reader<'_, '_> {
         let origin = format!("nodes[{}]", host(node));
         for (field, value) in node.members() {
             let is_switch = ADDITIVE.iter().any(|(_, switch)| switch == field);
-            if !is_switch
+            // The generated file shows whether this release of talhelper writes the disk as a document.
+            if field.starts_with("installDisk")
+                && let Ok(selector) = self.generated(&scope, |document| {
+                    document
+                        .at("provisioning")
+                        .get("diskSelector")
+                        .filter(|_| identity(document).0 == INSTALL)
+                })
+            {
+                patch.put(INSTALL, "provisioning.diskSelector", &selector);
+            } else if !is_switch
                 && ![
                     "hostname",
                     "ignoreHostname",

@@ -34,18 +34,25 @@ impl Configuration {
 
     /// The host that the file is named after: `HOST.yaml`, or talhelper's `CLUSTER-HOST.yaml`.
     pub fn host<'a>(&self, hosts: &'a BTreeSet<String>) -> Option<&'a str> {
-        let matching = hosts
-            .iter()
-            .filter(|host| self.stem == **host || self.stem.ends_with(&format!("-{host}")));
-        matching.max_by_key(|host| host.len()).map(String::as_str)
+        let mut ends = std::iter::successors(Some(self.stem.as_str()), |name| {
+            Some(name.split_once('-')?.1)
+        });
+        ends.find_map(|name| hosts.get(name)).map(String::as_str)
     }
 }
 
 /// Reads the machine configurations in `directory`, and skips other files.
 pub fn load(directory: &Path, env: &Env) -> Result<Vec<Configuration>, Problem> {
     let mut all = Vec::new();
-    for entry in directory.read_dir()? {
-        let path = entry?.path();
+    let paths: Vec<_> = if directory.is_file() {
+        vec![directory.to_owned()]
+    } else {
+        directory
+            .read_dir()?
+            .map(|entry| Ok(entry?.path()))
+            .collect::<Result<_, Problem>>()?
+    };
+    for path in paths {
         if path
             .extension()
             .is_none_or(|extension| extension != "yaml" && extension != "yml")
@@ -54,6 +61,9 @@ pub fn load(directory: &Path, env: &Env) -> Result<Vec<Configuration>, Problem> 
         }
         let text = files::read(&path, env)?.content;
         let documents = yaml::parse(&text)?;
+        if documents.first().is_some_and(crate::rendered::is_resource) {
+            return Err(Problem::Resources);
+        }
         let role = match documents
             .iter()
             .find_map(|document| document.at("machine.type").text())

@@ -45,6 +45,49 @@ impl Config {
         Some(&self.0[self.find(kind, name)?].content)
     }
 
+    /// The value at a dotted `path` of an unnamed document, or all of its content for an empty path.
+    pub fn field(&self, kind: &str, path: &str) -> Option<&Value> {
+        at(self.content(kind, "")?, &steps(path))
+    }
+
+    /// Sets or removes a value exactly at `path` of `document`, which is created if necessary.
+    pub fn put(&mut self, document: &Entry, path: &str, value: Option<Value>) {
+        match (self.find(&document.map, &document.key), value) {
+            (Some(index), Some(value)) => insert(&mut self.0[index].content, &steps(path), value),
+            (Some(index), None) if path.is_empty() => drop(self.0.remove(index)),
+            (Some(index), None) => {
+                remove(&mut self.0[index].content, &steps(path));
+            }
+            (None, Some(value)) => {
+                let mut content = json!({});
+                insert(&mut content, &steps(path), value);
+                self.0.push(Document {
+                    kind: document.map.clone(),
+                    name: document.key.clone(),
+                    content,
+                });
+            }
+            (None, None) => {}
+        }
+    }
+
+    /// Each document with its content.
+    pub fn iter(&self) -> impl Iterator<Item = (Entry, &Value)> {
+        self.0
+            .iter()
+            .map(|own| (Entry::new(&own.kind, &own.name), &own.content))
+    }
+
+    /// The configuration as new text.
+    pub fn render(&self) -> String {
+        let texts: Vec<_> = self
+            .0
+            .iter()
+            .map(|own| yaml::render_value(&own.whole()))
+            .collect();
+        texts.join("---\n")
+    }
+
     /// The content of each document.
     pub fn into_contents(self) -> impl Iterator<Item = Value> {
         self.0.into_iter().map(|document| document.content)
@@ -225,6 +268,10 @@ impl Config {
                 (written == *self || written.is_equivalent(self)).then_some(text)
             })
     }
+}
+
+fn steps(path: &str) -> Vec<&str> {
+    path.split_terminator('.').collect()
 }
 
 /// The component whose whole section is the container `entry`.

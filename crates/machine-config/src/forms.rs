@@ -43,7 +43,7 @@ pub fn conflicts(text: &str) -> Vec<Conflict> {
     Config::parse(text).map_or_else(Vec::new, |config| conflicts_in(&config))
 }
 
-fn conflicts_in(config: &Config) -> Vec<Conflict> {
+pub(crate) fn conflicts_in(config: &Config) -> Vec<Conflict> {
     let mut found = Vec::new();
     for rule in &table::RULES {
         if let Some(document) = rule.document_in(config) {

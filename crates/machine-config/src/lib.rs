@@ -6,11 +6,13 @@
 //! [`entries()`] reads a patch by Talos' generated types, [`wanted()`] combines the patches of a
 //! machine, and [`plan()`] computes its next configuration and record.
 
+pub mod base;
 pub mod boot;
 mod checks;
 mod compare;
 mod config;
 mod decode;
+pub mod defaults;
 pub mod disruption;
 mod earlier_releases;
 mod entries;
@@ -40,13 +42,17 @@ pub use self::entries::{
 };
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
-    Context, NodeChanges, Plan, PlanError, Taint, Trial, expected_hold, is_in_between, merge_all,
-    plan, without_staged,
+    Context, NodeChanges, ORDERED_KINDS, Plan, PlanError, Taint, Trial, expected_hold,
+    is_in_between, merge_all, plan, without_staged,
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::index::RecordIndex;
-pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
-pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
+pub use self::record::{
+    is_newer, is_of, is_secret, left_behind, on_record, remembered, undecryptable,
+};
+pub use self::risk::{
+    Class, Effect, Risk, Sensitivity, guarded_paths, is_only_image, risk, risk_of_replacing,
+};
 pub use self::wanted::{
     Change, Difference, ParsedPatch, SharedWanted, Wanted, changes, differences, due, governing,
     inherit, is_held, retries, wanted,

@@ -1,4 +1,4 @@
-//! Talos' strategic merge, and the two inverses that ownership needs.
+//! Talos' strategic merge, and the inverses that ownership needs.
 //!
 //! It differs from Talos in two ways, so that applying a patch twice changes nothing: an item that a
 //! list already has is not appended, and deleting something absent is no error. It also never resets
@@ -148,7 +148,7 @@ fn position(key: &str, items: &[Value], item: &Value) -> Option<usize> {
         .position(|other| other.get(key) == item.get(key))
 }
 
-fn find<'v>(list: &Type, items: &'v [Value], item: &Value) -> Option<&'v Value> {
+pub(crate) fn find<'v>(list: &Type, items: &'v [Value], item: &Value) -> Option<&'v Value> {
     items.get(position(list.key_of(item)?, items, item)?)
 }
 
@@ -192,6 +192,50 @@ pub(crate) fn subtract(ty: &Type, base: &Value, patch: &Value) -> Option<Value> 
         _ => base.clone(),
     };
     (rest == *base || !is_zero(ty, &rest)).then_some(rest)
+}
+
+/// Adds to `base` the parts of `default` that it lacks, and that `patch` sets or deletes.
+pub(crate) fn refill(
+    ty: &Type,
+    base: Option<&Value>,
+    default: &Value,
+    patch: &Value,
+) -> Option<Value> {
+    let filled: Value = match (default, patch) {
+        _ if is_deletion(patch) || ty.is_atomic() => return base.or(Some(default)).cloned(),
+        (Value::Object(defaults), Value::Object(patch)) => {
+            let mut fields = base.and_then(Value::as_object).cloned().unwrap_or_default();
+            for (key, default) in defaults {
+                let patch = patch.get(key);
+                let value =
+                    patch.and_then(|patch| refill(ty.child(key), fields.get(key), default, patch));
+                fields.extend(value.map(|value| (key.clone(), value)));
+            }
+            fields.into()
+        }
+        (Value::Array(defaults), Value::Array(patch)) => {
+            let mut items = base.and_then(Value::as_array).cloned().unwrap_or_default();
+            for default in defaults.iter().rev() {
+                if let Some(patch) = find(ty, patch, default) {
+                    let index = ty
+                        .key_of(default)
+                        .and_then(|key| position(key, &items, default));
+                    let own = index.map(|index| items.remove(index));
+                    let index = index.unwrap_or_default();
+                    items.splice(
+                        index..index,
+                        refill(ty.element(), own.as_ref(), default, patch),
+                    );
+                } else if patch.contains(default) && !items.contains(default) {
+                    items.insert(0, default.clone());
+                }
+            }
+            items.into()
+        }
+        _ => return base.or(Some(default)).cloned(),
+    };
+    let is_empty = filled == json!({}) || filled == json!([]);
+    (!is_empty || base.is_some() || filled == *default).then_some(filled)
 }
 
 /// Carries the edits that turned `expected` into `actual` over to `original`, the value from which

@@ -1,8 +1,11 @@
 //! Computes the next configuration for a machine, and the record to write before sending it.
 
+mod adoption;
 mod files;
 mod holds;
+mod left_behind;
 mod node;
+mod order;
 mod ownership;
 mod step;
 mod trial;
@@ -11,12 +14,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ichor_api::TalosMachine;
-use ichor_api::config_record::{HeldChange, HeldReason};
+use ichor_api::config_record::{HeldChange, HeldReason, LeftBehind};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
 use self::holds::Held;
 pub use self::node::{NodeChanges, Taint, expected_hold};
+pub use self::order::ORDERED_KINDS;
 use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
 use crate::config::Config;
@@ -113,6 +117,8 @@ pub struct Plan {
     pub held: Vec<HeldChange>,
     /// The adopted entries that stay in place although their patch no longer reaches the machine.
     pub released: Vec<Entry>,
+    /// The next `status.leftBehind`, to be written before the record.
+    pub left_behind: Vec<LeftBehind>,
     /// What the recorded entries require of a worker's Node.
     pub node: NodeChanges,
 }
@@ -129,7 +135,7 @@ impl fmt::Debug for Plan {
 }
 
 impl Plan {
-    fn recording(entries: Vec<ConfigurationEntry>) -> Self {
+    fn recording(context: &Context<'_>, entries: Vec<ConfigurationEntry>) -> Self {
         Self {
             entries,
             text: None,
@@ -138,6 +144,7 @@ impl Plan {
             arrived: false,
             held: Vec::new(),
             released: Vec::new(),
+            left_behind: crate::remembered(context.machine).to_vec(),
             node: NodeChanges::default(),
         }
     }
@@ -195,7 +202,7 @@ pub fn plan(
 ) -> Result<Plan, PlanError> {
     let config = managed(recorded, text)?;
     if let Some(entries) = boot::observe(context, recorded, text, boot) {
-        return Ok(Plan::recording(entries));
+        return Ok(Plan::recording(context, entries));
     }
     let store = Store::new(context, recorded);
     if let Some(plan) = trial::conclude(&store, recorded, wanted, active, (&config, text))? {
@@ -211,11 +218,13 @@ pub fn plan(
         .filter_map(|(_, step)| Some(step.change.as_ref()?.0))
         .min();
     let effect = first.map_or(Effect::Live, |batch| batch.effect);
+    let released = steps.iter().flat_map(|(_, step)| step.released.clone());
     let mut plan = Plan {
+        left_behind: left_behind::update(&store, &config, &record, released.collect()),
         effect,
         held,
         arrived: true,
-        ..Plan::recording(Vec::with_capacity(steps.len()))
+        ..Plan::recording(context, Vec::with_capacity(steps.len()))
     };
     let mut changes = Vec::new();
     let keeps_failures = effect == Effect::Live && postpones_retry(&steps, &record, wanted);
@@ -254,18 +263,23 @@ pub fn plan(
             }
             _ => {}
         }
-        plan.released
-            .extend(step.is_released.then(|| entry.clone()));
+        plan.released.extend(
+            step.released
+                .iter()
+                .any(|left| !left.masked)
+                .then(|| entry.clone()),
+        );
         plan.entries.extend(step.record);
     }
     if !changes.is_empty() {
-        sort_documents(&store, &mut changes);
+        order::sort_changes(&store, &mut changes);
         if effect != Effect::AtBoot {
             let mut running = trial::staged(context, &regrouped, active)?;
             running.retain(|(entry, _)| changes.iter().all(|(changed, _)| changed != entry));
             changes.extend(running);
         }
-        plan.text = Some(write(&config, text, changes)?);
+        let order = order::on_running_machine(&store, &config, &record, &changes);
+        plan.text = Some(order::arrange(write(&config, text, changes)?, &order)?);
     }
     Ok(plan)
 }
@@ -303,14 +317,15 @@ pub fn merge_all(
     text: &str,
 ) -> Result<Plan, PlanError> {
     let config = managed(recorded, text)?;
-    let store = Store::new(context, recorded);
+    let mut store = Store::new(context, recorded);
+    store.is_base = true;
     let recorded = migrate(&store, recorded, &config);
     let recorded = regroup(&store, &recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
     let record = read_record(&recorded);
     let (steps, held) = decide(&store, &config, &record, wanted, None);
     let mut plan = Plan {
         held,
-        ..Plan::recording(Vec::new())
+        ..Plan::recording(context, Vec::new())
     };
     let mut changes = Vec::new();
     for (entry, step) in steps {
@@ -326,8 +341,9 @@ pub fn merge_all(
         }
     }
     if !changes.is_empty() {
-        sort_documents(&store, &mut changes);
-        plan.text = Some(write(&config, text, changes)?);
+        order::sort_changes(&store, &mut changes);
+        let order = order::on_base(&store, &config, &changes);
+        plan.text = Some(order::arrange(write(&config, text, changes)?, &order)?);
     }
     Ok(plan)
 }
@@ -361,7 +377,11 @@ fn decide<'e>(
     entries.dedup();
     let run = |wanted: &Wanted| {
         let planner = Planner::new(store, config, recorded, wanted, boot);
-        let mut room = RECORD_LIMIT.saturating_sub(recorded.values().copied().map(size).sum());
+        let left = crate::remembered(store.context.machine)
+            .iter()
+            .map(|left| left.value.len());
+        let mut room =
+            RECORD_LIMIT.saturating_sub(recorded.values().copied().map(size).chain(left).sum());
         let (mut steps, mut held) = (Vec::with_capacity(entries.len()), Vec::new());
         // All three are sorted, which saves two lookups for each entry.
         let (mut olds, mut news) = (recorded.iter().peekable(), wanted.iter().peekable());
@@ -487,20 +507,6 @@ fn join_replacements(steps: &mut Steps<'_>) {
             }
         }
     }
-}
-
-/// New documents are appended in the order of the patches, which matters for authorizers and aliases.
-fn sort_documents(store: &Store<'_>, changes: &mut [(Entry, Option<Value>)]) {
-    changes.sort_by_cached_key(|(entry, _)| {
-        let mut parts = store
-            .patches
-            .iter()
-            .flat_map(|said| &said.entries)
-            .flat_map(|entries| &entries.parts);
-        entry
-            .is_document()
-            .then(|| parts.position(|part| part.entry == *entry && part.value != ABSENT))
-    });
 }
 
 /// Applies `changes` to `text`, from which `config` was parsed.

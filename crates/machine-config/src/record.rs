@@ -9,7 +9,7 @@ pub(crate) mod slot;
 use std::collections::BTreeMap;
 
 use ichor_api::TalosMachine;
-use ichor_api::config_record::RECORD_VERSION;
+use ichor_api::config_record::{LeftBehind, RECORD_VERSION};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 
 use self::codec::{Seal, is_sealed};
@@ -21,6 +21,17 @@ pub(crate) type Record<'r> = BTreeMap<Entry, &'r ConfigurationEntry>;
 pub fn on_record(machine: &TalosMachine) -> &[ConfigurationEntry] {
     let status = machine.status.as_ref();
     status.map_or(&[], |status| &status.configuration)
+}
+
+/// All of `status.leftBehind`.
+pub fn remembered(machine: &TalosMachine) -> &[LeftBehind] {
+    let status = machine.status.as_ref();
+    status.map_or(&[], |status| &status.left_behind)
+}
+
+/// The formerly adopted values that `machine` has, but that a new machine would not get.
+pub fn left_behind(machine: &TalosMachine) -> impl Iterator<Item = &LeftBehind> {
+    remembered(machine).iter().filter(|left| !left.masked)
 }
 
 pub(crate) fn read_record(recorded: &[ConfigurationEntry]) -> Record<'_> {
@@ -92,6 +103,7 @@ pub(crate) fn applied(entry: &Entry, value: &str, patch: &str) -> ConfigurationE
         previous: None,
         version: Some(RECORD_VERSION),
         adopted_by: Vec::new(),
+        successors: Vec::new(),
         saved: Vec::new(),
         legacy_merge: false,
         preexisting: false,

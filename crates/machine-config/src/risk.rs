@@ -204,6 +204,19 @@ pub(crate) fn image_steps(entry: &Entry) -> Option<&'static [&'static str]> {
         })
 }
 
+/// Whether `own` sets nothing but the image of a Kubernetes component, which outlives its patch.
+pub fn is_only_image(own: &ConfigurationEntry) -> bool {
+    let entry = Entry::of(own);
+    let named = named_paths(
+        entry.ty(),
+        &entry.path(),
+        &codec::decode(&entry, &own.value),
+    );
+    named
+        .iter()
+        .all(|(path, deletes)| !deletes && covers(table::IMAGES, path))
+}
+
 /// The Talos version that `value` needs, if `talos_version` lacks one of its fields.
 pub(crate) fn needs_talos(
     entry: &Entry,

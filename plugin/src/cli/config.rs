@@ -18,7 +18,7 @@ pub struct ImportArgs {
     /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml. Use - for stdin
     #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, conflicts_with_all = ["files", "role", "machine", "env_file", "against"])]
     pub rendered: Option<PathBuf>,
-    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory, without any machine's own settings
+    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory. They have the cluster's keys and Talos' defaults, but not the settings of the patches
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
     pub base_dir: Option<PathBuf>,
     /// The TalosCluster to target. Defaults to the cluster name in the input
@@ -65,6 +65,20 @@ pub struct RenderArgs {
     /// The directory in which to create MACHINE.yaml for each machine. No file is overwritten
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub output_dir: PathBuf,
+}
+
+/// Arguments of `config clean-base`.
+#[derive(Args, Clone, Debug)]
+pub struct CleanBaseArgs {
+    /// A directory of base configurations, or a file with the manifest of a join Secret. Use - for stdin
+    #[arg(value_name = "DIR|FILE", value_hint = ValueHint::AnyPath)]
+    pub input: PathBuf,
+    /// A file or key to clean besides controlplane.yaml and worker.yaml, such as worker-1.yaml. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub also: Vec<String>,
+    /// The directory in which to create the cleaned files of DIR. No file is overwritten
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub output_dir: Option<PathBuf>,
 }
 
 /// Arguments of `config plan`.

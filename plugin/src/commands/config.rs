@@ -1,5 +1,6 @@
 //! `kubectl ichor config diff` and `config apply`: report and overwrite configuration drift.
 
+pub(crate) mod clean_base;
 pub(crate) mod patch;
 pub(crate) mod plan;
 mod proposed;
@@ -108,6 +109,7 @@ pub async fn diff(
     // Configuration is never applied to unapproved machines.
     for machine in asked.iter().filter(|machine| machine.has_finalizer()) {
         report.unchecked.extend(Unchecked::of(machine));
+        report.add_left_behind(machine);
         let all = differences(&patches, machine, &others);
         if all.is_empty() {
             continue;

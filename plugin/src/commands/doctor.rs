@@ -1,5 +1,6 @@
 //! `kubectl ichor doctor`: reads the installation and runs the checks.
 
+mod bases;
 mod evidence;
 mod health_checks;
 

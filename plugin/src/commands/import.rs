@@ -53,12 +53,16 @@ pub fn run(
         ));
     }
     write_files(&mut manifests, args, io)?;
-    let has_patches = !manifests.patches.is_empty();
+    list(
+        "In plain text. Check these for credentials before you commit the patches:",
+        &manifests.plain_text,
+        io,
+    );
     print(manifests, format, io)?;
-    if has_patches && args.rendered.is_some() {
+    if args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
     }
-    if has_patches && args.prefix.is_none() {
+    if args.prefix.is_none() {
         io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
     }
     Ok(exit::DONE)

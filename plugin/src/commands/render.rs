@@ -9,6 +9,7 @@ use crate::cli::{Output, RenderArgs};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::output;
+use crate::view::config::base;
 
 /// Writes files instead of printing, because the configurations contain the cluster's keys.
 pub fn run(
@@ -29,11 +30,18 @@ pub fn run(
         }
         objects.extend(documents.objects);
     }
-    let Rendered {
-        configurations,
-        unused,
-        node_labels,
-    } = ichor_import::render(&objects, &args.base, &env.vars)
+    let (
+        audit,
+        Rendered {
+            configurations,
+            unused,
+            node_labels,
+            unnamed,
+            unknown_fields,
+            ..
+        },
+    ) = ichor_import::render(&objects, &args.base, &env.vars)
+        .and_then(|rendered| Ok((rendered.audit()?, rendered)))
         .map_err(|error| failure(&format!("nothing was rendered: {error}"), ""))?;
     for name in &unused {
         io.note(&format!(
@@ -45,6 +53,21 @@ pub fn run(
         io.note(&printable(&format!(
             "Warning: the configuration of {machine} lacks the label {label}, because a worker's kubelet may not set it. Without Ichor, set it with kubectl label node."
         )));
+    }
+    for field in &unknown_fields {
+        io.note(&printable(&format!(
+            "Warning: {field} is ignored, because the API has no such field. Check its spelling."
+        )));
+    }
+    for machine in &unnamed {
+        io.note(&format!("Warning: the host name of {machine} is not set to its spec.nodeName, which only a join by Ichor uses. Set the host name in a patch."));
+    }
+    let clean = base::clean(&audit, args.base.display()).words("--output-dir clean-base");
+    let stale = base::stale(&audit, &format!("the directory {}", args.base.display()))
+        .map(|message| (message, clean.to_string()));
+    for (message, command) in stale.into_iter().chain(base::disks(&audit)) {
+        io.note(&format!("Warning: {}", printable(&message)));
+        io.note(&format!("  {command}"));
     }
     let (mut files, mut contents) = (Vec::new(), Vec::new());
     for (name, text) in configurations {

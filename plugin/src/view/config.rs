@@ -1,5 +1,6 @@
 //! Renders `config diff`: the settings in which machines differ from their patches.
 
+pub(crate) mod base;
 pub(crate) mod patch;
 pub(crate) mod plan;
 
@@ -7,7 +8,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::machine::EntryState;
 use ichor_diagnosis::age::Clock;
-use ichor_machine_config::{Difference, is_sealed};
+use ichor_machine_config::{Difference, is_sealed, left_behind, shown};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
@@ -23,6 +24,18 @@ pub struct Report<'a> {
     pub machines: Vec<Machine<'a>>,
     /// The machines whose configuration the agent cannot read.
     pub unchecked: Vec<Unchecked<'a>>,
+    /// The adopted values that no patch manages any longer.
+    #[serde(rename = "leftBehind", skip_serializing_if = "Vec::is_empty")]
+    pub left_behind: Vec<LeftBehind<'a>>,
+}
+
+/// A value that a patch has left on some machines.
+#[derive(Debug, Serialize)]
+pub struct LeftBehind<'a> {
+    key: String,
+    value: String,
+    patch: &'a str,
+    machines: Vec<&'a str>,
 }
 
 /// A machine whose record may be older than the interval between checks.
@@ -155,7 +168,31 @@ impl Setting {
     }
 }
 
-impl Report<'_> {
+impl<'a> Report<'a> {
+    /// Adds the values that patches have left on `machine`.
+    pub fn add_left_behind(&mut self, machine: &'a TalosMachine) {
+        let name = name_of(&machine.metadata);
+        for left in left_behind(machine) {
+            let (key, value) = (
+                ichor_machine_config::title(&left.map, &left.key),
+                shown(&left.map, &left.key, &left.value),
+            );
+            match self
+                .left_behind
+                .iter_mut()
+                .find(|known| known.key == key && known.value == value && known.patch == left.patch)
+            {
+                Some(known) => known.machines.push(name),
+                None => self.left_behind.push(LeftBehind {
+                    key,
+                    value,
+                    patch: &left.patch,
+                    machines: vec![name],
+                }),
+            }
+        }
+    }
+
     /// How old the observations are.
     pub fn age(&self, clock: Clock) -> Vec<String> {
         let mut notes = Vec::new();
@@ -180,6 +217,19 @@ impl Report<'_> {
         }
         if lines.is_empty() {
             lines.push("No pending changes or drift as of the agent's last check. A change made outside Ichor can take ten minutes to appear.".to_owned());
+        }
+        if !self.left_behind.is_empty() {
+            lines.push("Left behind by adopting patches, and missing on new machines:".to_owned());
+            lines.extend(self.left_behind.iter().map(|left| {
+                format!(
+                    "  {}: {} (from patch {}, on {})",
+                    left.key,
+                    left.value,
+                    left.patch,
+                    ichor_text::abridged(&left.machines, 5)
+                )
+            }));
+            lines.push("To keep such a value, add it to a patch with spec.adopt. To remove it, do the same, wait until the patch is Ready, and drop the value.".to_owned());
         }
         escaped(lines)
     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod backup;
+mod bases;
 mod credentials;
 mod election;
 mod etcd;
@@ -33,6 +34,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::admission::{authority, gitops, webhook};
+pub use self::bases::JoinSecret;
 pub use self::credentials::needs_credentials;
 use self::credentials::{clusters, namespaces};
 pub use self::health_checks::{Access, Matches};
@@ -98,6 +100,8 @@ pub struct Evidence {
     pub without_status: Vec<(&'static str, ObjectMeta)>,
     /// When each talosconfig Secret was last written, by namespace and name.
     pub secrets: BTreeMap<(String, String), Time>,
+    /// The join Secrets of migrated clusters.
+    pub bases: Vec<JoinSecret>,
     /// The upgrade objects of tuppr.
     pub tuppr: Vec<String>,
     /// The cluster's pod subnets.
@@ -207,6 +211,13 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
             .map(|(health, access)| health_checks::report(found, health, access)),
     );
     checks.extend(health_checks::results(found, clock));
+    checks.extend(
+        found
+            .evidence
+            .bases
+            .iter()
+            .flat_map(|secret| bases::checks(found, secret)),
+    );
     checks.extend(tuppr::conflict(found));
     checks.extend(machines(found, clock));
     // A restart helps only pods that have been running and ready for a while.

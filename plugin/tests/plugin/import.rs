@@ -116,7 +116,7 @@ fn talhelper_fields_are_converted_or_named() {
         values(&ran, "/cluster/apiServer/certSANs/0"),
         ["api.example.test"]
     );
-    assert!(ran.err.contains("installDisk"), "{ran:?}");
+    assert_eq!(values(&ran, "/machine/install/disk"), ["/dev/vda"]);
     insta::assert_snapshot!(ran.err + &ran.out);
 }
 
@@ -458,17 +458,14 @@ patches: [{name: drivers, inline: [{machine: {sysctls: {a: c}}}]}]";
     ]);
     assert_fails(
         &files.import("DIR/t.yaml"),
-        &[
-            &format!("--rename {id}"),
-            "install",
-            "features.diskEncryption",
-        ],
+        &[&format!("--rename {id}"), "features.diskEncryption"],
     );
     let ran = files.import(&format!("DIR/t.yaml --rename {id}=w-1"));
     assert_eq!(
         values(&ran, "/machine/sysctls/a"),
         ["a", "a", "b", "b", "c", "d"]
     );
+    assert_eq!(values(&ran, "/machine/install/disk"), ["/dev/vda"]);
     insta::assert_snapshot!(outline(&ran));
 }
 
@@ -502,23 +499,6 @@ fn malformed_talconfigs_are_refused() {
         let text = format!("{{clusterName: demo, {text}}}");
         assert_fails(&ichor_env(&[], "config import -", Some(&text)), &[field]);
     }
-}
-
-#[test]
-fn an_import_without_patches_gives_no_advice_about_them() {
-    let generated = include_str!("../../../crates/import/src/defaults/v1.13.yaml")
-        .replace(
-            "machine:\n",
-            "machine:\n  type: controlplane\n  ca: {crt: a}\n",
-        )
-        .replace("{kind:", "{apiVersion: v1alpha1, kind:");
-    let files = Files::new(&[("all/cp-1.yaml", &generated)]);
-    let ran = files.import("--rendered DIR/all --of demo --base-dir DIR/bases");
-    assert!(
-        ran.err
-            .ends_with("Generated 0 TalosConfigPatches for TalosCluster demo.\n"),
-        "{ran:?}"
-    );
 }
 
 #[test]

@@ -117,6 +117,11 @@ const CASES: &[(&str, &[&str], bool)] = &[
         &["-f tests/plugin/render/cluster.yaml --base tests/plugin/render --output-dir FILE.d"],
         false,
     ),
+    (
+        "config clean-base",
+        &["tests/plugin/render --output-dir FILE.clean"],
+        false,
+    ),
     ("override approve", &["w-new -y"], true),
     ("override reject", &["w-new"], true),
     ("override update-patch", &["p1 -f FILE"], true),

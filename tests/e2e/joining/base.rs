@@ -17,6 +17,8 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
     with_env(&beds::SEPARATE_ETCD, async |env| {
         let (folder, node) = (tempfile::tempdir().unwrap(), env.machine_of("worker-1"));
         let original = node.config();
+        let joining = env.machine_of("worker-2");
+        let earlier = joining.config();
         let running = format!("{original}{SHARED}{OWN}");
         node.reconfigure(running.clone(), ApplyMode::Now);
         std::fs::write(folder.path().join("worker-1.yaml"), &running).unwrap();
@@ -30,8 +32,16 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
             run(&command).await;
         }
 
-        let joining = env.machine_of("worker-2");
-        let earlier = joining.config();
+        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
+        env.patch_cluster(settle).await;
+        run("kubectl apply -f patches.yaml").await;
+        until(env, "worker", "Applied").await;
+        until(env, "machine-worker-1", "Applied").await;
+        assert_eq!(node.config(), running);
+        // The base has no install disk, and the disk of worker-1 is in that machine's patch.
+        let disk = "{apiVersion: v1alpha1, kind: UnattendedInstallConfig, provisioning: {diskSelector: {match: disk.dev_path == \"/dev/sda\"}}}";
+        run(&format!("echo '{disk}' | kubectl ichor config import - --role worker --of {CLUSTER} | kubectl apply -f -")).await;
+
         env.delete("worker-2").await;
         env.gone("worker-2").await;
         let mut object = env.object("worker-2", true);
@@ -44,15 +54,9 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
         })
         .await;
         let joined = joining.config();
-        assert!(joined.contains("SysfsConfig") && !joined.contains("198.51.100.1"));
+        assert!(joined.contains("shared") && !joined.contains("198.51.100.1"));
 
         // Emptying an imported patch removes its settings, unlike deleting it.
-        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-        env.patch_cluster(settle).await;
-        run("kubectl apply -f patches.yaml").await;
-        until(env, "worker", "Applied").await;
-        until(env, "machine-worker-1", "Applied").await;
-        assert_eq!(node.config(), running);
         for command in docs::section("docs/migrate.md", "Remove imported settings").unwrap() {
             run(&command.replace("NAME", "worker")).await;
         }
@@ -66,10 +70,20 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
             delete(env, &patch.metadata.name.unwrap()).await;
         }
         until_unpatched(env).await;
+        let diff = env.kubectl(&["ichor", "config", "diff"]).await;
+        assert!(
+            diff.code == 0 && diff.stdout.contains("LinkConfig eth7"),
+            "{diff:?}"
+        );
         let secret = json!({"spec": {"talos": {"configSecretRef": {"name": CONFIGURATIONS}}}});
         env.patch_cluster(secret).await;
         run("kubectl delete secret talos-base").await;
         node.reconfigure(original, ApplyMode::Now);
         joining.reconfigure(earlier, ApplyMode::Now);
+        env.until_machine("worker-1", "forget the removed link", |machine| {
+            let left = ichor_machine_config::remembered(machine);
+            left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+        })
+        .await;
     });
 }

@@ -13,11 +13,16 @@ use super::{install, reason, report, run, scenario, until_machines};
 
 const CREDENTIAL: &str = "not-a-real-credential";
 
-/// Changes that the generated configuration does not have. None restarts a service.
+/// Changes that the generated configuration does not have.
 const CHANGES: &str = "\
 apiVersion: v1alpha1
 kind: KubeNodeConfig
 labels: {rack: left}
+---
+apiVersion: v1alpha1
+kind: KubeAdmissionControlConfig
+name: PodSecurity
+configuration: {exemptions: {namespaces: [imported]}}
 ---
 apiVersion: v1alpha1
 kind: FilesystemTrimConfig
@@ -37,13 +42,15 @@ fn a_running_node_is_imported_without_a_call_and_rendered_again() {
         let talosctl = format!("talosctl -n {}", address(1));
         let changes = CHANGES.replace("CREDENTIAL", CREDENTIAL);
         std::fs::write(home.join("changes.yaml"), changes).unwrap();
-        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
+        let settle = json!({"spec": {"configuration": {"settle": "1s"}, "rollout": {"allowDowntime": true}}});
         let script = format!(
             "kubectl patch tcl main --type merge -p '{settle}'
+             kubectl create namespace imported; kubectl create namespace added
              {talosctl} patch machineconfig --patch @changes.yaml
              until [ \"$({talosctl} get machineconfig -o yaml | grep -c 'rack: left')\" = 2 ]; do sleep 1; done"
         );
         run(cluster, &script).await;
+        until_exempt(cluster, "imported", true).await;
         let client = cluster.nodes.client(1).unwrap();
         let before = client.configurations().await.unwrap();
 
@@ -80,7 +87,57 @@ fn a_running_node_is_imported_without_a_call_and_rendered_again() {
             renders_the_running_configuration(cluster, base).await;
         }
         report("a running node imported and rendered again", started);
+        adds_and_drops_exemptions(cluster).await;
     });
+}
+
+/// Waits until Pod Security admits or refuses a privileged pod in `namespace`.
+async fn until_exempt(cluster: &Cluster, namespace: &str, is_exempt: bool) {
+    let expected = if is_exempt {
+        "pod/probe created"
+    } else {
+        "violates PodSecurity .baseline"
+    };
+    let script = format!(
+        "until {{ kubectl -n {namespace} run probe --image none --privileged --dry-run=server 2>&1 || true; }} | grep '{expected}'; do sleep 2; done"
+    );
+    run(cluster, &script).await;
+}
+
+async fn adds_and_drops_exemptions(cluster: &Cluster) {
+    let imported = run(
+        cluster,
+        "kubectl get tcp controlplane -o jsonpath={.spec.patch}",
+    )
+    .await;
+    let file = File::read(&imported).unwrap();
+    let dropped = file
+        .without(file.find(Some("KubeAdmissionControlConfig")).unwrap())
+        .unwrap();
+    for (text, is_exempt) in [
+        (imported.replace("imported", "added"), true),
+        (dropped, false),
+    ] {
+        let change = json!({"spec": {"patch": text}});
+        std::fs::write(
+            cluster.terminal.home().join("change.json"),
+            change.to_string(),
+        )
+        .unwrap();
+        run(
+            cluster,
+            "kubectl patch tcp controlplane --type merge --patch-file change.json",
+        )
+        .await;
+        until_exempt(cluster, "added", is_exempt).await;
+        run(
+            cluster,
+            "kubectl wait tcp controlplane --for=condition=Ready --timeout=6m",
+        )
+        .await;
+    }
+    until_exempt(cluster, "imported", false).await;
+    until_exempt(cluster, "kube-system", true).await;
 }
 
 fn version(variable: &str) -> String {

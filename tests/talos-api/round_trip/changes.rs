@@ -55,7 +55,10 @@ const OF_THE_BASE: [&str; 12] = [
 ];
 
 /// What public repositories change. Talos rejects those that do not suit the version or role.
-const COMMON: [&str; 20] = [
+const COMMON: [&str; 23] = [
+    "{apiVersion: v1alpha1, kind: LinkAliasConfig, name: own, selector: {match: 'link.driver == \"HOST\"'}}\n---\n{apiVersion: v1alpha1, kind: LinkAliasConfig, name: 'net%d', selector: {match: link.type == 1}}",
+    "{apiVersion: v1alpha1, kind: KubeAuthorizerConfig, name: node, $patch: delete}",
+    "{apiVersion: v1alpha1, kind: KubeAuthorizerConfig, name: node, type: Node}",
     "machine: {sysctls: {vm.swappiness: '7'}}",
     "{apiVersion: v1alpha1, kind: SysctlConfig, params: {vm.max_map_count: '262144'}}",
     "machine: {nodeLabels: {firmware: '1.10'}}",

@@ -338,6 +338,7 @@ mod tests {
                 arrived: true,
                 held: Vec::new(),
                 released: Vec::new(),
+                left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
             }),
             settled: true,
@@ -366,6 +367,7 @@ mod tests {
                 arrived: true,
                 held: Vec::new(),
                 released: Vec::new(),
+                left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
             }),
             ..lacks()

@@ -100,6 +100,7 @@ impl Planner<'_> {
                 plan = plan_for(&gated.wanted)?;
             }
             record.held.clone_from(&plan.held);
+            record.left_behind.clone_from(&plan.left_behind);
             if self.settled {
                 warning = self.forget_undecryptable(&gated.wanted, record);
             } else {

@@ -2,7 +2,7 @@
 //! continues from the same point.
 
 use ichor_api::conditions::IntentStep;
-use ichor_api::config_record::HeldChange;
+use ichor_api::config_record::{HeldChange, LeftBehind};
 use ichor_api::machine::{
     BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
 };
@@ -20,6 +20,7 @@ pub(super) struct Record {
     pub entries: Vec<ConfigurationEntry>,
     pub pending: Vec<BootChange>,
     pub held: Vec<HeldChange>,
+    pub left_behind: Vec<LeftBehind>,
     pub failure: Option<BootFailure>,
     pub overwritten: Option<String>,
     pub awaits_trial: bool,
@@ -38,6 +39,7 @@ impl Record {
             entries: status.configuration,
             pending: status.pending_boot_changes,
             held: status.held_changes,
+            left_behind: status.left_behind,
             failure: status.boot_failure,
             overwritten: status.overwritten_configuration,
             awaits_trial: machine.awaits_trial(),
@@ -48,6 +50,7 @@ impl Record {
         status.configuration.clone_from(&self.entries);
         status.pending_boot_changes.clone_from(&self.pending);
         status.held_changes.clone_from(&self.held);
+        status.left_behind.clone_from(&self.left_behind);
         status.boot_failure.clone_from(&self.failure);
         status
             .overwritten_configuration

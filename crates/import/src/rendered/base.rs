@@ -1,69 +1,41 @@
-//! Derives the configuration that a new machine starts with from that of a running machine.
+//! Derives the configuration that a new machine starts with from those of the running machines.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use ichor_api::MachineRole;
 use ichor_machine_config::forms::{Conflict, conflicts};
-use ichor_machine_config::yaml;
+use ichor_machine_config::{base, yaml};
 
-use super::Setting;
-use crate::defaults::Defaults;
+use super::endpoint;
 use crate::placeholders;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, identity, take};
 use crate::verify::Configuration;
 
-/// `configuration` with the generated defaults in place of `own`, its machine's own settings.
-pub fn derive(configuration: &Configuration, own: &[&Setting]) -> Result<String, Problem> {
-    if !configuration.is_complete() {
-        return Err(Problem::Expected(
+/// The base for `role`, if a machine has that role. It has the most common endpoint.
+pub fn derive(all: &[Configuration], role: MachineRole) -> Result<Option<String>, Problem> {
+    let mut own: Vec<_> = all.iter().filter(|own| own.role == role).collect();
+    let mut counts = HashMap::<_, usize>::new();
+    for configuration in all {
+        *counts.entry(endpoint(configuration)).or_default() += 1;
+    }
+    own.sort_by_cached_key(|own| Reverse((own.is_complete(), counts[&endpoint(own)])));
+    let Some(first) = own.first() else {
+        return Ok(None);
+    };
+    let texts: Vec<_> = own.iter().map(|own| own.text.as_str()).collect();
+    let text = base::derive(&texts, role)
+        .filter(|_| first.is_complete())
+        .ok_or(Problem::Expected(
             "configurations with the cluster's keys, because --base-dir is set",
-        ));
-    }
-    let mut documents = configuration.documents.clone();
-    let defaults = Defaults::of(&documents, configuration.role)?;
-    for setting in own {
-        for document in yaml::parse(&setting.text)? {
-            defaults.restore(&mut documents, &document);
-        }
-    }
-    if let Some(path) = placeholders::first_reference(&documents) {
+        ))?;
+    if let Some(path) = placeholders::first_reference(&yaml::parse(&text)?) {
         return Err(Problem::InFile(path, Box::new(Problem::Reference)));
     }
-    for conflict in conflicts(&text_of(&documents)) {
-        move_image(&mut documents, &conflict);
-    }
-    let text = text_of(&documents);
     match conflicts(&text).first() {
         Some(Conflict { document, other }) => {
             Err(Problem::MixedForms(document.title(), other.title()))
         }
-        None => Ok(text),
-    }
-}
-
-fn text_of(documents: &[Node]) -> String {
-    let texts: Vec<_> = documents.iter().map(yaml::render).collect();
-    texts.join("---\n")
-}
-
-/// If only the machine uses the other form of a component, its image is all that remains of that
-/// form. Moves the image to the form that was restored.
-fn move_image(documents: &mut Vec<Node>, conflict: &Conflict) {
-    let (kind, section) = (conflict.document.map.as_str(), &conflict.other.map);
-    let find = |kind| documents.iter().position(|own| identity(own).0 == kind);
-    let (Some(main), Some(document)) = (find(""), find(kind)) else {
-        return;
-    };
-    let in_section = format!("{section}.image");
-    let in_document = match kind {
-        "UnattendedInstallConfig" => "installer.image",
-        _ => "image",
-    };
-    let image = documents[main].at(&in_section).clone();
-    if image.is_set() {
-        take(&mut documents[main], section);
-        documents[document].put(in_document, &image);
-    } else if documents[document].at(in_document).is_set() {
-        let image = documents[document].at(in_document).clone();
-        documents[main].put(&in_section, &image);
-        documents.remove(document);
+        None => Ok(Some(text)),
     }
 }

@@ -134,7 +134,8 @@ fn configurations(
     each.collect()
 }
 
-fn is_resource(document: &Node) -> bool {
+/// Whether `document` is output of `talosctl get machineconfig`.
+pub fn is_resource(document: &Node) -> bool {
     document
         .at("metadata.type")
         .string()

@@ -41,7 +41,7 @@ impl Patch {
     }
 
     /// Sets a field of the only document of a kind.
-    fn put(&mut self, kind: &str, path: &str, value: &Node) {
+    pub fn put(&mut self, kind: &str, path: &str, value: &Node) {
         match self
             .documents
             .iter_mut()
@@ -148,6 +148,8 @@ impl Patch {
             "nodeLabels" | "nodeAnnotations" | "nodeTaints" | "certSANs" => {
                 self.main.put(&format!("machine.{field}"), value);
             }
+            "installDisk" => self.main.put("machine.install.disk", value),
+            "installDiskSelector" => self.main.put("machine.install.diskSelector", value),
             "machineDisks" => self.main.put("machine.disks", value),
             "machineFiles" => self.main.put("machine.files", value),
             "kernelModules" => self.main.put("machine.kernel.modules", value),

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 
+mod history;
 mod patches;
 mod render;
 mod rendered;

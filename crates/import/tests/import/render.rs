@@ -8,7 +8,7 @@ use crate::support::{Files, options, run};
 
 const HOSTS: [(&str, &str); 2] = [("cp-1", "controlplane"), ("w-1", "worker")];
 
-fn generated(minor: u8, role: &str) -> String {
+pub fn generated(minor: u8, role: &str) -> String {
     std::fs::read_to_string(format!(
         "../../tests/support/fake-talos/src/config/v1.{minor}-{role}.yaml"
     ))
@@ -48,7 +48,7 @@ fn cluster(minor: u8) -> Vec<Value> {
         .collect()
 }
 
-fn parsed(text: &str) -> Vec<Value> {
+pub fn parsed(text: &str) -> Vec<Value> {
     documents(text)
         .unwrap()
         .into_iter()
@@ -206,4 +206,51 @@ fn no_patch_is_dropped_silently() {
     );
     let unused = render_with("/spec/target/machines/0", json!("w-9")).unwrap();
     assert!(unused.contains("tuning"));
+}
+
+#[test]
+fn stale_values_unnamed_disks_and_ignored_fields_are_reported_until_they_are_fixed() {
+    for minor in [13, 14] {
+        let (base, mut objects) = (base(minor), cluster(minor));
+        let old = generated(minor, "worker").replacen(
+            "\nmachine:\n",
+            "\nmachine:\n    sysctls: {kept: a, dropped: b}\n",
+            1,
+        );
+        std::fs::write(base.path("worker.yaml"), &old).unwrap();
+        let patch = |name, text: &str| {
+            object(
+                "TalosConfigPatch",
+                name,
+                json!({"clusterRef": {"name": "main"}, "target": {"machines": ["cp-1", "w-1"]}, "patch": text}),
+            )
+        };
+        objects.push(patch("a", "machine: {sysctls: {kept: a}}"));
+        objects[2]["spec"]["nodeName"] = json!("other");
+        objects[3]["spec"]["priorty"] = json!(1);
+        let rendered = render(&objects, &base.path(""), &Env::new()).unwrap();
+        let audit = rendered.audit().unwrap();
+        assert_eq!(
+            rendered.unknown_fields,
+            ["spec.priorty of TalosConfigPatch a"]
+        );
+        assert_eq!(Vec::from_iter(rendered.unnamed), ["w-1"]);
+        assert_eq!(Vec::from_iter(audit.stale), ["machine.sysctls[dropped]"]);
+        assert_eq!(audit.disks.len(), 2);
+
+        objects.push(patch("disk", &audit.disks[0].patch.replace("DISK", "sda")));
+        std::fs::write(
+            base.path("worker.yaml"),
+            ichor_import::clean_base(&old).unwrap().0,
+        )
+        .unwrap();
+        let audit = render(&objects, &base.path(""), &Env::new())
+            .unwrap()
+            .audit()
+            .unwrap();
+        assert!(
+            audit.stale.is_empty() && audit.disks.is_empty(),
+            "{audit:?}"
+        );
+    }
 }

@@ -102,7 +102,11 @@ fn settings_are_divided_into_shared_role_and_host_patches() {
             [
                 (
                     json!({"selector": {"matchExpressions": [{"key": "no-shared-patch", "operator": "DoesNotExist"}]}}),
-                    sorted(shared)
+                    crate::render::parsed(if minor == 13 {
+                        "machine: {sysctls: {a: b}, install: {disk: /dev/sda}}"
+                    } else {
+                        "machine: {sysctls: {a: b}}\n---\n{apiVersion: v1alpha1, kind: UnattendedInstallConfig, provisioning: {diskSelector: {match: disk.dev_path == \"/dev/sda\"}}}"
+                    })
                 ),
                 (json!({"role": "worker"}), sorted(workers)),
                 // The only control plane's address must not reach the next one.
@@ -158,7 +162,11 @@ fn the_output_of_talosctl_is_read_from_standard_input() {
         .collect();
     assert_eq!(
         targets,
-        [json!({"machines": ["w-1"]}), json!({"machines": ["w-2"]})]
+        [
+            json!({"role": "worker"}),
+            json!({"machines": ["w-1"]}),
+            json!({"machines": ["w-2"]})
+        ]
     );
     assert_eq!(outcome.manifests().cluster, "demo");
     assert!(
@@ -240,7 +248,7 @@ fn a_partial_import_omits_only_the_entry_with_a_reference() {
         outcome.patches(),
         [(
             json!({"role": "worker"}),
-            sorted("machine: {sysctls: {a: b}}")
+            sorted("machine: {sysctls: {a: b}, install: {disk: /dev/sda}}")
         )]
     );
     assert!(outcome.messages.contains("machine.env (at machine.env.A)"));
@@ -277,7 +285,8 @@ fn a_configuration_with_more_entries_than_a_patch_may_have_is_divided() {
         "w-1",
         generated(13, "w-1").replacen("\nmachine:\n", &more, 1),
     )]);
-    assert_eq!(outcome.patches().len(), 2);
+    // The third has the install disk.
+    assert_eq!(outcome.patches().len(), 3);
 }
 
 #[test]
@@ -365,9 +374,10 @@ fn with_bases(config: &str) -> Outcome {
 }
 
 #[test]
-fn a_base_has_the_keys_and_shared_settings_but_not_those_of_the_machine() {
-    let shared = "machine: {sysctls: {a: b}}";
+fn a_base_has_the_keys_and_the_choice_of_network_but_no_other_settings_and_no_disk() {
+    let shared = "cluster: {network: {cni: {name: none}, podSubnets: [10.42.0.0/16]}}";
     let own = [
+        "machine: {sysctls: {a: b}}",
         "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, addresses: [{address: 192.0.2.11/24}]}",
         "{apiVersion: v1alpha1, kind: HostnameConfig, auto: 'off', hostname: w-1}",
         "machine: {certSANs: [192.0.2.11], kubelet: {extraArgs: {node-ip: 192.0.2.11}}}",
@@ -377,13 +387,17 @@ fn a_base_has_the_keys_and_shared_settings_but_not_those_of_the_machine() {
     let [(MachineRole::Worker, base)] = &outcome.manifests().bases[..] else {
         panic!("expected one base")
     };
-    assert_eq!(sorted(base), sorted(&configured(13, "w-1", &[shared])));
-    assert!(
-        with_bases(&generated(14, "w-1"))
-            .manifests()
-            .patches
-            .is_empty()
+    assert_eq!(
+        sorted(base),
+        without_disk(&configured(13, "w-1", &[shared]))
     );
+}
+
+fn without_disk(config: &str) -> Vec<Value> {
+    let lines = config
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("/dev/sda") && !line.contains("diskSelector"));
+    sorted(&lines.collect::<String>())
 }
 
 #[test]
@@ -402,7 +416,7 @@ fn a_base_keeps_the_generated_form_if_only_one_machine_uses_another() {
             "",
         );
         let base = &outcome.manifests().bases[0].1;
-        assert_eq!(sorted(base), sorted(&generated(minor, "w-2")));
+        assert_eq!(sorted(base), without_disk(&generated(minor, "w-2")));
     }
 }
 
@@ -426,5 +440,136 @@ fn an_absent_wipe_is_imported_only_where_it_means_true() {
             is_imported,
             "{patches}"
         );
+    }
+}
+
+/// Imports the machines, and builds each again on the derived base.
+fn rebuilt(machines: &[(&str, String)]) -> Vec<String> {
+    let files = Files::new(&[]);
+    for (host, config) in machines {
+        std::fs::write(files.path(&format!("{host}.yaml")), config).unwrap();
+    }
+    let outcome = run(
+        Options {
+            rendered: Some(&files.path("")),
+            bases: true,
+            ..options()
+        },
+        "",
+    );
+    let manifests = outcome.manifests();
+    machines
+        .iter()
+        .map(|(host, _)| apply(&manifests.bases[0].1, host, &manifests.patches).unwrap())
+        .collect()
+}
+
+#[test]
+fn each_machine_keeps_its_own_endpoint_and_disk() {
+    for minor in [13, 14] {
+        let own = generated(minor, "w")
+            .replace("192.0.2.1:", "192.0.2.9:")
+            .replace("sda", "vdb");
+        let machines = [
+            ("w-1", own),
+            ("w-2", generated(minor, "w")),
+            ("w-3", generated(minor, "w")),
+        ];
+        for (new, (_, old)) in rebuilt(&machines).iter().zip(&machines) {
+            assert_eq!(sorted(new), sorted(old));
+        }
+    }
+}
+
+#[test]
+fn aliases_and_authorizers_keep_their_order() {
+    let machines = ["cp-1", "cp-2"].map(|host| {
+        let guard = "name: guard\ntype: Webhook\n---\napiVersion: v1alpha1\nkind: KubeAuthorizerConfig\nname: rbac";
+        let mut config = generated(14, host).replace("name: rbac", guard);
+        for (name, rule) in [("own", host), ("net%d", "any")] {
+            writeln!(config, "---\n{{apiVersion: v1alpha1, kind: LinkAliasConfig, name: {name}, selector: {{match: {rule}}}}}").unwrap();
+        }
+        (host, config)
+    });
+    for config in rebuilt(&machines) {
+        let all = documents(&config).unwrap();
+        let names = |kind: &str| {
+            all.iter()
+                .filter(|own| own.1["kind"] == kind)
+                .map(|own| own.1["name"].clone())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(names("KubeAuthorizerConfig"), ["node", "guard", "rbac"]);
+        assert_eq!(names("LinkAliasConfig"), ["own", "net%d"]);
+    }
+}
+
+#[test]
+fn both_modes_find_the_same_credentials_and_name_the_remaining_free_text() {
+    for content in [
+        r#"{"auths": {"example.test": {"auth": "hidden"}}}"#,
+        "client-key-data: hidden",
+        "PrivateKey = hidden",
+        "Authorization = Basic hidden",
+        "DB_PASS=hidden",
+        "bgp_peerpass: hidden",
+        "MONITOR ups@host 1 admin hidden primary",
+        "hidden0123456789abcdefgh",
+    ] {
+        let fields = [
+            &format!(
+                "files: [{{path: /var/a, op: create, content: {}}}]",
+                json!(content)
+            ),
+            "env: {TZ: UTC}",
+            "pods: [{metadata: {name: vip}}]",
+        ];
+        let patch = Files::new(&[("a.yaml", &format!("machine: {{{}}}", fields.join(", ")))]);
+        for outcome in [
+            patch.import("a.yaml"),
+            import(&[("w-1", with_fields("w-1", &fields))]),
+        ] {
+            let manifests = outcome.manifests();
+            assert!(
+                !json!(manifests.patches).to_string().contains("hidden"),
+                "{content}"
+            );
+            assert_eq!(
+                Vec::from_iter(&manifests.plain_text),
+                ["machine.env: TZ", "machine.pods: vip"]
+            );
+        }
+    }
+}
+
+#[test]
+fn a_setting_that_is_too_large_is_named() {
+    let more = format!(
+        "\ncluster:\n    inlineManifests: [{{name: a, contents: {}}}]\n",
+        "a".repeat(300_000)
+    );
+    import(&[(
+        "cp-1",
+        generated(13, "cp-1").replacen("\ncluster:\n", &more, 1),
+    )])
+    .assert_fails(&["cluster.inlineManifests exceeds"]);
+}
+
+#[test]
+fn the_output_of_talosctl_in_another_place_points_to_rendered() {
+    let files = Files::new(&[(
+        "a.yaml",
+        "{node: a, metadata: {type: MachineConfigs.config.talos.dev}}",
+    )]);
+    files.import("a.yaml").assert_fails(&["--rendered"]);
+    for path in ["", "a.yaml"] {
+        run(
+            Options {
+                against: Some(&files.path(path)),
+                ..options()
+            },
+            "",
+        )
+        .assert_fails(&["--rendered"]);
     }
 }

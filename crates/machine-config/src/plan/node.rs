@@ -99,11 +99,23 @@ pub(super) fn label_step(
     }
     check_earlier_hold(planner, entry)?;
     let adopters = old.map_or(&[][..], |old| &old.adopted_by);
-    if wanted.is_none() && adopters.iter().any(|name| store.patch(name).is_none()) {
-        step.is_released = true;
+    let slot = store.slot(entry, old);
+    if let (Some(old), None) = (old, wanted)
+        && adopters.iter().any(|name| store.patch(name).is_none())
+    {
+        let (layer, config) = (
+            crate::record::codec::Layer::new(&old.patch, &old.value),
+            planner.config,
+        );
+        step.released.extend(super::left_behind::item(
+            slot,
+            &layer,
+            &slot.read(config),
+            None,
+            config,
+        ));
         return Ok(step);
     }
-    let slot = store.slot(entry, old);
     let target = slot.merged(&slot.content(None), wanted.map(|(value, _)| value.as_str()))?;
     let actual = slot.read(planner.config);
     let mut new = match wanted {

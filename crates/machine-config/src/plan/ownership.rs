@@ -1,10 +1,10 @@
 //! Separates the part of an entry that patches own from the part that belongs to the machine.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::config::{self, Config};
-use crate::entry::moved_into;
+use crate::defaults::DISK_SELECTOR;
 use crate::forms::{Component, Form, image_in};
 use crate::merge::{self, Rules};
 use crate::record::codec::{self, KeyError, Layer};
@@ -30,8 +30,9 @@ pub(super) struct Ownership<'s> {
     /// Whether the record explains the machine's value.
     pub is_known: bool,
     pub adopted_by: Vec<String>,
-    /// Whether a patch that no longer reaches the machine leaves its adopted value behind.
-    pub is_released: bool,
+    pub successors: Vec<String>,
+    /// The adopted values that have just become part of `original`.
+    pub released: Vec<Layer>,
     /// The component image that the entry has, or takes over from the component's other form.
     image: Option<Value>,
     /// Whether the entry exists only while patches set it, so that it keeps no image afterwards.
@@ -66,26 +67,15 @@ impl<'s> Ownership<'s> {
             has_arrived: false,
             is_known: true,
             adopted_by: Vec::new(),
-            is_released: false,
+            successors: Vec::new(),
+            released: Vec::new(),
         };
         let value = wanted.map(|(value, _)| value.as_str());
-        let layers = wanted
-            .map(|(value, patch)| codec::layers(value, patch))
-            .unwrap_or_default();
-        let recorded = old
-            .and_then(|old| Some(codec::layers(owned_value(old)?, &old.patch)))
-            .unwrap_or_default();
         if let Some(old) = old {
             this.compare(old, value)?;
         }
-        let (unadopted, adopters) = (this.original.clone(), this.adopted_by.clone());
-        if let Some(old) = old {
-            this.release(old, &recorded, &layers);
-        }
-        // The last working value of a staged change is relative to the original.
-        if this.is_known && old.is_none_or(|old| old.previous.is_none()) {
-            this.adopt(&recorded, &layers);
-        }
+        let keeps_order = this.update_adoption(old, wanted, config);
+        this.keep_disk_selector();
         // Without its image, a component would fall back to Talos' default version. Only an image
         // that is not verified yet is reverted with its patch.
         let is_verified = old.is_none_or(|old| old.state == EntryState::Applied);
@@ -96,12 +86,25 @@ impl<'s> Ownership<'s> {
         };
         this.target = this.merged(value)?;
         // A change of ownership alone must not reorder a list.
-        if (this.original != unadopted || this.adopted_by != adopters)
-            && this.target.has_items_of(&this.actual)
-        {
+        if keeps_order && this.target.has_items_of(&this.actual) {
             this.now = this.target.clone();
         }
         Ok(this)
+    }
+
+    /// Talos rejects the document without a selector, and a derived base has none to return to.
+    fn keep_disk_selector(&mut self) {
+        let (kind, path) = DISK_SELECTOR;
+        if self.slot.entry.map != kind {
+            return;
+        }
+        let steps: Vec<_> = path.split('.').collect();
+        if let Some(selector) = self.actual.get().and_then(|own| config::at(own, &steps))
+            && let Some(original) = &mut self.original.value
+            && config::at(original, &steps).is_none()
+        {
+            config::insert(original, &steps, selector.clone());
+        }
     }
 
     pub fn is_reached(&self) -> bool {
@@ -285,81 +288,6 @@ impl<'s> Ownership<'s> {
         }
         (self.original, self.replaced) = (original, vec![self.actual.clone()]);
         true
-    }
-
-    /// Hands adopted values back to the machine, unless their patch still manages them.
-    fn release(&mut self, old: &ConfigurationEntry, recorded: &[Layer], wanted: &[Layer]) {
-        let slot = self.slot;
-        for name in std::mem::take(&mut self.adopted_by) {
-            let is_own = |layer: &&Layer| layer.patch == name;
-            let (was_set, is_set) = (
-                recorded.iter().any(|layer| is_own(&layer)),
-                wanted.iter().any(|layer| is_own(&layer)),
-            );
-            if !was_set && !is_set && old.state == EntryState::Applied {
-                continue;
-            }
-            let patch = slot.store.patch(&name);
-            let is_overridden = !is_set
-                && patch
-                    .iter()
-                    .flat_map(|said| &said.entries)
-                    .any(|entries| entries.contains_key(slot.entry));
-            if patch.is_some_and(|said| said.patch.spec.adopt) && !is_overridden {
-                self.adopted_by.push(name);
-                continue;
-            }
-            self.is_released |= patch.is_none();
-            let kept = slot.apply(&self.original, recorded.iter().filter(is_own));
-            self.original = match kept {
-                Ok(kept) if old.state == EntryState::Applied && self.has_arrived => kept,
-                _ => {
-                    // An edit that was never verified does not stay.
-                    let is_complete = |content: &&Content| {
-                        content
-                            .get()
-                            .is_none_or(|value| slot.store.expanded(value).is_some())
-                    };
-                    let working = self
-                        .replaced
-                        .first()
-                        .filter(|_| self.is_known)
-                        .filter(is_complete)
-                        .unwrap_or(&self.actual);
-                    let others = recorded
-                        .iter()
-                        .filter(|layer| !old.adopted_by.contains(&layer.patch));
-                    slot.subtract(working, others)
-                }
-            };
-        }
-    }
-
-    /// Removes from `original` what patches with `spec.adopt` also set.
-    fn adopt(&mut self, recorded: &[Layer], wanted: &[Layer]) {
-        let slot = self.slot;
-        for layer in wanted {
-            if !slot
-                .store
-                .patch(&layer.patch)
-                .is_some_and(|said| said.patch.spec.adopt && said.sets(slot.entry, layer))
-            {
-                continue;
-            }
-            let mut rest = slot.subtract(&self.original, [layer]);
-            if self.original.value.is_some() && moved_into(&slot.entry.map).next().is_some() {
-                // The document also holds other entries.
-                rest.value.get_or_insert_with(|| json!({}));
-            }
-            // A value that another patch adopted first is no longer part of the original.
-            let shares = !self.adopted_by.is_empty()
-                && !recorded.iter().any(|old| old.patch == layer.patch)
-                && slot.subtract(&self.actual, [layer]) != self.actual;
-            if (rest != self.original || shares) && !self.adopted_by.contains(&layer.patch) {
-                self.adopted_by.push(layer.patch.clone());
-            }
-            self.original = rest;
-        }
     }
 }
 

@@ -3,14 +3,15 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
+use ichor_api::config_record::LeftBehind;
 use ichor_api::machine::EntryState::{Applied, Conflict, Failed, Sending, Staged, TakenBack};
 use ichor_api::machine::{ConfigurationEntry, PreviousValue};
 use serde_json::Value;
 
-use super::files;
 use super::holds::{self, Held};
 use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
+use super::{files, left_behind};
 use crate::config::Config;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
@@ -55,7 +56,7 @@ pub(super) struct Step {
     pub change: Option<(Batch, Option<Value>)>,
     /// Whether the machine lacks a value that is recorded as sent.
     pub is_missing: bool,
-    pub is_released: bool,
+    pub released: Vec<LeftBehind>,
     pub node: NodeChanges,
 }
 
@@ -117,7 +118,11 @@ impl<'p> Planner<'p> {
         let mut step = Step {
             is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
                 && !own.has_arrived,
-            is_released: own.is_released,
+            released: left_behind::released(
+                &own,
+                wanted.map(|(value, _)| value.as_str()),
+                self.config,
+            ),
             node: node::changes(self, &own, old),
             ..Step::default()
         };
@@ -237,14 +242,11 @@ impl<'p> Planner<'p> {
         old: &ConfigurationEntry,
         (value, patch): &(String, String),
     ) -> Option<ConfigurationEntry> {
-        let adopts = self.adopts
-            && self
-                .store
-                .patch(patch)
-                .is_some_and(|said| said.patch.spec.adopt);
+        let adopts = self.adopts && self.store.adopts(patch);
         let is_unchanged = matches!(old.state, Applied | Sending)
             && (&old.value, &old.patch) == (value, patch)
             && old.previous.is_none()
+            && old.successors.is_empty()
             && if adopts {
                 old.before.is_none()
             } else {
@@ -284,6 +286,7 @@ impl<'p> Planner<'p> {
         new.boot_id = previous.as_ref().and(self.boot).map(str::to_owned);
         new.previous = previous;
         new.adopted_by.clone_from(&own.adopted_by);
+        new.successors.clone_from(&own.successors);
         new.legacy_merge = own.needs_legacy_merge(&new.value);
         Ok(())
     }

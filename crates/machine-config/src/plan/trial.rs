@@ -26,7 +26,7 @@ pub(super) fn conclude(
     let mut plan = Plan {
         trial: Trial::Runs,
         arrived: true,
-        ..Plan::recording(recorded.to_vec())
+        ..Plan::recording(store.context, recorded.to_vec())
     };
     let mut changes = Vec::new();
     for own in plan
@@ -62,7 +62,12 @@ pub(super) fn conclude(
                 .map(|(entry, _)| (entry.clone(), running.get(entry))),
         );
     }
-    plan.text = Some(write(config, text, values)?);
+    let order = if plan.trial == Trial::Runs {
+        running.documents()
+    } else {
+        Vec::new()
+    };
+    plan.text = Some(super::order::arrange(write(config, text, values)?, &order)?);
     Ok(Some(plan))
 }
 

@@ -1,6 +1,6 @@
 //! Converts between an entry's recorded texts and its values on a machine.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeSet, HashMap};
 
 use ichor_api::machine::{ConfigurationEntry, PreviousValue};
@@ -47,8 +47,11 @@ pub(crate) struct Store<'a> {
     pub context: &'a Context<'a>,
     /// The patches that reach the machine, in merge order.
     pub patches: Vec<&'a ParsedPatch>,
+    /// Whether the configuration is a base, which may not show the form of a setting yet.
+    pub is_base: bool,
     by_name: HashMap<&'a str, &'a ParsedPatch>,
     long: RefCell<LongStrings>,
+    defaults: OnceCell<Config>,
 }
 
 impl<'a> Store<'a> {
@@ -78,12 +81,26 @@ impl<'a> Store<'a> {
                 .map(|&said| (said.name(), said))
                 .collect(),
             patches,
+            is_base: false,
             long: long.into(),
+            defaults: OnceCell::new(),
         }
     }
 
     pub fn patch(&self, name: &str) -> Option<&'a ParsedPatch> {
         self.by_name.get(name).copied()
+    }
+
+    /// Whether the patch reaches the machine and has `spec.adopt`.
+    pub fn adopts(&self, name: &str) -> bool {
+        self.patch(name)
+            .is_some_and(|parsed| parsed.patch.spec.adopt)
+    }
+
+    /// The values to which adopted ones return on the machine, which has `config`.
+    pub fn defaults(&self, config: &Config) -> &Config {
+        self.defaults
+            .get_or_init(|| crate::defaults::of_running(config, self.context.machine.spec.role))
     }
 
     pub fn slot<'s>(&'s self, entry: &'s Entry, recorded: Option<&ConfigurationEntry>) -> Slot<'s> {
@@ -238,6 +255,31 @@ impl Slot<'_> {
             rest = rest.and_then(|rest| merge::subtract(self.ty, &rest, &patch));
         }
         self.content(rest)
+    }
+
+    /// Adds to `base` the parts of `default` that `layers` hide.
+    pub fn refill<'l>(
+        &self,
+        base: &Content,
+        default: Option<&Value>,
+        layers: impl IntoIterator<Item = &'l Layer>,
+    ) -> Content {
+        let mut content = base.clone();
+        for layer in layers {
+            let Some((default, Ok(patch))) = default.map(|default| (default, self.patch(layer)))
+            else {
+                continue;
+            };
+            let filled = self.content(merge::refill(self.ty, content.get(), default, &patch));
+            // A zero value, for example, hides nothing.
+            if let [Ok(before), Ok(after)] =
+                [&content, &filled].map(|base| self.apply(base, [layer]))
+                && before.has_items_of(&after)
+            {
+                content = filled;
+            }
+        }
+        content
     }
 
     /// The machine's value if patches set `value`, or nothing, on top of `original`.

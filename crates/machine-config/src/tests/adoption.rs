@@ -123,3 +123,91 @@ fn component_images_are_released_to_upgrades_and_never_reverted() {
         machine.assert_restores(&images("upgraded"));
     }
 }
+
+fn left(machine: &Machine) -> Vec<&str> {
+    crate::left_behind(&machine.object)
+        .map(|left| left.key.as_str())
+        .collect()
+}
+
+#[test]
+fn a_rename_reports_only_the_values_that_the_new_patch_lacks() {
+    let (both, one) = (
+        "machine: {sysctls: {a: x, b: x}}",
+        "machine: {sysctls: {a: x}}",
+    );
+    for (new, after_drop) in [
+        (adopting as fn(_, _) -> _, &["b"][..]),
+        (inline, &["a", "b"]),
+    ] {
+        let mut machine = Machine::new(both);
+        machine.apply(&[adopting("p", both)]);
+        assert_eq!(machine.apply(&[new("q", one)]), []);
+        assert_eq!((left(&machine), machine.released.len()), (vec!["b"], 1));
+        machine.apply(&[new("q", "machine: {}")]);
+        assert_eq!(left(&machine), after_drop);
+
+        machine.apply(&[adopting("r", both)]);
+        machine.apply(&[adopting("r", "machine: {}")]);
+        assert!(left(&machine).is_empty() && !machine.text.contains("sysctls"));
+    }
+}
+
+#[test]
+fn a_record_without_defaults_gets_them_without_a_call_and_earlier_drops_stay() {
+    let text = "machine: {features: {kubePrism: {enabled: false}}}";
+    let mut machine = Machine::new(text);
+    machine.apply(&[adopting("p", text)]);
+    machine.record[0].before = None;
+    assert_eq!(machine.apply(&[adopting("p", text)]), []);
+    assert_eq!(
+        crate::defaults::restored(&machine.record[0], None),
+        [("enabled".to_owned(), json!(true))]
+    );
+    assert_eq!(machine.apply(&[adopting("p", "machine: {}")]), [Tried]);
+    assert_equivalent(&machine.text, &text.replace("false", "true"));
+}
+
+#[test]
+fn a_guarded_default_returns_only_with_consent_and_no_disk_is_supplied() {
+    let flannel = document("KubeFlannelCNIConfig", "$patch: delete");
+    let disk = document(
+        "UnattendedInstallConfig",
+        "provisioning: {diskSelector: {match: own}}",
+    );
+    let mut machine = Machine::new(&format!(
+        "debug: false{}{disk}",
+        document("KubeAPIServerCAConfig", "")
+    ));
+    assert_eq!(machine.apply(&[adopting("p", &(flannel + &disk))]), []);
+    assert_eq!(machine.apply(&[adopting("p", "machine: {}")]), []);
+    assert_eq!(machine.held(), [HeldReason::Guarded]);
+    machine.apply(&[allowing(
+        adopting("p", "machine: {}"),
+        "KubeFlannelCNIConfig",
+    )]);
+    assert!(machine.text.contains("vxlan") && machine.text.contains("match: own"));
+}
+
+#[test]
+fn a_new_alias_takes_its_place_in_the_patch() {
+    let [own, rest] = ["own", "rest"].map(|name| {
+        document(
+            "LinkAliasConfig",
+            &format!("name: {name}, selector: {{match: a}}"),
+        )
+    });
+    let mut machine = Machine::new(&format!("debug: false{rest}"));
+    machine.apply(&[adopting("p", &rest)]);
+    assert_eq!(machine.apply(&[adopting("p", &(own + &rest))]), [Tried]);
+    assert!(machine.text.find("own").unwrap() < machine.text.find("rest").unwrap());
+}
+
+#[test]
+fn adding_defaults_to_a_record_reorders_nothing() {
+    let text = "cluster: {apiServer: {admissionControl: [{name: Other}, {name: PodSecurity, configuration: {exemptions: {namespaces: [a, kube-system]}}}]}}";
+    let mut machine = Machine::new(text);
+    assert_eq!(machine.apply(&[adopting("p", text)]), []);
+    machine.record[0].before = None;
+    assert_eq!(machine.apply(&[adopting("p", text)]), []);
+}

@@ -139,6 +139,11 @@ impl Machine {
                 self.record
             );
             let plan = self.plan(patches).unwrap();
+            let status = self.object.status.get_or_insert_default();
+            if status.left_behind != plan.left_behind {
+                status.left_behind = plan.left_behind;
+                continue;
+            }
             self.held = plan.held;
             self.node
                 .extend((!plan.node.is_empty()).then_some(plan.node));

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, expected_hold, forms,
-    governing, is_of, on_record, risk_of_replacing, wanted,
+    Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
+    forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
+    wanted,
 };
 
 use super::proposed::Input;
@@ -138,6 +139,11 @@ fn add_changes(
     let target = Target {
         machine,
         wanted: wanted(all, machine),
+        adopters: all
+            .iter()
+            .filter(|own| own.patch.spec.adopt && own.reaches(machine))
+            .map(|own| name_of(&own.patch.metadata))
+            .collect(),
         version: Context::new(all, machine).talos_version,
     };
     let prediction = forms::predict(&target.wanted, target.version);
@@ -180,6 +186,8 @@ fn add_changes(
 struct Target<'a> {
     machine: &'a TalosMachine,
     wanted: Wanted,
+    /// The names of its patches that have `spec.adopt`.
+    adopters: BTreeSet<&'a str>,
     version: Option<&'a str>,
 }
 
@@ -221,9 +229,28 @@ impl Target<'_> {
                 change.action = Action::Unchanged;
                 change.notes.clear();
             }
-            _ => change.notes.extend(self.notes(proposed, preview)),
+            _ => {
+                change.notes.extend(self.restored_defaults(&preview.entry));
+                change.notes.extend(self.notes(proposed, preview));
+            }
         }
         change
+    }
+
+    /// A note for each of Talos' defaults that returns in place of an adopted value.
+    fn restored_defaults(&self, entry: &Entry) -> Vec<String> {
+        let wanted = self.wanted.get(entry).map(|(value, _)| value.as_str());
+        let recorded = on_record(self.machine)
+            .iter()
+            .filter(|own| is_of(own, entry));
+        recorded
+            .flat_map(|own| defaults::restored(own, wanted))
+            .map(|(path, value)| {
+                format!("{path} returns to Talos' default {value}")
+                    .trim_start()
+                    .to_owned()
+            })
+            .collect()
     }
 
     /// The limits and preconditions of a change.
@@ -232,6 +259,20 @@ impl Target<'_> {
         if preview.edit == Edit::DeleteParts {
             notes.push("only the fields or items that the patch names".to_owned());
         }
+        let is_new = !on_record(self.machine).iter().any(|own| {
+            is_of(own, &preview.entry)
+                && own
+                    .adopted_by
+                    .iter()
+                    .any(|by| by == name_of(&proposed.patch.metadata))
+        });
+        let inherited = left_behind(self.machine).filter(|left| {
+            proposed.patch.spec.adopt && is_new && Entry::new(&left.map, &left.key) == preview.entry
+        });
+        notes.extend(
+            inherited
+                .map(|left| format!("replaces the values that patch {} left behind", left.patch)),
+        );
         let allowed = &proposed.patch.spec.allow;
         let guards = preview.guards.iter().filter(|g| !allowed.contains(g));
         notes.extend(guards.map(|guard| format!("to change it, add {guard} to spec.allow")));
@@ -294,12 +335,30 @@ impl Target<'_> {
             }
             let is_adopted = own.adopted_by.iter().any(|adopter| adopter == name);
             let action = match (is_adopted, proposed.reaches(self.machine)) {
+                _ if is_only_image(own)
+                    && remaining.is_none()
+                    && own.state == EntryState::Applied =>
+                {
+                    Action::Release
+                }
                 (true, true) => Action::Remove,
                 (true, false) if remaining.is_none() => Action::Release,
                 _ => Action::Revert,
             };
             let risk = risk_of_replacing(own, remaining, self.version);
-            changes.push(Change::new(&entry, action, &risk));
+            let mut change = Change::new(&entry, action, &risk);
+            let kept = remembered(self.machine).iter().filter(|left| {
+                action == Action::Revert
+                    && !self.adopters.contains(left.patch.as_str())
+                    && Entry::new(&left.map, &left.key) == entry
+            });
+            change.notes.extend(
+                kept.map(|left| format!("the value that patch {} left behind stays", left.patch)),
+            );
+            if action == Action::Remove {
+                change.notes.extend(self.restored_defaults(&entry));
+            }
+            changes.push(change);
         }
         changes
     }

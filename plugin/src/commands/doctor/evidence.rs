@@ -42,6 +42,9 @@ pub(super) async fn gather(
     };
     for cluster in clusters.iter().flatten().flatten() {
         let namespace = namespace_of(&cluster.metadata);
+        evidence
+            .bases
+            .extend(Box::pin(super::bases::audit(session, cluster, machines)).await);
         let secret = &cluster.spec.talos.credentials_secret_ref.name;
         if needs_credentials(cluster, session.clock())
             && let Some(at) = last_write(session, namespace, secret).await

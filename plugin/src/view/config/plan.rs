@@ -45,7 +45,7 @@ pub enum Action {
     Overridden,
     /// The previous value is restored.
     Revert,
-    /// An adopted value is removed.
+    /// An adopted value is removed, or returns to Talos' default.
     Remove,
     /// An adopted value stays, and is no longer managed.
     Release,

@@ -261,3 +261,113 @@ fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
         assert_eq!(has(), [false, false, false, true]);
     });
 }
+
+#[test]
+fn a_join_waits_for_the_network_settings_that_its_role_shares() {
+    for fix in ["mtu: 9000", "$patch: delete"] {
+        on_workers(3, async move |world| {
+            let link = |fields| {
+                format!("{{apiVersion: v1alpha1, kind: LinkConfig, name: eth1, {fields}}}")
+            };
+            for other in ["worker-1", "worker-3"].map(|name| world.machine(name)) {
+                other.reconfigure(
+                    format!("{}---\n{}\n", other.config(), link("mtu: 9000")),
+                    ApplyMode::Now,
+                );
+            }
+            wipe(world).await;
+            rejoin(world);
+            let waits = || {
+                world
+                    .object(MACHINE, WORKER)
+                    .unwrap()
+                    .json()
+                    .contains("of this role have: LinkConfig eth1")
+            };
+            world.until(10, "the join names the link", waits).await;
+            assert!(world.calls("ApplyConfiguration").is_empty());
+
+            world.create(
+                PATCH,
+                "link",
+                json!({"target": {"machines": [WORKER]}, "patch": link(fix)}),
+            );
+            healthy(world, WORKER).await;
+            assert_eq!(
+                world.machine(WORKER).config().contains("eth1"),
+                fix.contains("mtu")
+            );
+        });
+    }
+}
+
+#[test]
+fn a_patch_that_follows_a_deleted_one_replaces_the_values_left_behind() {
+    on_workers(2, async |world| {
+        let mirror = |host| {
+            format!(
+                "{{apiVersion: v1alpha1, kind: RegistryMirrorConfig, name: a.example, endpoints: [{{url: 'https://{host}'}}]}}"
+            )
+        };
+        let machine = world.machine(WORKER);
+        machine.reconfigure(
+            format!("{}---\n{}\n", machine.config(), mirror("old.example")),
+            ApplyMode::Now,
+        );
+        apply(
+            world,
+            "old",
+            json!({"patch": mirror("old.example"), "adopt": true}),
+        )
+        .await;
+        unpatch(world, "old").await;
+        let left = || items(&world.object(MACHINE, WORKER).unwrap()["status"]["leftBehind"]).len();
+        assert_eq!(left(), 1);
+
+        apply(
+            world,
+            "new",
+            json!({"patch": mirror("new.example"), "adopt": true}),
+        )
+        .await;
+        assert_eq!(
+            (
+                left(),
+                ["old.example", "new.example"].map(|host| machine.config().contains(host))
+            ),
+            (0, [false, true])
+        );
+    });
+}
+
+#[test]
+fn the_only_healthy_worker_starts_with_its_imported_settings() {
+    on_workers(2, async |world| {
+        wipe(world).await;
+        world.machine("worker-1").power_off().await;
+        world
+            .until(10, "worker-1 is down", || {
+                world
+                    .object(MACHINE, "worker-1")
+                    .unwrap()
+                    .condition("Ready")["status"]
+                    != "True"
+            })
+            .await;
+        let patch = "machine: {env: {https_proxy: 'http://proxy.example'}}";
+        world.create(
+            PATCH,
+            "proxy",
+            json!({"target": {"role": "worker"}, "adopt": true, "patch": patch}),
+        );
+        rejoin(world);
+        config_applied(world, "True", "Applied").await;
+        assert!(
+            world
+                .machine(WORKER)
+                .active_config()
+                .contains("proxy.example")
+        );
+        assert_eq!(world.calls("ApplyConfiguration"), [WORKER]);
+    });
+}

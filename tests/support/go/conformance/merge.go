@@ -79,6 +79,8 @@ func merge(in io.Reader) ([]string, error) {
 
 var emptySection = regexp.MustCompile(`(?m)^    (features|kernel|kubelet|network|apiServer|controllerManager|scheduler): \{\}\n`)
 
+var kindLine = regexp.MustCompile(`(?m)^kind: .*$`)
+
 // Talos writes an empty etcd section with a null authority.
 var emptyEtcd = regexp.MustCompile(`\n    etcd:\n        ca: null(\n {0,4}\S|\n$)`)
 
@@ -116,9 +118,11 @@ func (stack stack) check() error {
 			return err
 		}
 
-		// The order of documents says nothing.
+		// Only the order within a kind can matter.
 		documents := strings.Split(withoutEmptySections(string(text)), "---\n")
-		slices.Sort(documents)
+		slices.SortStableFunc(documents, func(a, b string) int {
+			return strings.Compare(kindLine.FindString(a), kindLine.FindString(b))
+		})
 		texts[i] = strings.Join(documents, "---\n")
 	}
 

@@ -4,6 +4,7 @@ mod backup;
 mod command;
 mod configuration;
 mod drain;
+mod import;
 mod padding;
 mod process;
 mod propose;
@@ -68,6 +69,8 @@ enum Part {
     Propose,
     /// Plan the configuration of many machines.
     Configuration,
+    /// Compare the imports of 200 and 600 complete configurations.
+    Import,
     /// Measure the time and API calls of a removal and a reboot.
     Removal,
     /// Reboot 50 workers, compared with the ideal schedule and a serial kubectl loop.
@@ -91,6 +94,7 @@ impl Part {
             Self::Status,
             Self::Propose,
             Self::Configuration,
+            Self::Import,
             Self::Removal,
             Self::Rollout,
             Self::Idle,
@@ -107,6 +111,7 @@ impl Part {
             Self::Status => status::run(size).await,
             Self::Propose => propose::run(size).await,
             Self::Configuration => configuration::run(size),
+            Self::Import => import::run(size),
             Self::Removal => removal::run(size).await,
             Self::Rollout => rollout::run(size).await,
             Self::Idle => removal::idle(size).await,

@@ -1,0 +1,223 @@
+//! The settings that `talosctl gen config` writes.
+
+use std::sync::LazyLock;
+
+use ichor_api::MachineRole;
+use ichor_api::machine::ConfigurationEntry;
+use serde_json::Value;
+
+use crate::config::Config;
+use crate::forms::{Component, conflicts_in};
+use crate::merge::{self, Rules};
+use crate::record::codec;
+use crate::schema::{self, LEGACY, Type};
+use crate::{Entry, compare};
+
+/// The defaults of a control plane in the form of Talos 1.13.
+pub const FIELDS: &str = include_str!("../defaults/v1.13.yaml");
+/// The defaults of a control plane in the form of Talos 1.14.
+pub const DOCUMENTS: &str = include_str!("../defaults/v1.14.yaml");
+
+/// The kind of a document, and a dotted path in it. An empty path stands for the whole document.
+pub type Path = (&'static str, &'static str);
+
+/// The defaults that only control planes have, in documents that workers have too.
+pub const CONTROL_PLANE_FIELDS: [Path; 7] = [
+    (LEGACY, "machine.nodeLabels"),
+    (LEGACY, "cluster.apiServer"),
+    (LEGACY, "cluster.controllerManager"),
+    (LEGACY, "cluster.proxy"),
+    (LEGACY, "cluster.scheduler"),
+    ("KubeNodeConfig", "labels"),
+    ("KubeNodeConfig", "taints"),
+];
+
+/// The settings that choose the disk that the installer wipes. They have no default in Ichor.
+pub const INSTALL_DISKS: [Path; 3] = [
+    (LEGACY, "machine.install.disk"),
+    (LEGACY, "machine.install.diskSelector"),
+    DISK_SELECTOR,
+];
+pub(crate) const DISK_SELECTOR: Path = ("UnattendedInstallConfig", "provisioning.diskSelector");
+
+/// Switches that only earlier versions of Talos generate.
+pub(crate) const OBSOLETE: [Path; 4] = [
+    (LEGACY, "machine.features.rbac"),
+    (LEGACY, "machine.features.apidCheckExtKeyUsage"),
+    (LEGACY, "machine.features.stableHostname"),
+    (LEGACY, "cluster.apiServer.disablePodSecurityPolicy"),
+];
+
+static PARSED: LazyLock<[Config; 2]> = LazyLock::new(|| {
+    [FIELDS, DOCUMENTS].map(|text| {
+        let mut config = Config::parse(text).unwrap_or_else(Config::blank);
+        let empty = [(LEGACY, "machine.network"), (LEGACY, "machine.registries")];
+        for path in INSTALL_DISKS.into_iter().chain(OBSOLETE).chain(empty) {
+            put(&mut config, path, None);
+        }
+        for Component { section, kind } in Component::ALL {
+            put(&mut config, (LEGACY, &format!("{section}.image")), None);
+            put(&mut config, (kind, "image"), None);
+        }
+        config
+    })
+});
+
+pub(crate) fn put(config: &mut Config, (kind, path): (&str, &str), value: Option<Value>) {
+    config.put(&Entry::new(kind, ""), path, value);
+}
+
+/// The defaults of the version that generated `config`, and those of the other version. No patch
+/// moves the certificate authority, so its place shows that version.
+pub(crate) fn versions(config: &Config, role: MachineRole) -> [Config; 2] {
+    let mut both = PARSED.clone();
+    for defaults in both.iter_mut().filter(|_| role == MachineRole::Worker) {
+        for path in CONTROL_PLANE_FIELDS {
+            put(defaults, path, None);
+        }
+        for document in defaults
+            .documents()
+            .iter()
+            .filter(|own| !own.applies_to(role))
+        {
+            defaults.put(document, "", None);
+        }
+    }
+    if config.find("KubeAPIServerCAConfig", "").is_some() {
+        both.reverse();
+    }
+    both
+}
+
+/// The defaults, without images and install disk, in the form that `config` uses for each setting.
+pub(crate) fn of(config: &Config, role: MachineRole) -> Config {
+    let [mut defaults, other] = versions(config, role);
+    let conflicts = |fields: &Config, documents: &Config| {
+        let mut mixed = documents.clone();
+        put(&mut mixed, (LEGACY, ""), fields.field(LEGACY, "").cloned());
+        conflicts_in(&mixed)
+    };
+    let (own_fields, own_documents) = (conflicts(config, &defaults), conflicts(&defaults, config));
+    for document in defaults.documents() {
+        if own_fields
+            .iter()
+            .any(|found| found.document.map == document.map)
+            && config.find(&document.map, &document.key).is_none()
+        {
+            defaults.put(&document, "", None);
+        }
+    }
+    for found in &own_documents {
+        put(&mut defaults, (LEGACY, &found.other.map), None);
+    }
+    // The other form was written by hand, so it has only the defaults that its author named.
+    for (document, default) in other.iter() {
+        if let Some(own) = config.content(&document.map, &document.key)
+            && (document.map == LEGACY
+                || own_documents
+                    .iter()
+                    .any(|found| found.document.map == document.map))
+        {
+            let ty = schema::newest().child(&document.map);
+            let filled = merge::refill(
+                ty,
+                defaults.content(&document.map, &document.key),
+                default,
+                own,
+            );
+            defaults.put(&document, "", filled);
+        }
+    }
+    defaults
+}
+
+/// Like [`of`], with the machine's own disk selector, without which Talos rejects the document.
+pub(crate) fn of_running(config: &Config, role: MachineRole) -> Config {
+    let mut defaults = of(config, role);
+    put(
+        &mut defaults,
+        DISK_SELECTOR,
+        config.field(DISK_SELECTOR.0, DISK_SELECTOR.1).cloned(),
+    );
+    defaults
+}
+
+/// The defaults that return if `wanted` replaces the adopted value of `own`, each with its path in
+/// the entry. They are public, unlike a machine's other values.
+pub fn restored(own: &ConfigurationEntry, wanted: Option<&str>) -> Vec<(String, Value)> {
+    let entry = Entry::of(own);
+    let Some(before) = own.before.as_deref().filter(|_| !own.adopted_by.is_empty()) else {
+        return Vec::new();
+    };
+    let merged = |value: Option<&str>| {
+        let layers = value.into_iter().flat_map(|value| codec::layers(value, ""));
+        let mut value = Some(codec::decode(&entry, before));
+        for layer in layers {
+            value = merge::apply(
+                entry.ty(),
+                value,
+                &codec::decode(&entry, &layer.value),
+                Rules::Talos,
+            );
+        }
+        value
+    };
+    let mut found = Vec::new();
+    if let (Some(default), Some(new)) = (
+        PARSED.iter().find_map(|defaults| defaults.get(&entry)),
+        merged(wanted),
+    ) {
+        add_restored(
+            entry.ty(),
+            "",
+            merged(Some(&own.value)).as_ref(),
+            &new,
+            &default,
+            &mut found,
+        );
+    }
+    found
+}
+
+fn add_restored(
+    ty: &Type,
+    path: &str,
+    old: Option<&Value>,
+    new: &Value,
+    default: &Value,
+    found: &mut Vec<(String, Value)>,
+) {
+    match (old, new, default) {
+        _ if compare::same(ty, old, Some(new)) => {}
+        (Some(old), Value::Object(fields), _) if !ty.is_atomic() => {
+            for (key, new) in fields {
+                add_restored(
+                    ty.child(key),
+                    &format!("{path}.{key}"),
+                    old.get(key),
+                    new,
+                    &default[key],
+                    found,
+                );
+            }
+        }
+        (Some(Value::Array(old)), Value::Array(new), Value::Array(defaults)) if ty.is("keys") => {
+            for default in defaults {
+                if let Some(new) = merge::find(ty, new, default) {
+                    add_restored(
+                        ty.element(),
+                        path,
+                        merge::find(ty, old, default),
+                        new,
+                        default,
+                        found,
+                    );
+                }
+            }
+        }
+        _ if compare::same(ty, Some(new), Some(default)) => {
+            found.push((path.trim_start_matches('.').to_owned(), default.clone()));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,132 @@
+//! `kubectl ichor config clean-base`: removes from base configurations what belongs in patches.
+
+use std::path::Path;
+
+use ichor_text::{count, decode, printable};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::json;
+
+use crate::cli::{CleanBaseArgs, Output};
+use crate::commands::config_files::{self, create_private, unreadable};
+use crate::error::{Error, exit};
+use crate::io::Io;
+use crate::output;
+
+const NO_BASE: &str =
+    "expected Talos machine configurations, such as controlplane.yaml and worker.yaml";
+
+pub fn run(args: &CleanBaseArgs, format: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(format, &output::DOCUMENTS, "config clean-base")?;
+    match &args.output_dir {
+        Some(directory) => clean_directory(args, directory, format, io)?,
+        None if args.input.is_dir() => {
+            return Err(Error::Usage(
+                "a directory requires --output-dir DIR".to_owned(),
+            ));
+        }
+        None => clean_secret(args, format, io)?,
+    }
+    Ok(exit::DONE)
+}
+
+/// Returns `None` if `content` is no machine configuration.
+fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option<String> {
+    let (text, changed) = ichor_import::clean_base(&decode(content)?)?;
+    // The file of one machine may be the only place that has its addresses.
+    if !["controlplane.yaml", "worker.yaml"].contains(&name)
+        && !also.iter().any(|other| other == name)
+    {
+        io.note(&printable(&format!(
+            "{name} is unchanged. To clean that file too, add --also {name}."
+        )));
+        return decode(content);
+    }
+    io.note(&printable(&if changed.is_empty() {
+        format!("{name} has no settings to remove.")
+    } else {
+        format!(
+            "{name}: settings to remove or reset: {}.",
+            Vec::from_iter(changed).join(", ")
+        )
+    }));
+    Some(text)
+}
+
+fn clean_directory(
+    CleanBaseArgs { input, also, .. }: &CleanBaseArgs,
+    directory: &Path,
+    format: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let paths = input.read_dir().and_then(|entries| {
+        entries
+            .map(|entry| Ok(entry?.path()))
+            .collect::<Result<Vec<_>, std::io::Error>>()
+    });
+    let mut paths = paths.map_err(|error| unreadable(input, error))?;
+    paths.retain(|path| {
+        path.is_file()
+            && path
+                .extension()
+                .is_some_and(|extension| extension == "yaml")
+    });
+    paths.sort();
+    let mut files = Vec::new();
+    for path in paths {
+        let (name, text) = (
+            path.file_name().unwrap_or_default(),
+            config_files::read(&path, io)?.text,
+        );
+        if text.contains("ENC[") {
+            return Err(unreadable(&path, "the file is encrypted. Decrypt it first"));
+        }
+        files.extend(
+            clean(&name.to_string_lossy(), text.as_bytes(), also, io)
+                .map(|text| (directory.join(name), text)),
+        );
+    }
+    if files.is_empty() {
+        return Err(unreadable(input, NO_BASE));
+    }
+    create_private(&files)?;
+    if let Some(format) = format {
+        let paths: Vec<_> = files
+            .iter()
+            .map(|(path, _)| json!({"path": path.to_string_lossy()}))
+            .collect();
+        output::document(io, format, &json!({"files": paths}))?;
+    }
+    io.note(&printable(&format!(
+        "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",
+        count(files.len(), "base configuration"),
+        directory.display()
+    )));
+    Ok(())
+}
+
+fn clean_secret(
+    CleanBaseArgs { input, also, .. }: &CleanBaseArgs,
+    format: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let secret: Option<Secret> = match &config_files::read(input, io)?.objects[..] {
+        [only] => serde_json::from_value(only.clone()).ok(),
+        _ => None,
+    };
+    let mut secret =
+        secret.ok_or_else(|| unreadable(input, "expected the manifest of one decrypted Secret"))?;
+    let texts = secret.string_data.take().into_iter().flatten();
+    let data = secret.data.get_or_insert_default();
+    data.extend(texts.map(|(key, text)| (key, ByteString(text.into_bytes()))));
+    let mut has_base = false;
+    for (key, content) in data {
+        if let Some(text) = clean(key, &content.0, also, io) {
+            (content.0, has_base) = (text.into_bytes(), true);
+        }
+    }
+    if !has_base {
+        return Err(unreadable(input, NO_BASE));
+    }
+    output::document(io, format.unwrap_or(Output::Yaml), &secret)
+}

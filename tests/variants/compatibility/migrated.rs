@@ -1,0 +1,92 @@
+//! A cluster that the previous release's plugin imported, and whose values its agent adopted.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use ichor_bed::assets::own_program;
+use ichor_bed::bed::BedOptions;
+use ichor_bed::docs;
+use ichor_bed::shared::SharedBed;
+use ichor_talos::ApplyMode;
+use ichor_test_env::TestEnv;
+use ichor_test_env::compatibility::fixture::upgrade;
+use ichor_test_env::compatibility::previous::directory;
+use serde_json::{Value, json};
+
+const LAUNCHER: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent");
+const READY: &str = "kubectl wait tcp --all --for=condition=Ready --timeout=5m";
+
+/// Chooses the program that new pods run.
+fn select(agent: &Path) {
+    std::fs::write(
+        LAUNCHER,
+        format!("#!/bin/sh\nexec '{}' \"$@\"\n", agent.display()),
+    )
+    .unwrap();
+    std::fs::set_permissions(LAUNCHER, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+fn options() -> BedOptions {
+    select(&directory().join("ichor-agent"));
+    BedOptions {
+        agent_program: Some(LAUNCHER.into()),
+        ..super::previous::current()
+    }
+}
+
+#[test]
+fn the_upgrade_sends_nothing_and_the_advice_of_doctor_cleans_the_join_secret() {
+    static BED: SharedBed = SharedBed::own(options);
+    BED.run(async |bed| {
+        let (env, folder) = (&TestEnv::unrestored(bed).await, tempfile::tempdir().unwrap());
+        let run = async |line: &str| {
+            let ran = env.types(&format!("cd {} && {line}", folder.path().display()), "", "").await;
+            assert_eq!(ran.code, 0, "{line}: {ran:?}");
+            ran.stdout
+        };
+        env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}})).await;
+        for name in &env.voters {
+            let node = env.machine_of(name);
+            let text = node.config().replace("- kube-system", "- storage\n            - kube-system").replace("enforce: baseline", "enforce: restricted");
+            std::fs::write(folder.path().join(format!("{name}.yaml")), &text).unwrap();
+            node.reconfigure(text, ApplyMode::Now);
+        }
+        run(&format!("{}/kubectl-ichor config import --rendered . --of demo --base-dir base | kubectl apply -f - && {READY}", directory().display())).await;
+        for command in docs::section("docs/add-machine.md", "Create the join Secret").unwrap() {
+            run(&command).await;
+        }
+
+        select(&own_program("ichor-agent", "ICHOR_AGENT", |line| eprintln!("{line}")).await.unwrap());
+        upgrade(env).await;
+        for name in &env.voters {
+            env.until_machine(name, "record Talos' default", |machine| {
+                let record = json!(ichor_machine_config::on_record(machine)).to_string();
+                record.contains("baseline").then_some(()).ok_or(record)
+            }).await;
+        }
+        assert!(env.calls_of("ApplyConfiguration").is_empty());
+
+        let drop = r#"kubectl patch tcp controlplane --type merge -p '{"spec":{"patch":"machine: {}"}}'"#;
+        let plan = run(&format!("{drop} --dry-run=client -o yaml | kubectl ichor config plan -f - | cat")).await;
+        assert!(plan.contains("enforce returns to Talos' default \"baseline\""), "{plan}");
+        run(&format!("{drop} && {READY}")).await;
+        for config in env.voters.iter().map(|name| env.machine_of(name).config()) {
+            assert_eq!(["enforce: baseline", "kube-system", "storage"].map(|part| config.contains(part)), [true, true, false]);
+        }
+
+        let first_check = async || {
+            let checks: Vec<Value> = serde_json::from_str(&env.kubectl(&["ichor", "doctor", "-o", "json"]).await.stdout).unwrap();
+            checks.into_iter().find(|check| check["check"].as_str().unwrap().starts_with("join Secret")).unwrap()
+        };
+        let stale = first_check().await;
+        assert!(stale["message"].as_str().unwrap().contains("KubeAdmissionControlConfig PodSecurity"), "{stale}");
+        run(stale["commands"][0].as_str().unwrap()).await;
+        let mut check = first_check().await;
+        assert!(check["message"].as_str().unwrap().contains("install disk"), "{check}");
+        for _ in &env.voters {
+            run(&format!("{} | kubectl apply -f -", check["commands"][0].as_str().unwrap().replace("DISK", "sda"))).await;
+            check = first_check().await;
+        }
+        assert_eq!(check["state"], "Ok", "{check}");
+    });
+}
