@@ -100,8 +100,8 @@ fn a_patch_that_is_renamed_and_edited_replaces_its_values() {
     }
 }
 
-#[test]
-fn a_list_that_keeps_the_order_of_a_deleted_patch_is_reported() {
+/// Two patches with one priority set a list, and the new name of one changes their order.
+fn rename_to_another_rank(adopts: bool) {
     let history = History {
         minor: 14,
         initial: vec![
@@ -115,10 +115,20 @@ fn a_list_that_keeps_the_order_of_a_deleted_patch_is_reported() {
             Change::Rename {
                 patch: 4,
                 order: Order::OldFirst,
-                adopts: false,
+                adopts,
                 edit: None,
             },
         ],
     };
     Cluster::run(&history, generated).unwrap();
+}
+
+#[test]
+fn a_list_that_keeps_the_order_of_a_deleted_patch_is_reported() {
+    rename_to_another_rank(false);
+}
+
+#[test]
+fn an_inherited_list_gets_the_order_of_the_current_patches() {
+    rename_to_another_rank(true);
 }

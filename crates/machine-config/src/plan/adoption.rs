@@ -120,8 +120,12 @@ impl Ownership<'_> {
         let mut inherited = old
             .map(|old| self.release(old, &layers, !heirs.is_empty()))
             .unwrap_or_default();
+        let mut may_have_new_rank = false;
         if may_adopt {
+            let released = self.original.clone();
             inherited.extend(self.reclaim(left, &layers, !heirs.is_empty(), config));
+            // The record does not say where a patch that has left ranked among the others.
+            may_have_new_rank = self.original != released && layers.wanted.len() > 1;
             self.adopt(&layers, config);
         }
         if !inherited.is_empty() {
@@ -130,6 +134,11 @@ impl Ownership<'_> {
             for heir in &heirs {
                 add(&mut self.adopted_by, heir);
             }
+        }
+        if may_have_new_rank {
+            // The order of a list is then the former patch's, and not the machine's own.
+            self.now = self.actual.clone();
+            return false;
         }
         let is_edited = inherited
             .iter()
