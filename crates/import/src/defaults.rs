@@ -2,7 +2,7 @@
 
 use ichor_api::MachineRole;
 use ichor_machine_config::defaults::{
-    CONTROL_PLANE_FIELDS, DOCUMENTS, FIELDS, INSTALL_DISKS, Path,
+    CONTROL_PLANE_FIELDS, DOCUMENTS, FIELDS, INSTALL_DISKS, Path, is_generated_with_documents,
 };
 use ichor_machine_config::schema::{self, LEGACY, Type};
 use ichor_machine_config::{Entry, ORDERED_KINDS, yaml};
@@ -40,13 +40,12 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    /// The defaults of the Talos version that `documents` were generated for. No patch moves the
-    /// certificate authority, so its place shows that version. A configuration that has been
-    /// rewritten with the documents of Talos 1.14 suits both versions.
+    /// The defaults of the Talos version that `documents` were generated for. A configuration that
+    /// has been rewritten with the documents of Talos 1.14 suits both versions.
     pub fn of(documents: &[Node], role: MachineRole) -> Result<Self, Problem> {
         let has = |kind| documents.iter().any(|own| identity(own).0 == kind);
         let (older, newer) = (generated(FIELDS, role)?, generated(DOCUMENTS, role)?);
-        let (certain, possible) = if has("KubeAPIServerCAConfig") {
+        let (certain, possible) = if is_generated_with_documents(has) {
             (newer.clone(), newer)
         } else if has("KubeNetworkConfig") || has("KubeAPIServerConfig") {
             let mut common = newer.clone();

@@ -124,7 +124,7 @@ type Result<T> = std::result::Result<T, RenderError>;
 
 /// Renders the configuration of each TalosMachine in `objects`.
 ///
-/// The directory `base` has the files of the join Secret: `MACHINE.yaml`, or else `ROLE.yaml`.
+/// The directory `base` has a file for each key of the join Secret.
 pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
     check_kinds(objects)?;
     let clusters: Vec<TalosCluster> = of_kind(objects, "TalosCluster", decode)?;
@@ -171,8 +171,13 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
             ..machine
         };
         unused.retain(|said| !said.reaches(&machine));
-        let text = read_base(base, &name, &machine, env)?;
-        let own_file = Some(format!("{name}.yaml")).filter(|file| base.join(file).exists());
+        let [own_files @ .., role_file] = machine.join_secret_keys();
+        let own_file = own_files.into_iter().find(|file| base.join(file).exists());
+        let text = read_base(
+            base.join(own_file.as_ref().unwrap_or(&role_file)),
+            &machine,
+            env,
+        )?;
         bases.push((machine.clone(), text.clone(), own_file));
         let (text, labels) = merge(text, &name, &machine, &patches, Some(&talos))?;
         if machine
@@ -312,11 +317,7 @@ pub(crate) fn secret(objects: &[Value], name: &str, key: &str) -> Option<String>
     }
 }
 
-fn read_base(directory: &Path, name: &str, machine: &TalosMachine, env: &Env) -> Result<String> {
-    let mut path = directory.join(format!("{name}.yaml"));
-    if !path.exists() {
-        path = directory.join(format!("{}.yaml", machine.spec.role.as_str()));
-    }
+fn read_base(path: PathBuf, machine: &TalosMachine, env: &Env) -> Result<String> {
     let checked = files::read(&path, env).and_then(|text| {
         if identity::role(&yaml::parse(&text.content)?) == Some(machine.spec.role) {
             Ok(text.content)

@@ -67,8 +67,13 @@ pub(crate) fn put(config: &mut Config, (kind, path): (&str, &str), value: Option
     config.put(&Entry::new(kind, ""), path, value);
 }
 
-/// The defaults of the version that generated `config`, and those of the other version. No patch
-/// moves the certificate authority, so its place shows that version.
+/// Whether a configuration was generated with [`DOCUMENTS`]. No patch moves the certificate
+/// authority, so its place shows the version.
+pub fn is_generated_with_documents(has_kind: impl Fn(&'static str) -> bool) -> bool {
+    has_kind("KubeAPIServerCAConfig")
+}
+
+/// The defaults of the version that generated `config`, and those of the other version.
 pub(crate) fn versions(config: &Config, role: MachineRole) -> [Config; 2] {
     let mut both = PARSED.clone();
     for defaults in both.iter_mut().filter(|_| role == MachineRole::Worker) {
@@ -83,7 +88,7 @@ pub(crate) fn versions(config: &Config, role: MachineRole) -> [Config; 2] {
             defaults.put(document, "", None);
         }
     }
-    if config.find("KubeAPIServerCAConfig", "").is_some() {
+    if is_generated_with_documents(|kind| config.find(kind, "").is_some()) {
         both.reverse();
     }
     both

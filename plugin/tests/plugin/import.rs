@@ -586,6 +586,46 @@ fn config_render_writes_private_files_and_overwrites_none() {
 }
 
 #[test]
+fn the_advice_of_config_render_cleans_the_base_of_one_machine() {
+    let worker = include_str!("render/worker.yaml");
+    let stale = format!("{worker}  sysctls: {{dropped: a}}\n");
+    for own in ["base/w-1.yaml", "base/demo-w-1.yaml"] {
+        let files = Files::new(&[
+            ("base/worker.yaml", worker),
+            (own, &stale),
+            ("base/w-2.yaml", &stale),
+        ]);
+        let folder = files.0.path().display();
+        let read = |name| std::fs::read_to_string(files.0.path().join(name)).unwrap();
+        let render = |base| {
+            ichor_env(
+                &[],
+                &format!(
+                    "config render -f tests/plugin/render/cluster.yaml --base {folder}/{base} --output-dir {folder}/from-{base}"
+                ),
+                None,
+            )
+        };
+        let warnings = render("base").err;
+        assert!(read("from-base/w-1.yaml").contains("dropped"), "{own}");
+
+        let advice = warnings
+            .lines()
+            .find_map(|line| line.strip_prefix("  kubectl ichor "))
+            .unwrap();
+        let ran = ichor_env(
+            &[],
+            &advice.replace("--output-dir ", &format!("--output-dir {folder}/")),
+            None,
+        );
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(!render("clean-base").err.contains("no patch sets"));
+        assert!(!read("from-clean-base/w-1.yaml").contains("dropped"));
+        assert_eq!(read("clean-base/w-2.yaml"), stale);
+    }
+}
+
+#[test]
 fn config_render_names_the_patches_that_it_does_not_use() {
     let folder = tempfile::tempdir().unwrap();
     let words = format!(
