@@ -293,6 +293,31 @@ mod tests {
     }
 
     #[test]
+    fn an_installation_requires_a_disk_that_an_input_names() {
+        let field = OLD.replace("disk: /dev/sda", "wipe: false");
+        let document = NEW.replace(
+            "diskSelector:\n        match: disk.dev_path == \"/dev/sda\"",
+            "wipe: false",
+        );
+        // Talos rejects the document without a selector even if it installs nothing.
+        for (text, is_installed, is_refused) in [
+            (&field, false, true),
+            (&field, true, false),
+            (&document, false, true),
+            (&document, true, true),
+        ] {
+            let mut disks = disk("/dev/sda");
+            disks[0].system = is_installed;
+            let refusal = fitted(text, &fit(&disks, None)).err();
+            assert_eq!(
+                refusal.map(|why| matches!(why, Misfit::NoDisk(_))),
+                is_refused.then_some(true),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
     fn a_disk_selector_replaces_the_disk_check() {
         for text in [
             OLD.replace("sda\n", "sda\n        diskSelector: {size: '>= 10GB'}\n"),
