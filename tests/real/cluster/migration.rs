@@ -83,9 +83,9 @@ fn a_running_node_is_imported_without_a_call_and_rendered_again() {
              mkdir generated; cp controlplane.yaml generated"
         );
         run(cluster, &script).await;
-        for base in ["generated", "base"] {
-            renders_the_running_configuration(cluster, base).await;
-        }
+        assert_is_running(cluster, &render(cluster, "generated").await).await;
+        let derived = render(cluster, "base").await;
+        assert_is_running(cluster, &with_kinds_ordered_like(&before.0, &derived)).await;
         report("a running node imported and rendered again", started);
         adds_and_drops_exemptions(cluster).await;
     });
@@ -164,8 +164,7 @@ async fn until_adopted(cluster: &Cluster) {
     .await;
 }
 
-/// The node itself compares the result with its configuration.
-async fn renders_the_running_configuration(cluster: &Cluster, base: &str) {
+async fn render(cluster: &Cluster, base: &str) -> String {
     let script = format!(
         "kubectl ichor config render -f cluster.yaml -f machines.yaml -f patches.yaml -f patch-secrets.yaml --base {base} --output-dir from-{base}"
     );
@@ -177,11 +176,33 @@ async fn renders_the_running_configuration(cluster: &Cluster, base: &str) {
     let rendered = std::fs::read_to_string(&path).unwrap();
     // The lab's nodes are not installed, so they have no installer.
     let file = File::read(&rendered).unwrap();
-    std::fs::write(&path, file.unset(0, &["machine", "install"]).unwrap()).unwrap();
+    file.unset(0, &["machine", "install"]).unwrap()
+}
+
+/// A patch appends the documents that a derived base lacks. Talos gives the order of different kinds
+/// no meaning, but its dry run compares text. The order within each kind is kept.
+fn with_kinds_ordered_like(running: &str, rendered: &str) -> String {
+    let kind = |document: &str| {
+        document
+            .lines()
+            .find(|line| line.starts_with("kind:"))
+            .map(|line| line.replace('"', ""))
+    };
+    let mut rest: Vec<_> = rendered.split("\n---\n").collect();
+    let mut ordered = Vec::new();
+    for document in running.split("\n---\n") {
+        let next = rest.iter().position(|own| kind(own) == kind(document));
+        ordered.extend(next.map(|index| rest.remove(index)));
+    }
+    [ordered, rest].concat().join("\n---\n") + "\n"
+}
+
+/// The node itself compares `text` with its configuration.
+async fn assert_is_running(cluster: &Cluster, text: &str) {
+    std::fs::write(cluster.terminal.home().join("rendered.yaml"), text).unwrap();
     let script = format!(
-        "talosctl -n {} apply-config --dry-run -f from-{base}/cp-1.yaml",
+        "talosctl -n {} apply-config --dry-run -f rendered.yaml",
         address(1)
     );
-    let summary = run(cluster, &script).await;
-    assert!(summary.contains("No changes."), "rendered from {base}");
+    assert!(run(cluster, &script).await.contains("No changes."));
 }
