@@ -30,7 +30,7 @@ async fn connections(cluster: &Cluster) -> Vec<String> {
 async fn restrict_the_agent(cluster: &Cluster) {
     assert_eq!(connections(cluster).await, ["open"; 4]);
     // The lab's bucket does not listen on port 443.
-    let bucket = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"ipBlock": {"cidr": "10.77.0.1/32"}}]}]});
+    let bucket = json!({"podSelector": {"matchLabels": {"app.kubernetes.io/name": "ichor-agent"}}, "policyTypes": ["Egress"], "egress": [{"to": [{"ipBlock": {"cidr": "10.77.0.1/32"}}]}]});
     let policies = workspace_root().join("deploy/network-policy/cilium");
     run(
         cluster,

@@ -19,3 +19,5 @@ hubble: {enabled: false}
 healthChecking: false
 endpointHealthChecking: {enabled: false}
 cni: {iptablesRemoveAWSRules: false}
+# The database's client uses a NodePort on the virtual IP. By default, only a Node's own address serves one.
+nodePort: {addresses: [10.77.0.0/24]}
