@@ -135,6 +135,13 @@ fn images(config: &str, original: &str) -> Vec<(String, String)> {
     patches
 }
 
+/// The selector of the UnattendedInstallConfig, if `config` has that document.
+fn disk_selector(config: &str) -> Option<Value> {
+    let mut all = documents(config).unwrap().into_iter();
+    let (_, document) = all.find(|(_, d)| d["kind"] == "UnattendedInstallConfig")?;
+    Some(document["provisioning"]["diskSelector"].clone())
+}
+
 /// Whether `patch` deletes a whole form of a component whose image Ichor keeps, unlike Talos.
 /// kube-proxy keeps its image only if the other form remains in `config`.
 fn deletes_component(patch: &Value, config: &str) -> bool {
@@ -155,7 +162,7 @@ fn deletes_component(patch: &Value, config: &str) -> bool {
 }
 
 /// Two cases for Talos: a stack of patches around `focus`, and their deletion, which keeps each
-/// component's last image.
+/// component's last image, and the first disk selector of a document that had none.
 fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path>)]) -> [Value; 2] {
     let mut generator = Generator::new(seed, 0.3);
     let usable = configs
@@ -197,6 +204,12 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
         }
         if texts.iter().any(|text| text.contains("\"image\"")) {
             kept.extend(images(&config, &original));
+        }
+        if disk_selector(&original) == Some(Value::Null)
+            && let Some(selector) = disk_selector(&config).filter(Value::is_object)
+        {
+            let patch = json!({"apiVersion": "v1alpha1", "kind": "UnattendedInstallConfig", "provisioning": {"diskSelector": selector}});
+            kept.entry("disk".to_owned()).or_insert(patch.to_string());
         }
     }
     let applied = json!({"config": base, "patches": texts, "ours": config});
