@@ -1340,6 +1340,11 @@ spec:
                   bootID:
                     description: The boot in which the trial began.
                     type: string
+                  disturbed:
+                    description: >-
+                      Whether the machine rebooted or another control plane failed during the trial.
+                      If such a trial is reverted, it is repeated.
+                    type: boolean
                   retries:
                     default: 0
                     description: >-

@@ -145,7 +145,7 @@ pub struct TalosMachineSpec {
     #[schemars(
         length(min = 1, max = 260),
         regex(
-            pattern = r"^(\[[0-9A-Fa-f:.]+\](:[0-9]{1,5})?|[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*|[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?)$"
+            pattern = ADDRESS_PATTERN
         )
     )]
     pub address: String,
@@ -241,6 +241,9 @@ pub struct MachineIdentity {
     pub reset_by: Option<String>,
 }
 
+/// The valid values of `spec.address`.
+pub const ADDRESS_PATTERN: &str = r"^(\[[0-9A-Fa-f:.]+\](:[0-9]{1,5})?|[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*|[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?)$";
+
 /// A configuration trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -257,6 +260,9 @@ pub struct TrialStatus {
     /// Whether the machine runs its previous configuration, and the trial waits to be repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
+    /// Whether the machine rebooted or another control plane failed during the trial. If such a trial is reverted, it is repeated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disturbed: bool,
 }
 
 /// One run of the agent's container.

@@ -163,12 +163,10 @@ pub(super) fn assess(
         && machine.intent().is_none()
         && plan.as_ref().is_ok_and(|plan| plan.trial == Trial::None);
     let reverted_for = state.timers.note(&Timer::Reverted, is_reverted, now);
-    if was_tried {
-        state.is_excused |= read.is_new_boot || matches!(health, Err(Unhealthy::Peer(_)));
-    } else {
-        state.is_excused = false;
-    }
     let trial = machine.status.as_ref().and_then(|s| s.trial.as_ref());
+    record.is_trial_disturbed |= was_tried
+        && trial.is_some()
+        && (read.is_new_boot || matches!(health, Err(Unhealthy::Peer(_))));
     let retries = trial.map(|trial| trial.retries);
     // The start is recorded before the call, which may take effect as late as its deadline.
     let age = trial
@@ -272,7 +270,8 @@ pub(super) fn assess(
             is_outdated: record != Record::of(&machine),
             is_reverting,
             // An outdated CRD drops the count.
-            retries_trial: state.is_excused && retries.is_some_and(|count| count < TRIAL_RETRIES),
+            retries_trial: record.is_trial_disturbed
+                && retries.is_some_and(|count| count < TRIAL_RETRIES),
             awaits_trial,
             is_held: hold.is_some(),
             plan,

@@ -24,6 +24,7 @@ pub(super) struct Record {
     pub failure: Option<BootFailure>,
     pub overwritten: Option<String>,
     pub awaits_trial: bool,
+    pub is_trial_disturbed: bool,
 }
 
 /// A Warning Event to emit once the record is written.
@@ -43,6 +44,7 @@ impl Record {
             failure: status.boot_failure,
             overwritten: status.overwritten_configuration,
             awaits_trial: machine.awaits_trial(),
+            is_trial_disturbed: status.trial.is_some_and(|trial| trial.disturbed),
         }
     }
 
@@ -55,6 +57,9 @@ impl Record {
         status
             .overwritten_configuration
             .clone_from(&self.overwritten);
+        if let Some(trial) = &mut status.trial {
+            trial.disturbed = self.is_trial_disturbed;
+        }
         if self.awaits_trial {
             status.trial.get_or_insert_default().waiting = true;
         }

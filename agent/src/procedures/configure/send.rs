@@ -60,13 +60,19 @@ impl Request for Reconfigure {
             status.configuration.clone_from(&plan.entries);
             volumes::invalidate(&observed.machine, status);
             if let Some(trial) = &mut status.trial {
-                trial.waiting = false;
+                // Saving the boot configuration passes no gate, so the trial after it must still do so.
+                trial.waiting &= plan.effect == Effect::AtBoot
+                    && plan
+                        .entries
+                        .iter()
+                        .any(ichor_machine_config::disruption::is_disruptive);
             }
             if let (Effect::Tried, Some(boot_id)) = (plan.effect, &observed.boot_id) {
                 let trial = status.trial.get_or_insert_default();
                 trial.boot_id.clone_from(boot_id);
                 if plan.trial == Trial::None {
                     trial.started_at = Some(stamp());
+                    trial.disturbed = false;
                 }
             }
         }
