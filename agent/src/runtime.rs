@@ -21,6 +21,7 @@ pub mod table;
 pub mod testing;
 pub mod time;
 pub mod timers;
+pub mod urgency;
 pub mod waiters;
 
 pub use ichor_failpoint as failpoint;

@@ -1,5 +1,5 @@
-# A complete installation, for TalosClusters in the namespace `ichor-clusters`. install.yaml and the
-# Helm chart are generated from it. To add a namespace, see overlays/default-namespace.
+# A complete installation, for TalosClusters in the namespace `ichor-clusters`. `make generate` copies
+# the manifests to the Helm chart. To add a namespace, see overlays/default-namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -19,4 +19,4 @@ labels:
       app.kubernetes.io/part-of: ichor
 images:
   - name: ghcr.io/maesh-dev/ichor-agent
-    newTag: v0.1.0
+    newTag: v0.2.0

@@ -65,8 +65,9 @@ rules:
       - talosoperations/status
     verbs: [get]
 ---
-# Grants only the verb `override`. Bind it together with ichor-editor during an incident. It allows
-# bypassing Git and the last-worker rule, but never the quorum rules.
+# Grants only the verb `override`, which allows bypassing Git and the last-worker rule, but never the
+# quorum rules. With ichor-editor, it covers TalosMachines and TalosOperations. Overriding a
+# TalosCluster or a TalosConfigPatch requires ichor-admin.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

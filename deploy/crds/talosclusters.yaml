@@ -740,8 +740,8 @@ spec:
                 type: string
               audit:
                 description: >-
-                  The last 50 sensitive changes outside Git to backups, versions, and automatic
-                  or privileged operations, oldest first.
+                  The last 50 sensitive changes outside Git to backups, versions, the mode, and
+                  automatic or privileged operations, oldest first.
                 items:
                   description: A sensitive write that did not come from a GitOps controller.
                   properties:
@@ -1180,20 +1180,75 @@ spec:
                       items:
                         type: string
                       type: array
+                    digests:
+                      description: Digests of the changed fields that belong in Git.
+                      items:
+                        description: One changed field. The record has no values, because they may be secret.
+                        properties:
+                          after:
+                            description: The digest of the new value.
+                            type: string
+                          before:
+                            description: The digest of the old value.
+                            type: string
+                          path:
+                            description: The field as a JSON pointer, such as `/spec/patch`.
+                            type: string
+                        required:
+                        - after
+                        - before
+                        - path
+                        type: object
+                      type: array
                     kind:
                       description: The kind of the object.
                       type: string
                     name:
                       description: The name of the object.
                       type: string
+                    owner:
+                      description: The Argo CD or Flux object that managed a deleted object.
+                      nullable: true
+                      properties:
+                        kind:
+                          description: The kind of the owner.
+                          type: string
+                        name:
+                          description: The name of the owner.
+                          type: string
+                        namespace:
+                          description: The namespace of the owner.
+                          type: string
+                      required:
+                      - kind
+                      - name
+                      - namespace
+                      type: object
+                    revertedAt:
+                      description: When the agent found that a sync had reverted the change.
+                      format: date-time
+                      nullable: true
+                      type: string
                     settled:
                       description: >-
                         Whether the object matches Git again, because the change was merged or the
                         GitOps controller reverted it.
                       type: boolean
+                    state:
+                      description: "What became of the change: no sync has decided yet (`Pending`), a sync left the new values (`Kept`) or restored the old ones (`Reverted`), a later change replaced them (`Superseded`), or Ichor cannot tell (`Unknown`, or absent)."
+                      enum:
+                      - Pending
+                      - Kept
+                      - Reverted
+                      - Superseded
+                      - Unknown
+                      type: string
                     time:
                       description: When the change was made.
                       format: date-time
+                      type: string
+                    uid:
+                      description: The UID of the object.
                       type: string
                     user:
                       description: The authenticated user who made the change.

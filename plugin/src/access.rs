@@ -49,6 +49,51 @@ pub fn override_of(session: &Session, resource: &'static str, name: &str) -> Acc
     }
 }
 
+/// The reviews of those `verbs` that the caller lacks on the object of `review`.
+///
+/// # Errors
+/// If a review fails.
+pub async fn missing(
+    session: &Session,
+    review: &AccessReview,
+    verbs: &[&'static str],
+) -> Result<Vec<AccessReview>, Error> {
+    let mut missing = Vec::new();
+    for verb in verbs {
+        let review = AccessReview {
+            verb,
+            ..review.clone()
+        };
+        if !may(session, &review).await? {
+            missing.push(review);
+        }
+    }
+    Ok(missing)
+}
+
+/// Checks that the caller has all `verbs` on the object of `review`.
+///
+/// # Errors
+/// [`Error::Refused`], with every missing verb and the command that grants them.
+pub async fn require(
+    session: &Session,
+    review: &AccessReview,
+    verbs: &[&'static str],
+) -> Result<(), Error> {
+    let missing = missing(session, review, verbs).await?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let actor = actor(session).await.unwrap_or_else(|_| UNKNOWN.to_owned());
+    let verbs: Vec<_> = missing.iter().map(|review| review.verb).collect();
+    Err(Error::Refused(denied_verbs(
+        review,
+        &verbs,
+        &actor,
+        &session.given,
+    )))
+}
+
 /// Whether the caller passes `review`. Only an explicit allow counts.
 ///
 /// # Errors
@@ -182,6 +227,15 @@ pub async fn explained(session: &Session, error: Error) -> Error {
 
 /// The message for a user who lacks the permission in `review`.
 pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
+    denied_verbs(review, &[review.verb], actor, given)
+}
+
+fn denied_verbs(
+    review: &AccessReview,
+    verbs: &[&'static str],
+    actor: &str,
+    given: &Given,
+) -> String {
     let joined = |before: &str, word: &str| match word {
         "" => String::new(),
         word => format!("{before}{word}"),
@@ -189,23 +243,42 @@ pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
     format!(
         "permission denied: {} cannot {} {}{}{}{}.\n{}",
         printable(actor),
-        review.verb,
+        verbs.join(" or "),
         review.resource,
         joined(".", review.group),
         joined(" ", &review.name),
         joined(" in namespace ", &review.namespace),
-        grant(review, actor, given)
+        grant_verbs(review, verbs, actor, given)
     )
 }
 
 /// Explains how to grant `actor` the access in `review` with the least privileged shipped role.
 pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
+    grant_verbs(review, &[review.verb], actor, given)
+}
+
+/// Like [`grant`], for one role that has all `verbs`.
+pub fn grant_verbs(
+    review: &AccessReview,
+    verbs: &[&'static str],
+    actor: &str,
+    given: &Given,
+) -> String {
     const SHIPPED: &str = include_str!("../../deploy/base/people-rbac.yaml");
     let shipped: Vec<ClusterRole> = serde_saphyr::from_multiple(SHIPPED).unwrap_or_default();
     let has_it = |role: &&ClusterRole| {
         role.rules.iter().flatten().any(|rule| {
             let kinds = [&rule.api_groups, &rule.resources, &rule.resource_names];
-            gives(&rule.verbs, kinds, review)
+            verbs.iter().all(|verb| {
+                gives(
+                    &rule.verbs,
+                    kinds,
+                    &AccessReview {
+                        verb,
+                        ..review.clone()
+                    },
+                )
+            })
         })
     };
     let least = shipped.iter().filter(has_it).min_by_key(|role| {

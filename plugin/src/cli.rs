@@ -25,8 +25,8 @@ use clap_complete::engine::ArgValueCompleter;
 
 pub use self::backup::{BackupAction, BackupTarget};
 use self::complete::{
-    complete_context, complete_machine, complete_machine_or_node, complete_namespace,
-    complete_object, complete_status_target, complete_why_target,
+    complete_cluster, complete_context, complete_machine, complete_machine_or_node,
+    complete_namespace, complete_object, complete_status_target, complete_why_target,
 };
 pub use self::config::{CleanBaseArgs, ConfigPlanArgs, ImportArgs, RenderArgs};
 pub use self::extensions::{ExtensionsAction, ExtensionsArgs, ExtensionsScope};
@@ -414,6 +414,18 @@ pub enum Command {
         #[arg(short = 'A', long)]
         all_namespaces: bool,
     },
+    /// Print a cluster's objects as manifests for Git
+    ///
+    /// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included.
+    #[command(after_help = "Examples:\n  kubectl ichor export demo --only machines,patches")]
+    Export {
+        /// Name of the TalosCluster. Defaults to the only one in the namespace
+        #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+        cluster: Option<String>,
+        /// Print only the objects of these kinds
+        #[arg(long, value_name = "KIND", value_delimiter = ',')]
+        only: Vec<Exported>,
+    },
     /// Write an archive for a bug report, without secrets
     ///
     /// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
@@ -572,6 +584,17 @@ pub enum DryRun {
     Server,
 }
 
+/// The objects that `export` prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Exported {
+    /// The TalosCluster
+    Cluster,
+    /// The TalosMachines
+    Machines,
+    /// The TalosConfigPatches
+    Patches,
+}
+
 /// What can be done under override.
 #[derive(Subcommand, Debug)]
 pub enum OverrideAction {
@@ -596,7 +619,7 @@ pub enum OverrideAction {
         #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
         object: Option<Object>,
     },
-    /// List recent overrides and whether Git contains each change
+    /// List recent overrides, whether the machines and Git have them, and whether the sync is paused
     List {
         /// Include all namespaces
         #[arg(short = 'A', long)]

@@ -8,6 +8,7 @@ pub mod config;
 mod config_files;
 pub mod doctor;
 pub mod drain;
+pub mod export;
 pub mod extensions;
 pub mod history;
 pub mod import;

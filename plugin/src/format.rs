@@ -55,12 +55,20 @@ pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
 }
 
 /// Formats a forecast's notice. If it ends with a command, appends the connection flags.
-pub fn notice(given: &Given, forecast: Forecast) -> String {
-    if forecast.ends_with_command {
-        forecast.notice + &given.flags()
-    } else {
-        forecast.notice
-    }
+pub fn notice(given: &Given, forecast: &Forecast) -> String {
+    let with_flags = |line: &str| {
+        if line.starts_with("  ") {
+            format!("{line}{}", given.flags())
+        } else {
+            line.to_owned()
+        }
+    };
+    forecast
+        .notice
+        .lines()
+        .map(with_flags)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Escapes each line, so that text from an object cannot add lines or colors.

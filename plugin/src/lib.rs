@@ -38,9 +38,9 @@ use ichor_api::operation::{NodeAction, RebootMode};
 use crate::cli::{Cli, Command, ConfigAction, DrainAction, Kind, Mode, Named, PlanAction};
 use crate::commands::operate::{self, Selection};
 use crate::commands::{
-    add, approve, completion, config, doctor, drain, history, import, init, operation, override_,
-    pause, plan as plan_command, removal, remove, render, replace, report, resume, rollback,
-    status, update_patch, version, where_, why,
+    add, approve, completion, config, doctor, drain, export, history, import, init, operation,
+    override_, pause, plan as plan_command, removal, remove, render, replace, report, resume,
+    rollback, status, update_patch, version, where_, why,
 };
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
@@ -185,7 +185,7 @@ pub async fn dispatch(
             boxed(|| init::run(&session, args, namespace, output, io)).await
         }
         Command::Doctor { timeout } => {
-            boxed(|| doctor::run(&session, timeout.0.unwrap_or_default(), output, io)).await
+            boxed(|| doctor::run(&session, timeout.0.unwrap_or_default(), output, env, io)).await
         }
         Command::Backup { action } => {
             boxed(|| commands::backup::run(&session, action, output, io)).await
@@ -290,6 +290,9 @@ pub async fn dispatch(
             boxed(|| drain::run(&session, name, *watch, output, io)).await
         }
         Command::Removal { action } => boxed(|| removal::run(&session, action, output, io)).await,
+        Command::Export { cluster, only } => {
+            boxed(|| export::run(&session, cluster.as_deref(), only, output, io)).await
+        }
         Command::History { all_namespaces } => {
             boxed(|| history::run(&session, *all_namespaces, output, io)).await
         }

@@ -26,7 +26,7 @@ mod variables;
 use ichor_api::cluster::GitProvider;
 use serde_json::Value;
 
-pub use self::branch::request_of;
+pub use self::branch::{request_of, values_mark};
 pub use self::checkout::Checkout;
 pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};

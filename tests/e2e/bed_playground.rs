@@ -9,7 +9,7 @@ use ichor_test_env::bed_playground::{Session, exit_code, take_over};
 
 #[test]
 fn documented_gitops_playground_commands_work() {
-    let incident = "Perform an override";
+    let incident = "Practice on the playground";
     let commands = docs::section("docs/emergency-override.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
     assert_eq!(options, "--gitops argocd");
@@ -49,10 +49,24 @@ fn follow_the_guides(playground: &Session) {
     playground.follows("docs/quickstart.md", "Use the playground", &[]);
     let alice = "kubectl auth can-i";
     playground.follows("docs/security.md", "Roles", &[alice, alice]);
+    let settle = settle.replace("24h", "1s");
+    assert!(
+        playground
+            .kubectl(&[
+                "--context=admin",
+                "patch",
+                "tcl/demo",
+                "--type=merge",
+                "-p",
+                &settle
+            ])
+            .status
+            .success()
+    );
     playground.follows(
         "docs/emergency-override.md",
-        "Perform an override",
-        &["kubectl label tm m1", "kubectl ichor override check"],
+        "Practice on the playground",
+        &[],
     );
     let pulls = playground.asked(&["git", "pulls", "-o", "json"]);
     assert_eq!(
@@ -61,7 +75,8 @@ fn follow_the_guides(playground: &Session) {
     );
     let diff = pulls[0]["diff"].as_str().unwrap();
     assert!(
-        diff.contains("\n-  approved: false # ") && diff.contains("\n+  approved: true # "),
+        diff.contains("\n-        fs.inotify.max_user_watches: \"1048576\"")
+            && diff.contains("4194304"),
         "{diff}"
     );
     let listed = playground.kubectl(&["ichor", "override", "list", "-o", "json"]);
@@ -77,7 +92,7 @@ fn follow_the_guides(playground: &Session) {
 
     // A sync reverts changes that bypassed Git.
     let approved = || {
-        let get = ["get", "tm", "m2", "-o", "jsonpath={.spec.approved}"];
+        let get = ["get", "tm", "m1", "-o", "jsonpath={.spec.approved}"];
         String::from_utf8(playground.kubectl(&get).stdout).unwrap()
     };
     assert_eq!(approved(), "true");
@@ -86,7 +101,7 @@ fn follow_the_guides(playground: &Session) {
         "--context=admin",
         "patch",
         "tm",
-        "m2",
+        "m1",
         "--type=merge",
         "-p",
         by_hand,
@@ -96,7 +111,7 @@ fn follow_the_guides(playground: &Session) {
     playground.told(&["git", "sync"]);
     assert_eq!(approved(), "true");
 
-    let label = "kubectl label tm m1";
+    let label = "kubectl --context editor label tm m1";
     playground.follows(
         "docs/emergency-override.md",
         "When GitOps ownership is unknown",

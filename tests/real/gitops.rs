@@ -3,6 +3,7 @@
 mod argocd;
 mod flow;
 mod flux;
+mod incident;
 mod scenarios;
 
 use std::sync::Arc;

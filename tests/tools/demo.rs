@@ -19,9 +19,7 @@ use ichor_bed::playground::Playground;
 use ichor_bed::playground::command::NodeAction;
 use ichor_bed::wait;
 use ichor_bed::writes::Writes;
-use k8s_openapi::api::core::v1::Event;
 use kube::Api;
-use kube::api::ListParams;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -180,51 +178,65 @@ spec:
   selector: { matchLabels: { app: shop } }
 ";
 
-async fn emergency(bed: &Bed, shell: &Shell) -> Result<(), Error> {
-    say(
-        "We need another worker now. m2 is ready, but Flux manages it from Git, so an ordinary user cannot approve it in the cluster.",
-    );
-    shell.is_refused(
-        r#"kubectl --context editor patch tm m2 --type merge -p '{"spec":{"approved":true}}'"#,
-        "tracked",
-    )?;
-    say(
-        "An administrator with the RBAC verb override makes the change at once. Ichor opens the pull request, and records who did it.",
-    );
-    shell.succeeds("kubectl ichor approve m2 --override --yes")?;
-    let events: Api<Event> = Api::namespaced(bed.client("admin").await?, "default");
-    let overrides = ListParams::default().fields("reason=Override,involvedObject.name=m2");
-    wait::until(LIMIT, "the Event of the override", || async {
-        let found = events.list(&overrides).await.map_err(|e| e.to_string())?;
-        if found.items.is_empty() {
-            Err("there is none".to_owned())
-        } else {
-            Ok(())
-        }
-    })
-    .await?;
-    shell.succeeds(
-        "kubectl get events --field-selector reason=Override -o custom-columns=OBJECT:.involvedObject.name,MESSAGE:.message",
-    )?;
-    let pull = bed.gitops()?.pulls().pop();
-    let pull = pull.ok_or("the override opened no pull request")?;
+/// Merges the newest pull request.
+async fn merge(bed: &Bed) -> Result<(), Error> {
+    let pull = bed
+        .gitops()?
+        .pulls()
+        .pop()
+        .ok_or("no pull request was opened")?;
     println!(
-        "\nPull request {}: {}\n{}",
+        "\nMerging pull request {}: {}\n{}",
         pull.number, pull.title, pull.diff
     );
-    say("After the merge, Git and the cluster agree again.");
     bed.gitops()?.merge(pull.number).await?;
-    shell.succeeds("kubectl ichor override list")?;
     Ok(())
+}
+
+async fn emergency(bed: &Bed, shell: &Shell) -> Result<(), Error> {
+    const APPLIED: &str = "kubectl wait tcp/inotify --for=condition=Ready --timeout=90s";
+    let update = |watches: u32| {
+        format!(
+            r#"echo 'machine: {{sysctls: {{fs.inotify.max_user_watches: "{watches}"}}}}' | kubectl ichor config update-patch inotify -f -"#
+        )
+    };
+    let run_printed = |output: &str| -> Result<(), Error> {
+        let lines = output
+            .lines()
+            .skip_while(|line| !line.starts_with("  kubectl"));
+        lines
+            .map_while(|line| line.strip_prefix("  "))
+            .try_for_each(|command| shell.succeeds(command).map(drop))
+    };
+    say(
+        "Flux manages the patch inotify. A typo passes the review, and leaves the workers with too few file watches.",
+    );
+    shell.succeeds(&update(20))?;
+    merge(bed).await?;
+    shell.succeeds(APPLIED)?;
+
+    say("The fix cannot wait for another review. First we pause Flux, which would revert it.");
+    run_printed(&shell.succeeds("kubectl ichor override check tcp/inotify")?)?;
+    say(
+        "An administrator overrides the patch. The machines change now, and Ichor opens the pull request.",
+    );
+    shell.succeeds(&format!("{} --override --now", update(2_000_000)))?;
+    shell.succeeds(APPLIED)?;
+    merge(bed).await?;
+
+    say("The machines and Git have the fix, so we resume Flux.");
+    let listed = shell.succeeds("kubectl ichor override list")?;
+    if !listed.contains("merged") || !listed.contains("paused") {
+        return Err("the list shows no merged override with a paused sync".into());
+    }
+    run_printed(&listed)
 }
 
 async fn upgrade(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     say("Finally, we upgrade Talos and Kubernetes. The plugin opens a pull request.");
     shell.succeeds("kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 --yes")?;
     say("We merge it. Ichor backs up etcd to a local bucket, and upgrades one machine at a time.");
-    let pull = bed.gitops()?.pulls().pop();
-    let pull = pull.ok_or("the upgrade opened no pull request")?;
-    bed.gitops()?.merge(pull.number).await?;
+    merge(bed).await?;
     let line = "timeout --foreground 600 kubectl ichor upgrade -w";
     if !shell.command(line).status()?.success() {
         return Err("the upgrade did not finish".into());
@@ -341,6 +353,12 @@ async fn tour() -> Result<(), Error> {
         }
     }
     emergency(bed, &shell).await?;
+    say(
+        "The upgrade needs a second worker for the pods that it evicts. The approval of m2 goes through Git.",
+    );
+    shell.succeeds("kubectl ichor approve m2 --yes")?;
+    merge(bed).await?;
+    shell.succeeds("kubectl wait tm/m2 --for=condition=Ready --timeout=90s")?;
     let _backups = Backups::enable(bed).await?;
     upgrade(bed, &shell).await?;
     let tally = writes.finish().await?;

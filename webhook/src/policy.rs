@@ -4,6 +4,7 @@
 //! arrives here only if its user has the verb. The webhook's part is to record it.
 
 use ichor_api::operation::OperationPhase;
+use ichor_api::overrides::Urgent;
 use ichor_api::{TalosOperation, names};
 use serde_json::Value;
 
@@ -23,7 +24,11 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
         Operation::Delete => {
             let is_checked =
                 !objects::is_being_deleted(old) && !users::is_cascade(&request.user_info.username);
-            return (is_checked && kind == Kind::Cluster && resets(old)).then_some(NEEDS_OVERRIDE);
+            let overrides = (kind == Kind::Cluster && resets(old))
+                || (kind == Kind::Patch
+                    && request.is_from_plugin()
+                    && is_urgent(old, Urgent::Deletion));
+            return (is_checked && overrides).then_some(NEEDS_OVERRIDE);
         }
         Operation::Other => return None,
     };
@@ -40,7 +45,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
         }
         Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),
         Kind::Operation => skips_broken_machine(request),
-        Kind::Patch => false,
+        Kind::Patch => annotates(names::APPLY_NOW),
     };
     needs_override.then_some(NEEDS_OVERRIDE)
 }
@@ -76,7 +81,16 @@ pub(crate) fn only_resumes(request: &Request) -> bool {
     request.changes() == [annotation(names::RESUME)]
 }
 
+/// Whether the update only changes the marker that skips the settle time.
+pub(crate) fn only_marks_urgent(request: &Request) -> bool {
+    request.changes() == [annotation(names::APPLY_NOW)]
+}
+
+pub(crate) fn is_urgent(object: &Value, change: Urgent) -> bool {
+    serde_json::from_value(object["metadata"].clone()).is_ok_and(|metadata| change.marks(&metadata))
+}
+
 /// The JSON pointer to an annotation.
-fn annotation(key: &str) -> String {
+pub(crate) fn annotation(key: &str) -> String {
     format!("/metadata/annotations/{}", key.replace('/', "~1"))
 }

@@ -6,6 +6,7 @@
 //! overrode that rule. A new operation gets `status.admission`. Failures are logged and counted.
 
 mod audit;
+mod digests;
 mod persisted;
 mod store;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::operation::OperationAdmission;
+use ichor_api::overrides::OverrideState;
 use ichor_api::{TalosCluster, names};
 use ichor_gitops::tracking::{CannotTell, TrackingDecision};
 use ichor_text::printable;
@@ -237,11 +239,19 @@ async fn record(
     }
     let created = event(judge, kind, request, verb, &uid, doubt).await;
     if let Some(machine_uid) = crossing.machine_uid {
-        let emitted = machine_event(judge, request, uid, machine_uid).await;
+        let emitted = machine_event(judge, request, uid.clone(), machine_uid).await;
         result = result.and(emitted);
     }
     // One write can be reviewed twice. The review that creates the Event adds the entry.
-    if !matches!(created, Ok(false)) {
+    // Hastening an earlier change leaves nothing of its own to follow.
+    if !matches!(created, Ok(false)) && !policy::only_marks_urgent(request) {
+        // Git has nothing to catch up with.
+        let settled = request.exempt || policy::only_resumes(request);
+        let (digests, owner) = if settled {
+            (Vec::new(), None)
+        } else {
+            digests::of(judge, kind, request, &uid).await
+        };
         let entry = OverrideRecord {
             verb: verb.to_owned(),
             kind: kind.as_str().to_owned(),
@@ -249,8 +259,16 @@ async fn record(
             changed: changed(request),
             user: request.user_info.username.clone(),
             time: Time(ichor_clock::now()),
-            // Git has nothing to catch up with.
-            settled: request.exempt || policy::only_resumes(request),
+            settled,
+            state: if settled {
+                OverrideState::Kept
+            } else {
+                OverrideState::Pending
+            },
+            reverted_at: None,
+            uid,
+            digests,
+            owner,
         };
         remember(judge, &request.namespace, cluster, &entry).await?;
     }
@@ -352,7 +370,11 @@ fn changed(request: &Request) -> Vec<String> {
             _ => path,
         }
     };
-    request.changes().iter().map(describe).collect()
+    let mut changes = request.changes();
+    if changes.len() > 1 {
+        changes.retain(|pointer| *pointer != policy::annotation(names::APPLY_NOW));
+    }
+    changes.iter().map(describe).collect()
 }
 
 fn reference(kind: Kind, request: &Request, name: &str, uid: String) -> ObjectReference {

@@ -114,6 +114,7 @@ pub struct Request {
 struct WriteOptions {
     #[serde(deserialize_with = "null_is_default")]
     field_manager: String,
+    preconditions: Option<Value>,
 }
 
 /// A request body that is not a valid AdmissionReview.
@@ -176,6 +177,13 @@ impl Request {
     /// The field manager of the write.
     pub fn field_manager(&self) -> &str {
         &self.options.field_manager
+    }
+
+    /// Whether the plugin appears to be the client. A deletion has no field manager, but unlike
+    /// kubectl, the plugin sends preconditions.
+    pub(crate) fn is_from_plugin(&self) -> bool {
+        self.field_manager() == ichor_api::names::FIELD_MANAGER
+            || self.options.preconditions.is_some()
     }
 
     /// The stored object as `T`.

@@ -1,6 +1,5 @@
 //! Determines GitOps ownership during a review, and warns when a sync will revert an override.
 
-use ichor_api::names;
 use ichor_gitops::forecast::{self, Change, InGit};
 use ichor_gitops::tracking::{CannotTell, Subject, TrackingDecision, track};
 use serde_json::Value;
@@ -86,7 +85,7 @@ impl Judge {
                 warnings.extend(nobody.dropped());
             }
             // The plugin prints its own warning.
-            TrackingDecision::Known(_) if request.field_manager() == names::FIELD_MANAGER => {}
+            TrackingDecision::Known(_) if request.is_from_plugin() => {}
             TrackingDecision::Known(manager) => {
                 warnings.push(format!(
                     "{object} is managed by {manager}. This override changes only the cluster; make the same change in Git"
@@ -126,7 +125,11 @@ impl Judge {
         let argocd = self.users.argocd_namespace();
         let owner = forecast::look_up(&self.reader, decision, argocd).await;
         let forecast = forecast::forecast(&subject, &change, &owner, ichor_clock::now());
-        Some(forecast.notice)
+        Some(
+            forecast
+                .for_update(stored, request.object.as_ref().unwrap_or(stored))
+                .notice,
+        )
     }
 }
 

@@ -122,7 +122,7 @@ pub async fn reconcile(
         Box::pin(health_checks::status(ctx, &cluster, &machines))
     );
     let restored = restored?;
-    let settled = overrides::settled(ctx, &cluster).await;
+    let followed = Box::pin(overrides::follow(ctx, &cluster)).await;
     let talosconfig = ctx.credentials.talos(&cluster).await.ok();
     let lease = ctx.lease(&namespace, &name).get().await.ok().flatten();
     let vanished = abandoned::sweep(ctx, &cluster, &machines, lease.as_ref()).await;
@@ -137,7 +137,7 @@ pub async fn reconcile(
             status.talosconfig_roles = roles(&config);
         }
         status.health_checks = checks;
-        overrides::note(status, &settled);
+        status.overrides = followed;
         restored.apply(status, &cluster);
         let split = observation.as_ref().and_then(|o| o.split.as_ref());
         restore::note_discarded(status, &machines, members, split);
@@ -162,6 +162,7 @@ pub async fn reconcile(
     })
     .await?;
     restored.react(ctx, &cluster, &written).await;
+    overrides::announce(ctx, &cluster, &written).await;
     // Abandoned removals are now recorded in status, so their lock can be cleared.
     clear_vanished(
         ctx,

@@ -12,6 +12,7 @@ use std::sync::{Arc, PoisonError};
 
 use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
+use ichor_api::overrides::Urgent;
 use ichor_diagnosis::findings::patch::problem;
 use ichor_machine_config::{ParsedPatch, depends_on_status};
 use kube::api::Api;
@@ -24,6 +25,7 @@ use self::reporter::Reporter;
 use super::readable;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
+use crate::runtime::urgency::{DELETION_FOLLOWS_WITHIN, has_settled, is_urgent};
 
 fn keep_unusable<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
     let unusable = all.filter(|p| problem(p).is_some()).cloned().collect();
@@ -42,6 +44,8 @@ pub async fn run(ctx: &Context) {
         .boxed();
     let mut found: HashMap<String, TalosConfigPatch> = HashMap::new();
     let mut listed = HashMap::new();
+    // When each patch was marked for an urgent deletion.
+    let mut marked_at = HashMap::new();
     // The UIDs of the patches that were last parsed with their status.
     let mut with_status: BTreeSet<String> = BTreeSet::new();
     let mut reporter = Reporter::default();
@@ -75,11 +79,21 @@ pub async fn run(ctx: &Context) {
         };
         let Some(events) = events else { return };
         let mut changed: Option<BTreeSet<_>> = None;
+        // Urgency is recorded after the cache, so that it never applies to a patch's previous content.
+        let mut urgent = Vec::new();
+        let mut note = |patch: &TalosConfigPatch, is_urgent: bool| {
+            ctx.patch_changes().note(patch, false, ctx.clock.now());
+            urgent.retain(|other| uid(other) != uid(patch));
+            urgent.extend(is_urgent.then(|| patch.clone()));
+        };
         for event in events {
             let event = match event {
                 // An object that cannot be deserialized can still be deleted.
                 Ok(watcher::Event::Delete(DeserializeGuard(Err(gone)))) => {
                     let gone = found.remove(&gone.metadata.uid.unwrap_or_default());
+                    if let Some(gone) = &gone {
+                        note(gone, false);
+                    }
                     let of = gone.as_ref().map(cluster);
                     changed.get_or_insert_default().extend(of);
                     continue;
@@ -100,6 +114,21 @@ pub async fn run(ctx: &Context) {
                 Some(watcher::Event::InitDone) => {
                     reporter.reset();
                     let before = std::mem::replace(&mut found, std::mem::take(&mut listed));
+                    for (id, patch) in &before {
+                        if !found.contains_key(id) {
+                            note(patch, false);
+                        }
+                    }
+                    for (id, patch) in &found {
+                        match before.get(id) {
+                            Some(old) if version(old) != version(patch) => {
+                                note(patch, is_urgent(patch));
+                            }
+                            // Its marker may be weeks old.
+                            None if !has_settled(patch) => note(patch, false),
+                            _ => {}
+                        }
+                    }
                     let both = before.values().chain(found.values());
                     changed.get_or_insert_default().extend(both.map(cluster));
                 }
@@ -109,10 +138,18 @@ pub async fn run(ctx: &Context) {
                     let mut is_new = false;
                     if !reporter.take_own_write(&patch) {
                         reporter.invalidate();
-                        let generation = patch.metadata.generation;
-                        let before = found.insert(id.clone(), patch);
-                        is_new =
-                            before.is_none_or(|before| before.metadata.generation != generation);
+                        if Urgent::Deletion.marks(&patch.metadata)
+                            && found
+                                .get(&id)
+                                .is_some_and(|old| !Urgent::Deletion.marks(&old.metadata))
+                        {
+                            marked_at.insert(id.clone(), ctx.clock.now());
+                        }
+                        is_new = found.get(&id).map(version) != Some(version(&patch));
+                        if is_new {
+                            note(&patch, is_urgent(&patch));
+                        }
+                        found.insert(id.clone(), patch);
                     }
                     // Any other change of its status needs no new parse.
                     if let Some(patch) = found.get(&id)
@@ -123,6 +160,10 @@ pub async fn run(ctx: &Context) {
                 }
                 Some(watcher::Event::Delete(patch)) => {
                     found.remove(&uid(&patch));
+                    let is_recent = marked_at
+                        .remove(&uid(&patch))
+                        .is_some_and(|at| ctx.clock.now() < at + DELETION_FOLLOWS_WITHIN);
+                    note(&patch, is_recent && Urgent::Deletion.marks(&patch.metadata));
                     changed.get_or_insert_default().insert(cluster(&patch));
                 }
                 None => {}
@@ -140,6 +181,10 @@ pub async fn run(ctx: &Context) {
                 }
             });
             keep(ctx, parser.parse(ctx, all.collect()).await);
+            for patch in &urgent {
+                ctx.patch_changes().note(patch, true, ctx.clock.now());
+                wakes.recent.remove(&cluster(patch));
+            }
             wakes.request(ctx, changed);
             reporter.invalidate();
         }
@@ -184,7 +229,20 @@ fn uid(patch: &TalosConfigPatch) -> String {
     patch.metadata.uid.clone().unwrap_or_default()
 }
 
+fn version(patch: &TalosConfigPatch) -> (Option<i64>, bool) {
+    (patch.metadata.generation, is_urgent(patch))
+}
+
 fn keep(ctx: &Context, all: Vec<ParsedPatch>) {
+    // Any parse can find that a Secret has changed.
+    let before = ctx.patches().unwrap_or_default();
+    for new in all.iter().filter(|new| new.patch.spec.patch_from.is_some()) {
+        if before.iter().any(|old| {
+            old.patch.metadata.uid == new.patch.metadata.uid && old.entries != new.entries
+        }) {
+            ctx.patch_changes().note(&new.patch, false, ctx.clock.now());
+        }
+    }
     *ctx.cache
         .patches
         .write()

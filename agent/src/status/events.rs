@@ -176,6 +176,18 @@ pub async fn backup_warning(ctx: &Context, cluster: &TalosCluster, reason: &str,
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
+pub async fn override_reverted(ctx: &Context, cluster: &TalosCluster, note: &str) {
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-reverted.{uid}.{}", time::now().as_microsecond()),
+        type_: "Warning",
+        action: "Sync",
+        reason: "OverrideReverted",
+        note,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
 /// Names every deleted object, in as many Events as that takes.
 pub async fn backups_pruned(ctx: &Context, cluster: &TalosCluster, keys: &[String]) {
     let uid = cluster.metadata.uid.as_deref().unwrap_or_default();

@@ -1,75 +1,67 @@
-//! Marks an entry of `status.overrides` as settled once its object matches Git again.
+//! Follows the entries of `status.overrides` until a sync has kept or reverted them.
 
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
-use ichor_gitops::forecast::{agrees, look_up};
-use ichor_gitops::tracking::{Subject, track};
-use ichor_k8s::reader::ReadError;
-use jiff::Timestamp;
+use ichor_api::TalosCluster;
+use ichor_api::cluster::OverrideRecord;
+use ichor_api::overrides::OverrideState;
+use ichor_gitops::overrides::{Live, is_followed};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::events;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
-/// Kind and name of an object that was written under override.
-type Written = (String, String);
-
-fn written(record: &OverrideRecord) -> Written {
-    (record.kind.clone(), record.name.clone())
-}
-
-/// The overridden objects of `cluster` that their GitOps controller has since found in sync.
-pub async fn settled(ctx: &Context, cluster: &TalosCluster) -> Vec<Written> {
-    let records = cluster.status.iter().flat_map(|s| &s.overrides);
+/// The records of `cluster` as they should be stored. A failed read changes no record.
+pub async fn follow(ctx: &Context, cluster: &TalosCluster) -> Vec<OverrideRecord> {
+    let Some(status) = &cluster.status else {
+        return Vec::new();
+    };
+    let (namespace, now) = (
+        cluster.metadata.namespace.as_deref().unwrap_or_default(),
+        time::now(),
+    );
     // The list is in chronological order, so the last record of an object wins.
-    let open: BTreeMap<Written, Timestamp> = records
-        .filter(|record| !record.settled)
-        .map(|record| (written(record), record.time.0))
+    let open: BTreeMap<_, _> = status
+        .overrides
+        .iter()
+        .filter(|record| !record.settled || is_followed(record, now))
+        .map(|record| ((&record.kind, &record.name), record))
         .collect();
-    let asked = open.into_iter().map(async |(written, at)| {
-        let settled = is_settled(ctx, cluster, &written, at).await;
-        settled.unwrap_or(false).then_some(written)
-    });
-    join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Marks the override records of `objects` as settled.
-pub fn note(status: &mut TalosClusterStatus, objects: &[Written]) {
-    for record in &mut status.overrides {
-        record.settled |= objects.contains(&written(record));
+    let reads: Vec<_> = open
+        .values()
+        .map(|last| Live::read(&ctx.reader, namespace, last, &ctx.instance.argocd_namespace))
+        .collect();
+    let results = join_all(reads).await;
+    let mut records = status.overrides.clone();
+    for ((object, last), live) in open.into_iter().zip(results) {
+        let Ok(live) = live else { continue };
+        for (index, record) in records.iter_mut().enumerate() {
+            if (&record.kind, &record.name) == object {
+                record.settled |= live.is_settled(last) && live.is_settled(record);
+                record.state = live.state(status, index, now);
+                let since = record.reverted_at.take().unwrap_or(Time(now));
+                record.reverted_at = (record.state == OverrideState::Reverted).then_some(since);
+            }
+        }
     }
+    records
 }
 
-async fn is_settled(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    (kind, name): &Written,
-    at: Timestamp,
-) -> Result<bool, ReadError> {
-    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
-    let reader = &ctx.reader;
-    let subject = match kind.as_str() {
-        "TalosMachine" => {
-            let found = reader.get::<TalosMachine>(namespace, name).await?;
-            found.as_ref().map(Subject::of)
-        }
-        "TalosConfigPatch" => {
-            let found = reader.get::<TalosConfigPatch>(namespace, name).await?;
-            found.as_ref().map(Subject::of)
-        }
-        "TalosOperation" => {
-            let found = reader.get::<TalosOperation>(namespace, name).await?;
-            found.as_ref().map(Subject::of)
-        }
-        _ => Some(Subject::of(cluster)),
+/// Emits an Event for each override that `written` is the first to record as reverted.
+pub async fn announce(ctx: &Context, before: &TalosCluster, written: &TalosCluster) {
+    let (Some(old), Some(new)) = (&before.status, &written.status) else {
+        return;
     };
-    // The object is gone, and so are the labels and annotations that identify its manager.
-    let Some(subject) = subject else {
-        return Ok(true);
-    };
-    let argocd = &ctx.instance.argocd_namespace;
-    let tracking = track(reader, &subject, argocd).await;
-    let owner = look_up(reader, &tracking, argocd).await;
-    Ok(agrees(&subject, &owner, at))
+    for (old, new) in old.overrides.iter().zip(&new.overrides) {
+        if new.state == OverrideState::Reverted && old.state != new.state {
+            events::override_reverted(
+                ctx,
+                written,
+                &ichor_diagnosis::findings::reverted_override(new),
+            )
+            .await;
+        }
+    }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// What a user did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AuditAction {
-    /// Paused an operation.
+    /// Paused an operation, or all work of a TalosCluster by entering `Observe` mode.
     Paused,
     /// Resumed an operation.
     Resumed,

@@ -608,6 +608,28 @@ pub struct OverrideRecord {
     /// Whether the object matches Git again, because the change was merged or the GitOps controller reverted it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
+    /// What became of the change: no sync has decided yet (`Pending`), a sync left the new values (`Kept`) or restored the old ones (`Reverted`), a later change replaced them (`Superseded`), or Ichor cannot tell (`Unknown`, or absent).
+    #[serde(
+        default,
+        skip_serializing_if = "crate::overrides::OverrideState::is_unknown"
+    )]
+    pub state: crate::overrides::OverrideState,
+    /// When the agent found that a sync had reverted the change.
+    #[serde(
+        rename = "revertedAt",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub reverted_at: Option<Time>,
+    /// The UID of the object.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub uid: String,
+    /// Digests of the changed fields that belong in Git.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub digests: Vec<crate::overrides::FieldDigest>,
+    /// The Argo CD or Flux object that managed a deleted object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<crate::overrides::SyncOwner>,
 }
 
 /// How a removal ended.
@@ -761,7 +783,7 @@ pub struct TalosClusterStatus {
     /// The last 50 overrides, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<OverrideRecord>,
-    /// The last 50 sensitive changes outside Git to backups, versions, and automatic or privileged operations, oldest first.
+    /// The last 50 sensitive changes outside Git to backups, versions, the mode, and automatic or privileged operations, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub audit: Vec<crate::audit::AuditRecord>,
     /// The last 50 finished or canceled removals, oldest first.

@@ -18,6 +18,7 @@ pub mod machine;
 pub mod names;
 pub mod obstacle;
 pub mod operation;
+pub mod overrides;
 pub mod reason;
 pub mod recovery;
 pub mod restore;

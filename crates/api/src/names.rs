@@ -13,6 +13,9 @@ pub const AUTOMATIC_USER: &str = "system:ichor:automatic";
 /// The field manager for all writes by the agent and the plugin. It must not start with `kubectl`,
 /// because Flux reverts the fields of such managers.
 pub const FIELD_MANAGER: &str = "ichor";
+/// The field manager with which the plugin creates an object that belongs in Git. Admission records
+/// such a creation as an override.
+pub const OVERRIDE_FIELD_MANAGER: &str = "ichor-override";
 
 /// Finalizer on a TalosMachine: keeps the object until the machine is removed.
 pub const MACHINE_FINALIZER: &str = "ichor.maesh.dev/machine-removal";
@@ -34,6 +37,9 @@ pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
 pub const RESUME: &str = "ichor.maesh.dev/resume";
 /// TalosCluster annotation: restarts a canceled automatic rollout (`status.rolloutHold.token`).
 pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
+/// TalosConfigPatch annotation: skips the settle time for one change (see
+/// [`crate::overrides::Urgent`]; setting it needs `override`).
+pub const APPLY_NOW: &str = "ichor.maesh.dev/apply-now";
 /// TalosCluster annotation: releases held automatic upgrades (`status.upgrade.hold.token`).
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
 /// TalosOperation annotation: pauses a rollout until it is removed (`"true"`).

@@ -179,7 +179,7 @@ table! {
         EtcdIncompatible InstallerUnavailable NoPreviousImage PreflightFailed RemovedFeatureInUse
         ImageUnavailable ExtensionMissing;
     Needs(CorrectPatch) =>
-        Conflict Refused NeedsUpgrade NeedsFile NotWell Reverted Unusable NotActedOn;
+        Conflict Refused NeedsUpgrade NeedsFile NotWell Reverted Unusable NotActedOn OverrideReverted;
     Needs(FixBackup) =>
         PruneFailed NoBackup BackupNotConfigured BackupCredentialsInvalid BucketUnavailable
         UploadFailed SnapshotFailed DatabaseDamaged SpoolUnavailable ReadBackFailed BackupTimedOut;

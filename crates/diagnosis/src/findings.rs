@@ -16,7 +16,9 @@ use ichor_text::abridged;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::cluster::clusters_own;
-pub use self::cluster::{MISSING, agent, backup_problem, obstacles, restore_hold};
+pub use self::cluster::{
+    MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
+};
 pub use self::machine::{awaiting_power_on, configuration, control_plane, since, unready};
 use crate::age::Clock;
 use crate::objects::name_of;

@@ -7,6 +7,7 @@ mod argocd;
 mod caveat;
 mod flux;
 mod notice;
+mod pause;
 
 use std::time::Duration;
 
@@ -16,8 +17,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::caveat::Caveat;
+pub use self::pause::{Switch, switches};
 use crate::tracking::{
     Answer, ArgoCdMark, ArgoCdOwner, FluxOwner, Question, Subject, Tracking, TrackingDecision, ask,
+    track,
 };
 
 /// A change made directly to a live object.
@@ -60,6 +63,8 @@ pub enum Owner {
         application: Answer,
         /// The result of reading its AppProject.
         project: Answer,
+        /// The Application that manages this one, then that one's parent, and so on.
+        parents: Vec<(ArgoCdOwner, Answer)>,
     },
     /// A Kustomization, HelmRelease or ResourceSet.
     Flux {
@@ -141,6 +146,11 @@ pub enum Outcome {
         /// The expected time, if the time of the last reconciliation is known.
         at: Option<Timestamp>,
     },
+    /// The API server refuses the revert, so syncs fail until Git has the change.
+    SyncFails {
+        /// The rule that refuses the revert.
+        cause: &'static str,
+    },
     /// The change persists while reconciliation is paused.
     Held {
         /// Why reconciliation is paused.
@@ -171,20 +181,49 @@ pub struct Forecast {
     /// Conditions that could change the outcome.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<Caveat>,
-    /// The warning for the user, including the command that pauses the controller.
+    /// The warning for the user. Each indented line is a kubectl command.
     #[serde(skip)]
     pub notice: String,
-    /// Whether the last line of the notice is that command, so that flags can be appended.
-    #[serde(skip)]
-    pub ends_with_command: bool,
 }
 
 impl Forecast {
-    /// Splits the notice into its text and the pause command.
-    pub fn text_and_command(&self) -> (&str, Option<&str>) {
-        match self.notice.rsplit_once('\n') {
-            Some((text, command)) if self.ends_with_command => (text, Some(command.trim())),
-            _ => (&self.notice, None),
+    /// The commands in the notice: those that pause the sync, then those that resume it.
+    pub fn commands(&self) -> Vec<&str> {
+        self.notice
+            .lines()
+            .filter_map(|line| line.strip_prefix("  "))
+            .collect()
+    }
+
+    /// Whether a sync reverts the change without anybody committing or syncing anything.
+    pub fn is_imminent(&self) -> bool {
+        matches!(
+            self.outcome,
+            Outcome::RevertedNow { .. } | Outcome::AtNextInterval { .. }
+        )
+    }
+
+    /// Corrects the forecast if the transition rules of the CRDs forbid going from `new` back to `old`.
+    #[must_use]
+    pub fn for_update(self, old: &Value, new: &Value) -> Self {
+        let (old, new) = (&old["spec"], &new["spec"]);
+        let cause = if new["role"] == "controlplane"
+            && new["approved"] == true
+            && old["approved"] != true
+        {
+            "the approval of a control plane cannot be withdrawn"
+        } else if old["controlPlane"]["count"] == 1 && new["controlPlane"]["count"] != 1 {
+            "spec.controlPlane.count cannot be lowered to 1"
+        } else {
+            return self;
+        };
+        if !self.is_imminent() && !matches!(self.outcome, Outcome::AtNextCommit { .. }) {
+            return self;
+        }
+        Self {
+            outcome: Outcome::SyncFails { cause },
+            caveats: Vec::new(),
+            notice: notice::sync_fails(cause),
         }
     }
 }
@@ -219,6 +258,7 @@ pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestam
             owner,
             application,
             project,
+            ..
         } => match found(application, "Application", &owner.namespace, &owner.name) {
             Ok(application) => argocd::verdict(subject, change, application, project, now),
             Err(cause) => Outcome::CannotTell { cause }.into(),
@@ -230,12 +270,11 @@ pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestam
             }
         }
     };
-    let (notice, ends_with_command) = notice::notice(change, owner, &verdict);
+    let notice = notice::notice(change, owner, &verdict);
     Forecast {
         outcome: verdict.outcome,
         caveats: verdict.caveats,
         notice,
-        ends_with_command,
     }
 }
 
@@ -306,6 +345,7 @@ pub async fn look_up(
                 _ => Answer::Absent,
             };
             Owner::ArgoCd {
+                parents: Box::pin(parents(reader, owner, &application, argocd_namespace)).await,
                 owner: owner.clone(),
                 application,
                 project,
@@ -323,6 +363,67 @@ pub async fn look_up(
             .await,
             owner: owner.clone(),
         },
+    }
+}
+
+/// The Applications above `owner`. The last one often manages itself.
+async fn parents(
+    reader: &DirectReader,
+    owner: &ArgoCdOwner,
+    application: &Answer,
+    argocd_namespace: &str,
+) -> Vec<(ArgoCdOwner, Answer)> {
+    const DEPTH: usize = 4;
+    let mut found: Vec<(ArgoCdOwner, Answer)> = Vec::new();
+    while found.len() < DEPTH
+        && let Answer::Found(child) = found.last().map_or(application, |(_, answer)| answer)
+        && let Ok(child) = Subject::from_json(child)
+        && (child.is_marked() || !child.labels.is_empty())
+        && let TrackingDecision::Known(Tracking::ArgoCd(parent)) =
+            track(reader, &child, argocd_namespace).await
+        && parent.mark != ArgoCdMark::Elsewhere
+    {
+        if found
+            .iter()
+            .map(|(known, _)| known)
+            .chain([owner])
+            .any(|known| (&known.namespace, &known.name) == (&parent.namespace, &parent.name))
+        {
+            break;
+        }
+        let question = Question::Application {
+            namespace: parent.namespace.clone(),
+            name: parent.name.clone(),
+        };
+        found.push((parent, ask(reader, &question).await));
+    }
+    found
+}
+
+/// Whether the owner ignores the fields `paths` in comparisons, although its next sync overwrites them.
+pub fn overlooks(subject: &Subject, paths: Vec<String>, owner: &Owner, written: Timestamp) -> bool {
+    let change = Change::Fields {
+        paths,
+        in_git: InGit::Unknown,
+    };
+    matches!(owner, Owner::ArgoCd { application: Answer::Found(application), .. } if argocd::overlooks(subject, &change, application, written))
+}
+
+/// Whether the GitOps controller has run since `deleted`, and no longer expects the object.
+pub fn has_dropped(subject: &Subject, owner: &Owner, deleted: Timestamp) -> bool {
+    match owner {
+        Owner::ArgoCd {
+            application: Answer::Found(application),
+            ..
+        } => argocd::has_dropped(subject, application, deleted),
+        Owner::Flux {
+            object: Answer::Found(object),
+            ..
+        } => {
+            agrees(subject, owner, deleted)
+                && crate::tracking::listed(object, subject) != Ok(Some(true))
+        }
+        _ => false,
     }
 }
 

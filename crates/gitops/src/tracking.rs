@@ -15,6 +15,7 @@ use kube::Resource;
 use serde::Serialize;
 use serde_json::Value;
 
+pub(crate) use self::flux::listed;
 pub use argocd::{INSTALLATION_ID, TRACKING_ID};
 pub use reads::{Answer, Answers, Question, ask, track, track_all};
 

@@ -45,6 +45,14 @@ pub fn is_of(recorded: &ConfigurationEntry, entry: &Entry) -> bool {
             || (recorded.version.is_none() && Entry::of(recorded) == *entry))
 }
 
+/// Whether the patch `name` contributes to the recorded value.
+pub fn is_from_patch(recorded: &ConfigurationEntry, name: &str) -> bool {
+    recorded.patch == name
+        || codec::layers(&recorded.value, &recorded.patch)
+            .iter()
+            .any(|layer| layer.patch == name)
+}
+
 /// Whether a newer release of Ichor wrote the record.
 pub fn is_newer(recorded: &[ConfigurationEntry]) -> bool {
     recorded

@@ -12,7 +12,7 @@ pub use budget::{
     Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
 };
 pub use cordon::{Operator, cordoned_at, has_returned, outlasts_cordon};
-pub use selector::{LabelQuery, SelectorError};
+pub use selector::{LabelQuery, SelectorError, check_label};
 
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};
 use ichor_api::names;

@@ -12,7 +12,7 @@ const WIDTH: usize = 80;
 
 /// Every visible command, under its heading.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Get started", &["init", "doctor"]),
+    ("Get started", &["init", "doctor", "export"]),
     (
         "Inspect and troubleshoot",
         &["status", "why", "plan", "drain", "history", "report"],
@@ -75,7 +75,8 @@ pub fn elsewhere(error: &clap::Error) -> Option<&'static str> {
     let typed = error.get(ContextKind::InvalidSubcommand);
     let is_restore = matches!(typed, Some(ContextValue::String(name)) if name == "restore");
     (error.kind() == ErrorKind::InvalidSubcommand && is_restore).then_some(
-        "error: the plugin cannot restore etcd, because it needs a running API server.\n\
-         Use the agent's program, which needs only the Talos API:\n  ichor-agent restore --help",
+        "error: the plugin cannot restore etcd, because a restore must work while the API server is down.\n\
+         Use the agent's program, which needs only the Talos API:\n  ichor-agent restore --help\n\
+         If ichor-agent is not installed, run this in a checkout of Ichor, on Linux or macOS:\n  make install",
     )
 }

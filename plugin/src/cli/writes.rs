@@ -106,6 +106,9 @@ pub struct GatedArgs {
     /// See [`ApproveArgs::replace_member`].
     #[arg(skip)]
     pub replace_member: bool,
+    /// See [`DeletePatchWriteArgs::now`].
+    #[arg(skip)]
+    pub now: bool,
 }
 
 /// Arguments of `approve`.
@@ -128,6 +131,9 @@ pub struct UpdatePatchWriteArgs {
     /// File containing a Talos patch or the TalosConfigPatch, or - for stdin. If omitted, opens KUBE_EDITOR or EDITOR
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub filename: Option<PathBuf>,
+    /// With an override, start on the machines without waiting for spec.configuration.settle
+    #[arg(long)]
+    pub now: bool,
     /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
@@ -153,6 +159,9 @@ pub struct DeletePatchWriteArgs {
     /// Names of TalosConfigPatches
     #[arg(value_name = "PATCH", required = true, value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
     pub names: Vec<String>,
+    /// With an override, start on the machines without waiting for spec.configuration.settle
+    #[arg(long)]
+    pub now: bool,
     /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
@@ -172,6 +181,7 @@ impl DeletePatchWriteArgs {
             },
             override_,
             replace_member: false,
+            now: self.now,
         }
     }
 }

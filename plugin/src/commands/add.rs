@@ -1,6 +1,8 @@
 //! `kubectl ichor add`: creates a TalosMachine, directly or by pull request, and approves it.
 //! An interrupted command continues when it is repeated.
 
+mod validate;
+
 use std::time::Duration;
 
 use ichor_api::conditions::READY;
@@ -84,6 +86,7 @@ pub async fn run(
     })?;
     let node_name = node_name(session, args, &cluster).await;
     let machine = machine(args, &cluster, node_name, &session.namespace);
+    validate::locally(&machine)?;
     let this = Add {
         session,
         args,
@@ -138,6 +141,7 @@ pub async fn run(
             },
             override_: args.override_,
             replace_member: false,
+            now: false,
         };
         return Box::pin(approve::run(
             session,
@@ -323,6 +327,7 @@ impl Add<'_> {
                 Err(Error::Refused(message))
             }
             WritePlan::PullRequest(request) => {
+                validate::remotely(session, &self.machine).await?;
                 io.note(&format!("{}.", request.why));
                 let proposed = self.propose(&cluster, &request, false, io).await;
                 let outcome = proposed.map_err(|why| self.not_proposed(&why))?;
@@ -334,17 +339,24 @@ impl Add<'_> {
                 })
             }
             WritePlan::Override { review, then, .. } => {
-                if !access::may(session, &review).await? {
-                    let actor = access::actor(session).await;
-                    let actor = actor.unwrap_or_else(|_| access::UNKNOWN.to_owned());
-                    return Err(Error::Refused(access::denied(
-                        &review,
-                        &actor,
-                        &session.given,
-                    )));
+                access::require(session, &review, &[review.verb]).await?;
+                let machine = access::override_of(session, "talosmachines", &self.args.name);
+                // Only the agent's first probe shows whether the machine needs its configuration, and so this verb.
+                if !self.args.no_approve
+                    && let Err(Error::Refused(denied)) =
+                        access::require(session, &machine, &["approve"]).await
+                {
+                    io.note(&format!(
+                        "Warning: a machine in maintenance mode will not join: {denied}"
+                    ));
                 }
-                let mut added = self.create(exists).await?;
+                let mut added = self
+                    .create_as(names::OVERRIDE_FIELD_MANAGER, exists)
+                    .await?;
                 added.overridden = true;
+                if !exists {
+                    added.result = "created under override";
+                }
                 match then {
                     AfterWrite::LeavePatch { notice } => {
                         self.print_manifest(io);
@@ -373,6 +385,10 @@ impl Add<'_> {
     }
 
     async fn create(&self, exists: bool) -> Result<Added, Error> {
+        self.create_as(names::FIELD_MANAGER, exists).await
+    }
+
+    async fn create_as(&self, field_manager: &str, exists: bool) -> Result<Added, Error> {
         if exists {
             return Ok(Added::live("already exists"));
         }
@@ -380,7 +396,7 @@ impl Add<'_> {
         let api: Api<TalosMachine> = Api::namespaced(session.client(), &session.namespace);
         let params = PostParams {
             dry_run: self.args.dry_run == DryRun::Server,
-            field_manager: Some(names::FIELD_MANAGER.to_owned()),
+            field_manager: Some(field_manager.to_owned()),
         };
         let request = Request::one("create", MACHINES, &session.namespace, &self.args.name);
         match session

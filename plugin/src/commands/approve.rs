@@ -37,6 +37,7 @@ pub async fn run_until(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, words(action).command)?;
     let mut code = exit::DONE;
+    crate::write::flow::check_now(args.now, args.override_)?;
     for (index, name) in args.write.names.iter().enumerate() {
         let shown = Shown {
             action,
@@ -58,6 +59,8 @@ pub async fn run_until(
         };
         let known = fingerprint.clone();
         let mut call = Call {
+            now: args.now,
+            summary: "",
             session,
             env,
             action,

@@ -81,6 +81,7 @@ fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
         what: format!("failed to write {}: {error}", file.display()),
         next: "Pass a writable directory on your PATH to --install.".to_owned(),
     };
+    std::fs::create_dir_all(folder).map_err(failed)?;
     std::fs::write(&file, text).map_err(failed)?;
     #[cfg(unix)]
     {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::cli::Output;
 use crate::error::{Error, Request, exit};
-use crate::io::Io;
+use crate::io::{Env, Io};
 use crate::output;
 use crate::resources::{self, namespace_of};
 use crate::session::Session;
@@ -33,13 +33,14 @@ pub async fn run(
     session: &Session,
     timeout: Duration,
     output: Option<Output>,
+    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
     let checks = loop {
-        let found = Box::pin(gather(session)).await;
+        let found = Box::pin(gather(session, env)).await;
         session.tell(io);
         let checks = doctor::checks(&found?, session.clock());
         let waited = started.elapsed();
@@ -78,7 +79,7 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
     }
 }
 
-async fn gather(session: &Session) -> Result<Found, Error> {
+async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
     const WEBHOOKS: &str = "validatingwebhookconfigurations.admissionregistration.k8s.io";
     const TALOS: &str = "/apis/talos.dev/v1alpha1/serviceaccounts";
     let shipped = doctor::shipped().into_iter().map(async |shipped| {
@@ -125,7 +126,7 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     .await;
     let machines = seen(machines)?;
     Ok(Found {
-        evidence: Box::pin(evidence::gather(session, &clusters, &machines)).await,
+        evidence: Box::pin(evidence::gather(session, env, &clusters, &machines)).await,
         health_checks: Box::pin(health_checks::gather(session, &clusters)).await,
         agent: seen(agent)?,
         shipped: shipped.into_iter().collect::<Result<_, _>>()?,

@@ -10,7 +10,7 @@ use crate::propose::Outcome;
 use crate::session::Session;
 use crate::write::audit::{AuditRecord, GitOpsReport};
 use crate::write::failure;
-use crate::write::flow::{self, Call, Failed, Finished, Interrupt, Offer, Written};
+use crate::write::flow::{self, Call, Failed, Finished, Interrupt, Offer, Response, Written};
 use crate::write::plan::{Action, Edit};
 use crate::write::words::words;
 use crate::{access, output};
@@ -59,7 +59,28 @@ impl Shown {
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Ended, Error> {
-        let mut ended = Box::pin(flow::run(call, interrupt.as_mut())).await;
+        let mut has_warned = false;
+        let warn = |warning: &str| {
+            // A document contains the forecast, and the approval has already shown it.
+            if self.output.is_some() || self.fingerprint_only {
+                return Response::None;
+            }
+            io.note(warning);
+            has_warned = true;
+            if !self.may_ask(io) {
+                Response::None
+            } else if io
+                .confirm("Pause the sync in another terminal first. Continue with the override?")
+            {
+                Response::Confirmed
+            } else {
+                Response::Declined
+            }
+        };
+        let mut ended = Box::pin(flow::run(call, interrupt.as_mut(), warn)).await;
+        if has_warned && let Ok(finished) = &mut ended {
+            finished.omit_warning(call.session);
+        }
         call.session.tell(io);
         let mut code = self.show(&ended, call.name, io)?;
         if !call.override_asked
@@ -68,7 +89,8 @@ impl Shown {
             && self.asked(call.session, call.name, offer, io).await
         {
             call.override_asked = true;
-            ended = Box::pin(flow::run(call, interrupt.as_mut())).await;
+            // The offer has shown the forecast.
+            ended = Box::pin(flow::run(call, interrupt.as_mut(), |_| Response::None)).await;
             call.session.tell(io);
             code = self.show(&ended, call.name, io)?;
         }

@@ -2,6 +2,8 @@
 
 mod check;
 mod list;
+mod machines;
+pub(super) mod rows;
 
 use crate::cli::{GatedArgs, Output, OverrideAction};
 use crate::commands::{approve, remove, update_patch, upgrade};
@@ -46,6 +48,7 @@ pub async fn run(
         write: write.clone(),
         override_: true,
         replace_member: false,
+        now: false,
     };
     Box::pin(approve::run(session, action, &args, output, env, io)).await
 }

@@ -168,6 +168,8 @@ pub(super) async fn set_paused(
             dry_run: false,
         };
         let mut call = Call {
+            now: false,
+            summary: "",
             session,
             env,
             action,

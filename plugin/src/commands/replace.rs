@@ -412,6 +412,7 @@ async fn join(
 ) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
     let args = GatedArgs {
+        now: false,
         write: GatedWriteArgs {
             names: vec![name.to_owned()],
             yes,

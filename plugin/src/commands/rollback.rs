@@ -160,7 +160,7 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     } else if is_unchanged(machine) {
         "the installation failed, and the machine still runs the last image that worked"
     } else {
-        "it does not run an upgrade by Ichor, so no previous image is recorded"
+        "Ichor did not install the machine's current image, so no previous image is recorded"
     };
     Error::Refused(format!(
         "cannot roll back {name}: {cause}. To see its state:\n  {}",

@@ -35,6 +35,7 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "update-patch")?;
+    crate::write::flow::check_now(args.now, overridden)?;
     let update = Update {
         session,
         args,
@@ -97,6 +98,8 @@ impl Update<'_> {
             dry_run: self.args.dry_run != DryRun::None,
         };
         let mut call = Call {
+            now: self.args.now,
+            summary: "",
             joining: None,
             versions: &[],
             base: None,

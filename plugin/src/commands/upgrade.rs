@@ -69,6 +69,7 @@ pub async fn run(
         yes: args.yes,
         queue: args.queue,
         override_asked,
+        summary: "",
         dry_run: args.dry_run != DryRun::None,
     };
     let code = Box::pin(request.submit(session, Some(&preview), output, env, io)).await?;
@@ -96,6 +97,8 @@ pub(super) struct Request<'a> {
     pub changes: &'a [Change],
     /// See [`Call::base`].
     pub base: Option<&'a Change>,
+    /// See [`Call::summary`].
+    pub summary: &'a str,
     pub yes: bool,
     pub queue: bool,
     pub override_asked: bool,
@@ -156,6 +159,8 @@ impl Request<'_> {
             dry_run,
         };
         let mut call = Call {
+            now: false,
+            summary: self.summary,
             session,
             env,
             action,

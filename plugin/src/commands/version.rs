@@ -28,6 +28,9 @@ pub struct Versions {
 #[serde(rename_all = "camelCase")]
 struct Client {
     version: String,
+    /// Absent in a debug build, and in a build outside Git.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    git_commit: Option<&'static str>,
     platform: String,
 }
 
@@ -48,6 +51,7 @@ struct Server {
 fn client() -> Client {
     Client {
         version: format!("v{CLIENT}"),
+        git_commit: option_env!("ICHOR_COMMIT"),
         platform: format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     }
 }
@@ -114,6 +118,12 @@ fn show(versions: &Versions, output: Option<Output>, io: &mut Io<'_>) -> Result<
         "Client Version: {}",
         versions.client_version.version
     )]);
+    io.out_lines(
+        versions
+            .client_version
+            .git_commit
+            .map(|commit| format!("Client Commit: {commit}")),
+    );
     if let Some(agent) = &versions.agent {
         let told = agent
             .image

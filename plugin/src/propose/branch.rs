@@ -1,5 +1,8 @@
 //! Names the branches of pull requests, and finds the pull requests of an object.
 
+use ichor_api::cluster::OverrideRecord;
+use k8s_openapi::jiff::SignedDuration;
+
 use super::{Error, Host, Object, PullRequest};
 
 /// The number of branch names to try before manual cleanup is needed. Hosts keep merged branches.
@@ -38,17 +41,49 @@ pub(super) fn lists(request: &PullRequest, prefix: &str) -> bool {
     request.body.contains(&format!("- `{prefix}"))
 }
 
-/// Finds the pull request of an override that changed `fields` of an object: the newest one that
-/// proposed `verb` for these fields, and preferably an open `[override]` one.
+const VALUES: &str = "<!-- ichor-values:";
+
+/// A hidden marker with the digests of the values that a pull request sets.
+pub fn values_mark(digests: &[String]) -> String {
+    format!("{VALUES} {} -->", digests.join(" "))
+}
+
+/// Whether the pull request makes the change of `record`.
+fn makes(request: &PullRequest, record: &OverrideRecord) -> bool {
+    if let Some(values) = request.body.lines().find(|line| line.starts_with(VALUES))
+        && !record.uid.is_empty()
+    {
+        return !record.digests.is_empty()
+            && record
+                .digests
+                .iter()
+                .all(|field| values.contains(&field.after));
+    }
+    // Without digests, only the description's list of fields can tell. An entry is a path, or `PATH: VALUE`.
+    let is_listed = |entry: &String| match entry.split_once(": ") {
+        Some((field, "true")) => lists(request, &format!("{field}`: `false` → `true`")),
+        Some((field, "false")) => lists(request, &format!("{field}`: `true` → `false`")),
+        Some((field, _)) => lists(request, field),
+        None => lists(request, entry),
+    };
+    record.changed.is_empty() || !lists(request, "spec.") || record.changed.iter().any(is_listed)
+}
+
+/// Finds the newest pull request that makes the change of an override, and preferably an open
+/// `[override]` one.
 ///
 /// # Errors
 /// If a request to the host fails.
 pub async fn request_of(
     host: &Host,
-    verb: &str,
     object: &Object,
-    fields: &[&str],
+    record: &OverrideRecord,
 ) -> Result<Option<PullRequest>, Error> {
+    let verb = if record.verb == "create" {
+        "add"
+    } else {
+        &record.verb
+    };
     let (first, mut all) = (first(verb, &object.name), Vec::new());
     for name in names(&first) {
         let found = host.find(&name).await?;
@@ -57,12 +92,21 @@ pub async fn request_of(
         }
         all.extend(found);
     }
-    // A description without a list of fields can be about any of them.
+    all.retain(|request| is_about(request, object));
+    let last_merge = all
+        .iter()
+        .filter(|request| request.state == "merged")
+        .filter_map(|request| request.closed_at)
+        .max();
     all.retain(|request| {
-        is_about(request, object)
-            && (fields.is_empty()
-                || !lists(request, "spec.")
-                || fields.iter().any(|field| lists(request, field)))
+        // The last merge may not have been synced before the override. Clocks can differ too.
+        let minutes = if request.closed_at == last_merge && request.body.contains(VALUES) {
+            24 * 60
+        } else {
+            1
+        };
+        let earliest = record.time.0 - SignedDuration::from_mins(minutes);
+        request.closed_at.is_none_or(|closed| closed >= earliest) && makes(request, record)
     });
     let rank = |request: &PullRequest| {
         (

@@ -5,10 +5,15 @@ mod gitea;
 mod github;
 mod gitlab;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use http::Method;
 use ichor_api::cluster::GitProvider;
 use ichor_text::printable;
+use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
+use tokio::sync::Mutex;
 
 use self::client::Client;
 use super::checkout::Git;
@@ -38,6 +43,8 @@ pub struct PullRequest {
     pub title: String,
     /// Its description.
     pub body: String,
+    /// When it was merged or closed.
+    pub closed_at: Option<Timestamp>,
 }
 
 impl PullRequest {
@@ -193,6 +200,8 @@ pub struct Host {
     url: String,
     /// The repository's current name.
     path: String,
+    /// The lists that were read since the last write, by query. Gitea has one list for all branches.
+    pages: Mutex<BTreeMap<String, Arc<Value>>>,
 }
 
 impl std::fmt::Debug for Host {
@@ -234,6 +243,7 @@ impl Host {
                             client,
                             url,
                             path: path.to_owned(),
+                            pages: Mutex::default(),
                         }));
                     }
                 }
@@ -263,7 +273,12 @@ impl Host {
         let mut found = Vec::new();
         for page in 1..=PAGES {
             let at = format!("?{}&page={page}", self.api.query(&self.path, branch));
-            let answer = self.ask(Method::GET, &at, None).await?;
+            let known = self.pages.lock().await.get(&at).cloned();
+            let answer = match known {
+                Some(answer) => answer,
+                None => Arc::new(self.ask(Method::GET, &at, None).await?),
+            };
+            self.pages.lock().await.insert(at, answer.clone());
             let all = items(&answer);
             let ours = all.iter().filter_map(|request| self.read(request));
             found.extend(ours.filter(|request| request.branch == branch));
@@ -326,6 +341,9 @@ impl Host {
     }
 
     async fn ask(&self, method: Method, at: &str, body: Option<Value>) -> Result<Value, Error> {
+        if method != Method::GET {
+            self.pages.lock().await.clear();
+        }
         let url = format!("{}{at}", self.url);
         let answer = self.client.send(method, &url, body.as_ref()).await?;
         answer.ok_or_else(|| self.unexpected())
@@ -362,6 +380,12 @@ fn locations(api: &dyn Api, access: &Access, remote: &Remote) -> Vec<(String, St
     } else {
         all.split_off(all.len() - 1)
     }
+}
+
+fn closed_at(request: &Value) -> Option<Timestamp> {
+    ["merged_at", "closed_at"]
+        .iter()
+        .find_map(|field| request[field].as_str()?.parse().ok())
 }
 
 fn text(value: &Value, pointer: &str) -> String {

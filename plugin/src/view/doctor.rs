@@ -12,6 +12,7 @@ mod machines;
 mod pods;
 mod progress;
 mod restore;
+mod syncs;
 #[cfg(test)]
 mod tests;
 mod tuppr;
@@ -41,6 +42,7 @@ pub use self::health_checks::{Access, Matches};
 pub use self::installation::shipped;
 use self::installation::{agent, in_step};
 use self::machines::machines;
+pub use self::syncs::PausedSync;
 
 const OWN: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 const INSTALL: &str = concat!(
@@ -102,6 +104,8 @@ pub struct Evidence {
     pub secrets: BTreeMap<(String, String), Time>,
     /// The join Secrets of migrated clusters.
     pub bases: Vec<JoinSecret>,
+    /// The paused owners of overridden objects.
+    pub paused_syncs: std::collections::BTreeSet<PausedSync>,
     /// The upgrade objects of tuppr.
     pub tuppr: Vec<String>,
     /// The cluster's pod subnets.
@@ -198,6 +202,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend([in_step(found), webhook(found, is_starting && !is_broken)]);
     checks.extend(authority(found, clock));
     checks.push(gitops(found));
+    checks.extend(found.evidence.paused_syncs.iter().map(syncs::warning));
     checks.extend(namespaces(found));
     checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));

@@ -294,11 +294,11 @@ pub fn lines(entries: &[Entry<'_>], format: &Format) -> Vec<String> {
             ..
         }) = &entry.machines
         {
-            machine = format!(
-                "{}/{}",
-                done.len(),
-                done.len() + skipped.len() + remaining.len()
-            );
+            let all: Vec<_> = done.iter().chain(skipped).chain(remaining).collect();
+            machine = match all[..] {
+                [only] => (*only).to_string(),
+                _ => format!("{} of {}", done.len(), all.len()),
+            };
             for (label, names) in [
                 ("done", done),
                 ("skipped", skipped),

@@ -74,6 +74,13 @@ fn removal_word(machine: &TalosMachine) -> Option<String> {
 pub fn state(machine: &TalosMachine) -> String {
     match removal_word(machine) {
         Some(state) => state,
+        None if !machine.spec.approved
+            && machine
+                .condition(READY)
+                .is_some_and(|ready| ready.status == ConditionStatus::True) =>
+        {
+            "NotApproved".to_owned()
+        }
         None if !is_ready(machine) => ready_word(machine),
         None => match machine.unready_control_plane() {
             Some(pods) => pods.reason.clone(),

@@ -30,6 +30,12 @@ pub async fn asked(
 ) -> Result<TrackingDecision, Error> {
     let review = access::override_of(session, action.resource(), name);
     if !matches!(access::may(session, &review).await, Ok(false)) {
+        // The advice to add --override would not help.
+        if let Err(denied @ Error::Refused(_)) =
+            access::require(session, &review, action.write_verbs()).await
+        {
+            return Err(denied);
+        }
         return Ok(TrackingDecision::CannotTell(why));
     }
     let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, action.kind());

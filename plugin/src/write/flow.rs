@@ -3,6 +3,8 @@
 mod description;
 mod overriding;
 mod proposal;
+mod timing;
+mod upgrade_effect;
 mod write;
 
 use std::pin::Pin;
@@ -28,6 +30,7 @@ pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 
 /// A request for one gated write.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Call<'a> {
     /// The connection.
     pub session: &'a Session,
@@ -47,6 +50,10 @@ pub struct Call<'a> {
     pub base: Option<&'a Change>,
     /// `--override`.
     pub override_asked: bool,
+    /// `--now`.
+    pub now: bool,
+    /// The change in the user's terms, for the pull request. Empty if the fields say it all.
+    pub summary: &'a str,
     /// Whether the API server validates the write without persisting it. Nothing is proposed.
     pub dry_run: bool,
     /// Whether Git's credential helper may prompt the user.
@@ -94,6 +101,20 @@ impl Finished {
         }
     }
 
+    /// Removes the warning of an imminent revert, which the user has seen before the write.
+    pub fn omit_warning(&mut self, session: &Session) {
+        if let Some(forecast) = self
+            .report
+            .revert
+            .as_ref()
+            .filter(|forecast| forecast.is_imminent())
+            && let Some(notice) = &mut self.record.notice
+        {
+            let reminder = "Warning: the sync is not paused. If it reverts the change, pause it as shown above and repeat the override.";
+            *notice = notice.replace(&crate::format::notice(&session.given, forecast), reminder);
+        }
+    }
+
     /// Appends a line to the notice.
     fn note(&mut self, line: &str) {
         let notice = self.record.notice.get_or_insert_default();
@@ -137,17 +158,51 @@ pub struct Offer {
     pub forecast: String,
 }
 
+/// The user's response to the warning that a sync will revert an override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The user was not asked.
+    None,
+    /// The user continues, possibly after pausing the sync.
+    Confirmed,
+    /// The user cancels the command.
+    Declined,
+}
+
+/// Checks that `--now` comes with `--override`.
+///
+/// # Errors
+/// [`Error::Usage`] otherwise.
+pub fn check_now(now: bool, overridden: bool) -> Result<(), Error> {
+    if now && !overridden {
+        return Err(Error::Usage(
+            "--now skips a safety delay, so it requires --override".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 /// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
 const TRIES: usize = 5;
 
 /// Performs a gated write. After a conflict, reads the object and plans the write again, provided
 /// that only its status and metadata changed. A changed spec could change the meaning of the
-/// request.
+/// request. `warn` shows the forecast of an imminent revert before the write.
 ///
 /// # Errors
 /// [`Failed`]. Nothing was written, unless its `error` or `state` reports otherwise.
-pub async fn run(call: &Call<'_>, mut interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
+pub async fn run(
+    call: &Call<'_>,
+    mut interrupt: Interrupt<'_>,
+    warn: impl FnOnce(&str) -> Response,
+) -> Result<Finished, Box<Failed>> {
     let mut run = Run::begin(call).await?;
+    run.check_permissions().await.map_err(Failed::from)?;
+    match run.imminent_revert().as_deref().map(warn) {
+        Some(Response::Declined) => return Err(Box::new(Error::declined().into())),
+        Some(Response::Confirmed) => run.gathered.owner = Run::begin(call).await?.gathered.owner,
+        Some(Response::None) | None => {}
+    }
     run.identify().await;
     for _ in 1..TRIES {
         match run.carry_out(interrupt.as_mut()).await {
@@ -246,8 +301,8 @@ impl<'a> Run<'a> {
             WritePlan::Direct => self.direct().await,
             WritePlan::PullRequest(request) => Box::pin(self.through_git(&request)).await,
             WritePlan::Refused { message, .. } => Err(self.refused(message)),
-            WritePlan::Override { review, then, .. } => {
-                Box::pin(self.over(&review, &then, interrupt, self.write())).await
+            WritePlan::Override { then, .. } => {
+                Box::pin(self.over(&then, interrupt, self.write())).await
             }
         }
     }
@@ -318,7 +373,7 @@ impl<'a> Run<'a> {
             proposes,
             forecast: crate::format::notice(
                 &self.call.session.given,
-                self.forecast(InGit::Unknown),
+                &self.forecast(InGit::Unknown),
             ),
         }
     }
@@ -347,12 +402,14 @@ impl<'a> Run<'a> {
 
     async fn direct(&self) -> Result<Finished, Box<Failed>> {
         if self.wanted.is_live {
-            return Ok(self.written(Written::Already));
+            return Ok(self.already().await.map_err(Failed::from)?);
         }
         self.write()
             .await
             .map_err(|failed| Box::new(Failed::from(failed)))?;
-        Ok(self.written(Written::Direct))
+        let mut finished = self.written(Written::Direct);
+        self.add_timing(&mut finished).await;
+        Ok(finished)
     }
 
     /// Proposes the change without writing to the cluster.

@@ -200,7 +200,7 @@ pub fn allow_delete() -> Change {
 }
 
 /// Converts a live object to a manifest for Git, keeping only the fields that users declare.
-fn declared(live: &Value) -> Value {
+pub fn declared(live: &Value) -> Value {
     let mut manifest = Map::new();
     for key in ["apiVersion", "kind", "metadata", "spec"] {
         manifest.insert(key.to_owned(), live[key].clone());

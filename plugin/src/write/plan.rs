@@ -71,6 +71,14 @@ impl Action {
         }
     }
 
+    /// The ordinary RBAC verbs that a direct write needs.
+    pub fn write_verbs(self) -> &'static [&'static str] {
+        match self {
+            Self::DeletePatch | Self::DeleteMachine => &["delete"],
+            _ => &["patch"],
+        }
+    }
+
     /// The kind of the target object.
     pub fn kind(self) -> &'static str {
         match self {

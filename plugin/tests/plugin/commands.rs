@@ -636,14 +636,14 @@ fn completion_wrapper_is_installed_in_the_given_directory() {
     let folder = tempfile::tempdir().unwrap();
     let ran = support::ichor_env(
         &[],
-        &format!("completion --install {}", folder.path().display()),
+        &format!("completion --install {}/new", folder.path().display()),
         None,
     );
     assert_eq!(ran.code, 0, "{ran:?}");
-    let text = std::fs::read_to_string(folder.path().join("kubectl_complete-ichor")).unwrap();
+    let text = std::fs::read_to_string(folder.path().join("new/kubectl_complete-ichor")).unwrap();
     assert!(text.contains("exec kubectl-ichor __complete \"$@\""));
     assert_eq!(
-        support::ichor_env(&[], "completion --install /nonexistent/x", None).code,
+        support::ichor_env(&[], "completion --install /dev/null/x", None).code,
         1
     );
     let ran = support::ichor_env(&[], "completion bash", None);

@@ -9,34 +9,29 @@ use ichor_test_inputs::docs as pages;
 use kubectl_ichor::cli::{Cli, parsed};
 
 /// The tests that run whole sections of the docs, identified by page and heading.
-const TYPING: [&str; 3] = [
+const TYPING: [&str; 5] = [
+    "tests/real/gitops/incident.rs",
+    "tests/support/bed/src/cluster/install.rs",
     "tests/e2e/joining/base.rs",
     "tests/real/install.rs",
     "tests/e2e/bed_playground.rs",
 ];
 
 /// The sections that `make cluster-test` runs. An empty heading stands for the whole page.
-const ON_REAL_TALOS: [(&str, &str); 2] =
-    [("docs/install.md", "Install"), ("docs/rotate-ca.md", "")];
+const ON_REAL_TALOS: [(&str, &str); 3] = [
+    ("README.md", "Install"),
+    ("docs/install.md", "Install"),
+    ("docs/rotate-ca.md", ""),
+];
 
 /// Documented commands that no test runs verbatim, each with the reason.
-const NOT_TYPED: [(&str, &str); 9] = [
+const NOT_TYPED: [(&str, &str); 5] = [
     (
-        "kubectl krew install --manifest-url",
-        "install.rs lets krew install it from files",
+        "helm install ichor deploy/chart",
+        "install.rs installs the chart without a registry",
     ),
-    (
-        "helm install ichor oci://",
-        "install.rs installs the chart from a file",
-    ),
-    ("skopeo copy", "takes a registry"),
-    ("sed 's|ghcr.io/maesh-dev|REGISTRY|'", "requires a registry"),
     ("git tag v", "publishes a release"),
     ("cosign verify", "requires a published image"),
-    (
-        "kubectl --context admin -n flux-system",
-        "override_gate/flux.rs suspends it",
-    ),
     (
         "kubectl apply -f https://github.com/maesh-dev/ichor/releases/latest/download/monitoring.yaml",
         "bed_playground.rs builds it",
@@ -107,7 +102,7 @@ fn every_documented_plugin_command_parses() {
             let Some((_, rest)) = command.split_once("kubectl ichor ") else {
                 continue;
             };
-            let own = rest.split(['|', ';']).next().unwrap();
+            let own = rest.split(['|', ';', '>']).next().unwrap();
             // Uppercase words are placeholders.
             let words = own.split_whitespace().map(|word| match word {
                 flag if flag.starts_with('-') => flag.to_owned(),

@@ -15,6 +15,7 @@ const NOT_REPORTS: [&str; 2] = ["completion", "__complete"];
 /// `FILE` is a Talos patch, `cp-new` is being deleted, and `gone` has been removed.
 const CASES: &[(&str, &[&str], bool)] = &[
     ("init", &["", "--apply"], false),
+    ("export", &["", "demo --only machines"], false),
     ("doctor", &["--timeout=0"], false),
     (
         "status",

@@ -168,7 +168,7 @@ fn a_resource_set_owns_its_objects_and_the_suggested_command_pauses_it() {
             .unwrap()
             .split_once("  kubectl")
             .unwrap();
-        let ran = admin(pause).await;
+        let ran = admin(pause.lines().next().unwrap()).await;
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(check("editor").await["revert"]["when"], "held");
 

@@ -106,6 +106,7 @@ TalosConfigPatch:
   - {field: spec.patchFrom, values: [{secretKeyRef: {name: a, key: b}}], with: {patch: null}}
   - {field: spec.priority, values: [1]}
   - {field: spec.target, values: [*role, *machines, *selector], with: {target: null}}
+  - {field: apply-now, needs: override, values: [token]}
 TalosOperation:
   - {field: spec.clusterRef, values: [{name: other}]}
   - field: spec.etcdRestore

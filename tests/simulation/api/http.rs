@@ -175,7 +175,7 @@ impl Api {
                 "resource": {"group": group, "version": names::VERSION, "resource": plural},
                 "namespace": namespace, "name": new["metadata"]["name"], "userInfo": {"username": user.name()},
                 "object": (verb != "delete").then_some(&new), "oldObject": old.as_ref().map(|old| Value::clone(old)),
-                "dryRun": is_dry_run, "options": {"fieldManager": query.get("fieldManager")},
+                "dryRun": is_dry_run, "options": {"fieldManager": query.get("fieldManager"), "preconditions": options["preconditions"]},
             });
             admit(user, &review, self.webhook.get().and_then(|find| find())).await?;
             if old.is_none() && !is_dry_run {

@@ -5,6 +5,7 @@ mod dropping;
 pub(super) mod fixture;
 mod forms;
 mod lifetime;
+mod overrides;
 mod ownership;
 mod random;
 mod reverts;

@@ -163,7 +163,13 @@ fn pending(
         let status = patch.status.as_ref();
         let ready = status.and_then(|status| find_condition(&status.conditions, READY));
         cluster.metadata.name.as_ref() == Some(&patch.spec.cluster_ref.name)
-            && ready.is_none_or(|ready| ready.reason != PatchReason::Applied.as_str())
+            && ready.is_none_or(|ready| {
+                status.and_then(|status| status.observed_generation) != patch.metadata.generation
+                    || matches!(
+                        PatchReason::parse(&ready.reason),
+                        Some(PatchReason::Pending | PatchReason::RebootPending)
+                    )
+            })
     };
     let patches = patches
         .iter()

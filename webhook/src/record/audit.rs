@@ -44,6 +44,10 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
     let Some(old) = old else {
         return Some(actions);
     };
+    // Released plugins cannot read a TalosCluster that has a new value of the action.
+    if new.is_observed() && !old.is_observed() {
+        actions.push((AuditAction::Paused, "entered Observe mode".to_owned()));
+    }
     match (&old.spec.backup, &new.spec.backup) {
         (Some(_), None) => actions.push((AuditAction::BackupsDisabled, String::new())),
         (Some(before), Some(after)) => {

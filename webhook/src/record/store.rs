@@ -170,6 +170,8 @@ async fn append(
         let normalized = OverrideRecord {
             time: entry.time.clone(),
             settled: entry.settled,
+            state: entry.state,
+            reverted_at: None,
             ..stored.clone()
         };
         normalized == *entry && stored.time.0.as_second() == entry.time.0.as_second()

@@ -79,10 +79,30 @@ pub(super) async fn observe(
     let mut rest = machines::cached_others(ctx, &key.namespace, &key.cluster, &key.name);
     // One instant for both uses, so that a pass that uses the cache cannot settle afterwards.
     let started = ctx.clock.now();
+    if run
+        .state
+        .labels
+        .replace(machine.labels().clone())
+        .is_some_and(|old| old != *machine.labels())
+    {
+        run.state.relabeled_at = Some(started);
+    }
+    let is_urgent = run
+        .state
+        .relabeled_at
+        .is_none_or(|at| started.saturating_sub(at) >= settle)
+        && ctx
+            .patch_changes()
+            .are_urgent(&key.namespace, &key.cluster, settle, started);
+    let wait = if is_urgent {
+        std::time::Duration::ZERO
+    } else {
+        settle
+    };
     let cached = uses_cache
         .then(|| ichor_machine_config::due(&patches, &machine, &sorted(&machine, &rest)))
         .filter(|due| {
-            let is_settled = unchanged_for(&mut run.state, due, started) >= settle;
+            let is_settled = unchanged_for(&mut run.state, due, started) >= wait;
             !may_begin(&machine, due, is_settled)
         });
     if cached.is_none() {
@@ -104,7 +124,7 @@ pub(super) async fn observe(
     let is_reverting = boot::is_reverting(&machine);
 
     let state = &mut *run.state;
-    let settles_in = settle.saturating_sub(unchanged_for(state, &due, started));
+    let settles_in = wait.saturating_sub(unchanged_for(state, &due, started));
     // Pending and staged changes had settled when they were recorded.
     let settled =
         settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());

@@ -1,5 +1,6 @@
 //! The in-memory state of one machine's configuration. After a restart, every wait starts again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::runtime::settings::Settings;
@@ -29,6 +30,9 @@ pub struct State {
     pub(super) timers: Timers<Timer>,
     /// A hash of the wanted values, and the time of their last change.
     pub(super) settled: Option<(u64, Duration)>,
+    /// The machine's labels, which select its patches.
+    pub(super) labels: Option<BTreeMap<String, String>>,
+    pub(super) relabeled_at: Option<Duration>,
     /// The configuration that Talos rejected, when, and why.
     pub(super) refused: Option<(String, Duration, String)>,
     /// A concurrent write that has to be restored. Also stored in the machine's status.
@@ -37,8 +41,6 @@ pub struct State {
     pub(super) untried: bool,
     /// A healthy trial is being repeated because it could not be confirmed in time.
     pub(super) was_late: bool,
-    /// Something other than the change has disturbed the current trial.
-    pub(super) is_excused: bool,
     /// The machine's name servers responded before the trial.
     pub(super) finds_names: bool,
     /// The last request was withdrawn, because the final check had another result than the first.
@@ -52,11 +54,12 @@ impl State {
         Self {
             timers: Timers::new(settings.timer_gap()),
             settled: None,
+            labels: None,
+            relabeled_at: None,
             refused: None,
             overwritten: None,
             untried: false,
             was_late: false,
-            is_excused: false,
             finds_names: true,
             was_withdrawn: false,
             has_limited_lock: false,

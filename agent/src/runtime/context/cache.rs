@@ -11,6 +11,7 @@ use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::Context;
+use crate::runtime::urgency::PatchChanges;
 
 /// Each controller fills in the field for its kind.
 #[derive(Default)]
@@ -22,9 +23,18 @@ pub struct Cache {
     pub patches: RwLock<Option<Arc<Vec<ParsedPatch>>>>,
     /// The patches that the diagnosis reports. Unlike `patches`, these always have their status.
     pub unusable_patches: RwLock<Vec<TalosConfigPatch>>,
+    pub patch_changes: std::sync::Mutex<PatchChanges>,
 }
 
 impl Context {
+    /// When the cached patches last changed.
+    pub fn patch_changes(&self) -> std::sync::MutexGuard<'_, PatchChanges> {
+        self.cache
+            .patch_changes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The cached machines of every cluster.
     pub fn watched(&self) -> Vec<Arc<TalosMachine>> {
         self.cache

@@ -337,8 +337,14 @@ impl Facts<'_> {
             return Some((
                 Reason::parse(&hold.reason).unwrap_or(Reason::UpgradeCanceled),
                 format!(
-                    "automatic upgrades are held until the {held} target changes, because {}. To continue: {resume}",
-                    hold.message
+                    "automatic upgrades are held until the {held} target changes, because {}{}",
+                    hold.message,
+                    // Resuming would install the image that was rolled back.
+                    if hold.reason == Reason::RolledBack.as_str() {
+                        String::new()
+                    } else {
+                        format!(". To continue: {resume}")
+                    }
                 ),
             ));
         }

@@ -56,6 +56,10 @@ impl Advisor<'_> {
         match ClusterReason::parse(reason) {
             Some(reason) => self.unhealthy_cluster(reason),
             None if let Some(reason) = UpgradeReason::parse(reason) => self.upgrade(reason),
+            None if reason == ichor_api::reason::Reason::OverrideReverted.as_str() => self.run(
+                "Merge the pull request, or pause the sync and repeat the override. To see the pull request and the pause command:",
+                Command::new("kubectl ichor override list"),
+            ),
             None if reason == MISSING => self.add(role),
             None if TransitioningReason::parse(reason).is_none() => Advice::note(AUTOMATIC),
             None if pending(role, self.group).is_some() => self.add(role),

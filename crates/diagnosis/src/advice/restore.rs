@@ -87,9 +87,7 @@ impl Advisor<'_> {
             _ => "An etcd restore can bring back requests that were canceled or completed.",
         };
         let resume = self.run(
-            format!(
-                "{context} To let all the held work run, which requires the RBAC verb override:"
-            ),
+            format!("{context} To let all the held work run, which requires the role ichor-admin:"),
             ichor("resume", &format!("tcl/{}", self.group.name)),
         );
         Advice { steps, ..resume }

@@ -23,7 +23,8 @@ impl Advisor<'_> {
                 Reason::MachineSkipped => {
                     "Remove the skipped machines, or repair them and then upgrade them"
                 }
-                Reason::UpgradeCanceled | Reason::RolledBack | Reason::ExplicitUpgrade => {
+                Reason::RolledBack => "To install the same image again",
+                Reason::UpgradeCanceled | Reason::ExplicitUpgrade => {
                     "Change the target version, or upgrade to the same target again"
                 }
                 _ => return self.run(
@@ -33,9 +34,21 @@ impl Advisor<'_> {
             };
         let text = format!("{text}, which requires the role ichor-admin:");
         Advice {
-            steps: Vec::from_iter(self.keep_version().filter(|_| reason == Reason::RolledBack)),
+            steps: Vec::from_iter(
+                self.keep_version()
+                    .or_else(|| self.keep_extensions())
+                    .filter(|_| reason == Reason::RolledBack),
+            ),
             ..self.run(text, ichor("resume", &format!("tcl/{}", self.group.name)))
         }
+    }
+
+    /// How to give up a new schematic that was rolled back.
+    fn keep_extensions(&self) -> Option<Advice> {
+        self.group.cluster?.installers().first()?;
+        let remove =
+            Command::new("kubectl ichor extensions remove EXTENSION").flag("--of", self.group.name);
+        Some(self.run("To keep the previous image, undo the change of spec.upgrades.installers. If you added an extension:", remove))
     }
 
     /// How to make the Talos version of the machines that were rolled back the target again.

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use ichor_api::cluster::OverrideRecord;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BACKED_UP, BackupReason, BlockedReason as Reason, CONFIG_APPLIED, ClusterReason,
     ConfigurationReason, HEALTHY, JOINING, READY, RESTORED, TRANSITIONING,
 };
+use ichor_api::overrides::{OverrideState, REVERT_NEEDS_ACTION_FOR};
 use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine};
 
 use super::from_condition;
@@ -149,6 +151,22 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         let moving = is_transition_moving(between, group);
         found.push(from_condition("TalosCluster", group.name, between, moving));
     }
+    let is_reverted = |record: &&OverrideRecord| {
+        record.state == OverrideState::Reverted
+            && group.age(record.reverted_at.as_ref()) < REVERT_NEEDS_ACTION_FOR
+    };
+    found.extend(status.overrides.iter().filter(is_reverted).map(|record| {
+        Activity {
+            kind: "TalosCluster",
+            name: group.name.to_owned(),
+            reason: ichor_api::reason::Reason::OverrideReverted
+                .as_str()
+                .to_owned(),
+            moving: false,
+            since: record.reverted_at.clone(),
+            message: reverted_override(record),
+        }
+    }));
     found.extend(super::mode::activity(group));
     let backup = group.cluster.and_then(backup_problem);
     found.extend(backup.map(|problem| from_condition("TalosCluster", group.name, problem, false)));
@@ -167,6 +185,14 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         subject: Subject::Cluster,
     };
     found.into_iter().map(matter).collect()
+}
+
+/// Reports that a sync has undone an override.
+pub fn reverted_override(record: &OverrideRecord) -> String {
+    let (kind, name, user) = (&record.kind, &record.name, &record.user);
+    format!(
+        "a sync reverted the override of {kind} {name} by {user}, because Git does not have the change"
+    )
 }
 
 /// The `BackedUp` condition, if it reports a failure.

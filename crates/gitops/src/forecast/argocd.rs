@@ -102,16 +102,38 @@ pub(super) fn verdict(
 pub(super) fn agrees(subject: &Subject, application: &Value, written: Timestamp) -> bool {
     let compared = time(application, "/status/reconciledAt");
     compared.is_some_and(|at| at > written)
-        && items(application, "/status/resources").any(|resource| {
-            text(resource, "/kind") == subject.kind
-                && text(resource, "/namespace") == subject.namespace
-                && text(resource, "/name") == subject.name
-                && text(resource, "/status") == "Synced"
-        })
+        && resource(subject, application).is_some_and(|resource| resource["status"] == "Synced")
+}
+
+pub(super) fn overlooks(
+    subject: &Subject,
+    change: &Change,
+    application: &Value,
+    written: Timestamp,
+) -> bool {
+    ignored(subject, change, application, &mut Vec::new())
+        && !has_sync_option(application, "RespectIgnoreDifferences=true")
+        && (running(application)
+            || time(application, "/status/operationState/startedAt").is_none_or(|at| at <= written))
+}
+
+pub(super) fn has_dropped(subject: &Subject, application: &Value, deleted: Timestamp) -> bool {
+    time(application, "/status/reconciledAt").is_some_and(|at| at > deleted)
+        // Argo CD lists no desired object while it cannot render the source.
+        && text(application, "/status/sync/status") != "Unknown"
+        && resource(subject, application).is_none()
+}
+
+fn resource<'a>(subject: &Subject, application: &'a Value) -> Option<&'a Value> {
+    items(application, "/status/resources").find(|resource| {
+        text(resource, "/kind") == subject.kind
+            && text(resource, "/namespace") == subject.namespace
+            && text(resource, "/name") == subject.name
+    })
 }
 
 /// Whether Go's `strconv.ParseBool`, which Argo CD uses for this annotation, returns true.
-fn go_true(text: &str) -> bool {
+pub(super) fn go_true(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
 

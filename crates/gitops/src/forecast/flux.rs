@@ -47,7 +47,7 @@ pub(super) fn verdict(
     Verdict { outcome, caveats }
 }
 
-fn is_suspended(kind: FluxKind, owner: &Value) -> bool {
+pub(super) fn is_suspended(kind: FluxKind, owner: &Value) -> bool {
     match kind {
         FluxKind::Kustomization | FluxKind::HelmRelease => owner["spec"]["suspend"] == true,
         FluxKind::ResourceSet => {
@@ -234,12 +234,17 @@ fn last_round(owner: &Value) -> Option<Timestamp> {
 /// HelmRelease, only an upgrade counts.
 pub(super) fn agrees(subject: &Subject, kind: FluxKind, owner: &Value, written: Timestamp) -> bool {
     let is_ready = |c: &Value| c["type"] == "Ready" && c["status"] == "True";
-    let ended = |entry| time(entry, "/lastReconciled").or_else(|| time(entry, "/lastDeployed"));
+    // A run that was waiting for health checks at the time of the write has not seen it.
+    let began = |entry| {
+        let ended = time(entry, "/lastReconciled").or_else(|| time(entry, "/lastDeployed"))?;
+        let took = go_duration(text(entry, "/lastReconciledDuration")).unwrap_or_default();
+        ended.checked_sub(Duration::from_secs(took.as_secs())).ok()
+    };
     !is_suspended(kind, owner)
         && skipped(subject).is_none()
         && items(owner, "/status/conditions").any(is_ready)
         && items(owner, "/status/history")
-            .filter_map(ended)
+            .filter_map(began)
             .any(|at| at > written)
 }
 

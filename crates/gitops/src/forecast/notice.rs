@@ -1,61 +1,27 @@
-//! Formats a revert forecast as a warning, with the command that pauses the GitOps controller.
+//! Formats a revert forecast as a warning, with the commands that pause and resume the sync.
 //!
 //! The messages say "source" and "revision" because the source may be a chart, an OCI artifact or
 //! a version range, which a commit alone does not change.
 
 use ichor_text::printable;
-use ichor_text::shell::Command;
-use serde_json::Value;
 
-use super::flux::{RESOURCE_SET_RECONCILE, spoken};
-use super::{Change, Followed, Hold, Outcome, Owner, StaysUntil, Verdict, items, text};
-use crate::tracking::{Answer, ArgoCdOwner, FluxKind, FluxOwner};
+use super::flux::spoken;
+use super::pause::{generator, switches};
+use super::{Change, Followed, Hold, Outcome, Owner, StaysUntil, Verdict};
 
-/// How to pause an owner.
-struct Pause {
-    /// The object that manages the owner itself and may undo the pause.
-    parent: Option<String>,
-    /// The value that resumes the owner.
-    resume: &'static str,
-    command: Command,
-}
-
-/// Returns the warning, and whether its last line is the pause command.
-pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> (String, bool) {
-    let (controller, kind, namespace, name, pause) = match owner {
+pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> String {
+    let (controller, kind, namespace, name) = match owner {
         Owner::Nobody => {
-            let text = "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.";
-            return (text.to_owned(), false);
+            return "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.".to_owned();
         }
         Owner::CannotTell(cause) => {
-            let text = format!(
+            return format!(
                 "Cannot tell whether Argo CD or Flux will revert the change: {}.",
                 printable(cause)
             );
-            return (text, false);
         }
-        Owner::ArgoCd {
-            owner, application, ..
-        } => {
-            let pause = pause_argocd(owner, application);
-            (
-                "Argo CD",
-                "Application",
-                &owner.namespace,
-                &owner.name,
-                pause,
-            )
-        }
-        Owner::Flux { owner, object } => {
-            let pause = pause_flux(owner, object);
-            (
-                "Flux",
-                owner.kind.as_str(),
-                &owner.namespace,
-                &owner.name,
-                pause,
-            )
-        }
+        Owner::ArgoCd { owner, .. } => ("Argo CD", "Application", &owner.namespace, &owner.name),
+        Owner::Flux { owner, .. } => ("Flux", owner.kind.as_str(), &owner.namespace, &owner.name),
     };
     let manager = format!("{controller} ({kind} {namespace}/{name})");
     let mut lines = vec![outcome(&manager, change, &verdict.outcome)];
@@ -65,24 +31,58 @@ pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> (Stri
             .iter()
             .map(|caveat| format!("Note: {caveat}.")),
     );
-    let needs_pause = match verdict.outcome {
-        Outcome::Held { .. } => false,
+    let has_commands = match &verdict.outcome {
+        Outcome::Held { hold } => !matches!(hold, Hold::ObjectAnnotation { .. }),
         // Flux upgrades a release automatically when its chart or values change.
-        Outcome::Stays { until } => until == StaysUntil::HelmUpgrade,
+        Outcome::Stays { until } => *until == StaysUntil::HelmUpgrade,
         _ => true,
     };
-    if needs_pause {
-        lines.extend(pause.parent.map(|parent| {
-            format!("Note: {parent} manages the {kind} and may undo the following command.")
-        }));
-        lines.push(format!(
-            "To pause syncing, run this command. Once {controller} has fetched the updated source, resume by setting {}:",
-            pause.resume
-        ));
-        lines.push(format!("  {}", pause.command));
+    let switches = if has_commands {
+        switches(owner)
+    } else {
+        Vec::new()
+    };
+    let running: Vec<_> = switches.iter().filter(|switch| !switch.is_paused).collect();
+    if !running.is_empty() {
+        let parents = running
+            .iter()
+            .filter(|switch| switch.is_parent)
+            .map(|switch| switch.object.clone());
+        lines.extend(
+            parents
+                .chain(generator(owner))
+                .map(|parent| format!("Note: {parent} manages the {kind} and may undo its pause.")),
+        );
+        lines.push("To pause syncing:".to_owned());
+        lines.extend(
+            running
+                .iter()
+                .rev()
+                .map(|switch| format!("  {}", switch.pause)),
+        );
+    }
+    if !switches.is_empty() {
+        let when = if switches.iter().all(|switch| switch.fetches) {
+            "after the merge"
+        } else {
+            "once Flux has fetched the updated source"
+        };
+        lines.push(format!("To resume syncing {when}:"));
+        lines.extend(
+            switches
+                .iter()
+                .flat_map(|switch| &switch.resume)
+                .map(|command| format!("  {command}")),
+        );
     }
     let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
-    (lines.join("\n"), needs_pause)
+    lines.join("\n")
+}
+
+pub(super) fn sync_fails(cause: &str) -> String {
+    format!(
+        "No sync can revert the change, because {cause}. While the source sets the old value, syncs fail and may block other changes. Update the source soon."
+    )
 }
 
 fn outcome(manager: &str, change: &Change, outcome: &Outcome) -> String {
@@ -120,6 +120,7 @@ fn outcome(manager: &str, change: &Change, outcome: &Outcome) -> String {
                 "{manager} will {revert} {when}, {UNLESS}. Any new source revision triggers the sync sooner."
             )
         }
+        Outcome::SyncFails { cause } => sync_fails(cause),
         Outcome::Held { hold } => {
             let condition = match hold {
                 Hold::AutomationOff => {
@@ -131,9 +132,7 @@ fn outcome(manager: &str, change: &Change, outcome: &Outcome) -> String {
                     &format!("the object has the annotation {annotation}")
                 }
             };
-            format!(
-                "{manager} will not {revert} while {condition}. Before you resume syncing, update the source and wait until the update has been fetched."
-            )
+            format!("{manager} will not {revert} while {condition}.")
         }
         Outcome::Stays { until } => {
             let condition = match until {
@@ -166,67 +165,5 @@ fn followed(sources: &[Followed]) -> String {
         "the repository".to_owned()
     } else {
         all.join(" or ")
-    }
-}
-
-fn found(answer: &Answer) -> &Value {
-    match answer {
-        Answer::Found(object) => object,
-        _ => &Value::Null,
-    }
-}
-
-fn pause_argocd(owner: &ArgoCdOwner, application: &Answer) -> Pause {
-    Pause {
-        parent: items(found(application), "/metadata/ownerReferences")
-            .find(|reference| reference["kind"] == "ApplicationSet")
-            .map(|set| format!("ApplicationSet {}/{}", owner.namespace, text(set, "/name"))),
-        resume: "enabled to true",
-        command: Command::new("kubectl")
-            .namespace(&owner.namespace)
-            .words("patch")
-            .object("applications.argoproj.io", &owner.name)
-            .words("--type merge")
-            .flag(
-                "-p",
-                r#"{"spec":{"syncPolicy":{"automated":{"enabled":false}}}}"#,
-            ),
-    }
-}
-
-fn pause_flux(owner: &FluxOwner, object: &Answer) -> Pause {
-    let labels = &found(object)["metadata"]["labels"];
-    let parent = FluxKind::ALL.into_iter().find_map(|kind| {
-        let label = |key: &str| labels[format!("{}/{key}", kind.label_prefix())].as_str();
-        Some(format!(
-            "{} {}/{}",
-            kind.as_str(),
-            label("namespace")?,
-            label("name")?
-        ))
-    });
-    let kubectl = |verb| {
-        let resource = format!("{}.{}", owner.kind.plural(), owner.kind.group());
-        Command::new("kubectl")
-            .namespace(&owner.namespace)
-            .words(verb)
-            .object(resource, &owner.name)
-    };
-    // Flux removes fields whose manager's name starts with "kubectl".
-    match owner.kind {
-        FluxKind::Kustomization | FluxKind::HelmRelease => Pause {
-            parent,
-            resume: "suspend to false",
-            command: kubectl("patch")
-                .words("--type merge --field-manager flux")
-                .flag("-p", r#"{"spec":{"suspend":true}}"#),
-        },
-        FluxKind::ResourceSet => Pause {
-            parent,
-            resume: "the annotation to enabled",
-            command: kubectl("annotate")
-                .arg(format_args!("{RESOURCE_SET_RECONCILE}=disabled"))
-                .words("--overwrite --field-manager flux"),
-        },
     }
 }

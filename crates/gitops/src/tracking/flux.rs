@@ -56,7 +56,7 @@ pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> F
 }
 
 /// Whether the inventory lists the object, or `None` if there is no inventory.
-fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
+pub(crate) fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
     let inventory = match owner.pointer("/status/inventory") {
         None | Some(Value::Null) => return Ok(None),
         Some(inventory) => inventory,

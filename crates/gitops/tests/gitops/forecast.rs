@@ -123,7 +123,7 @@ fn disabled_automation_overrides_self_heal() {
     ]);
     assert_eq!(forecast.outcome, held(Hold::AutomationOff));
     says(&forecast, &["enabled: false"]);
-    assert!(!forecast.ends_with_command);
+    assert!(matches!(forecast.commands()[..], [resume] if resume.contains(r#""enabled":true"#)));
     let on = argocd(&[
         (SELF_HEAL, json!(true)),
         ("/spec/syncPolicy/automated/enabled", json!(true)),
@@ -136,7 +136,7 @@ fn without_automation_changes_persist_until_a_manual_sync() {
     for policy in [Value::Null, json!({}), json!({"automated": null})] {
         let forecast = argocd(&[("/spec/syncPolicy", policy)]);
         assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
-        assert!(!forecast.ends_with_command);
+        assert!(forecast.commands().is_empty());
     }
 }
 
@@ -357,7 +357,7 @@ fn unreadable_owner_makes_the_outcome_unknown() {
 fn changes_to_untracked_objects_persist() {
     let told = forecast(&machine(), &approved(InGit::Unknown), &Owner::Nobody, now());
     assert_eq!(told.outcome, stays(StaysUntil::NothingTracks));
-    assert!(!told.ends_with_command);
+    assert!(told.commands().is_empty());
 }
 
 #[test]
@@ -423,4 +423,25 @@ fn text_from_the_application_cannot_add_lines_to_the_notice() {
         argocd(&[]).notice.lines().count()
     );
     assert!(!forecast.notice.contains('\u{1b}'));
+}
+
+#[test]
+fn a_revert_that_the_api_server_refuses_is_not_forecast() {
+    let healed = argocd(&[(SELF_HEAL, json!(true))]);
+    let machine =
+        |role: &str, approved: bool| json!({"spec": {"role": role, "approved": approved}});
+    let cluster = |count: u8| json!({"spec": {"controlPlane": {"count": count}}});
+    for (old, new, fails) in [
+        (
+            machine("controlplane", false),
+            machine("controlplane", true),
+            true,
+        ),
+        (machine("worker", false), machine("worker", true), false),
+        (cluster(1), cluster(3), true),
+        (cluster(3), cluster(5), false),
+    ] {
+        let outcome = healed.clone().for_update(&old, &new).outcome;
+        assert_eq!(matches!(outcome, Outcome::SyncFails { .. }), fails, "{new}");
+    }
 }

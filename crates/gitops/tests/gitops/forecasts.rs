@@ -87,6 +87,7 @@ pub fn project(windows: Value) -> Answer {
 
 pub fn argocd_owner(application: Answer, project: Answer) -> Owner {
     Owner::ArgoCd {
+        parents: Vec::new(),
         owner: ArgoCdOwner {
             namespace: "argocd".into(),
             name: "infra".into(),
@@ -158,13 +159,22 @@ pub fn says(forecast: &Forecast, words: &[&str]) {
             forecast.notice
         );
     }
-    // A notice is prose followed by at most one command on its own line.
-    let (text, command) = forecast
-        .notice
-        .split_once(":\n  ")
-        .unwrap_or((&forecast.notice, ""));
-    assert!(!text.contains("  ") && !command.contains('\n'), "{text}");
-    assert_eq!(text.ends_with('.'), command.is_empty(), "{text}");
+    // Each line is a sentence, or a command that follows a colon or another command.
+    let lines: Vec<_> = forecast.notice.lines().chain([""]).collect();
+    for pair in lines
+        .windows(2)
+        .filter(|pair| !pair[0].starts_with("  kubectl "))
+    {
+        let end = if pair[1].starts_with("  kubectl ") {
+            ':'
+        } else {
+            '.'
+        };
+        assert!(
+            !pair[0].contains("  ") && pair[0].ends_with(end),
+            "{pair:?}"
+        );
+    }
 }
 
 pub const AT_ONCE: Outcome = Outcome::RevertedNow { not_before: None };

@@ -270,6 +270,14 @@ fn is_dns_subdomain(text: &str) -> bool {
         })
 }
 
+/// Checks a label as the API server does.
+///
+/// # Errors
+/// Why the key or the value is invalid.
+pub fn check_label(key: &str, value: &str) -> Result<(), String> {
+    check_key(key).and_then(|()| check_value(value))
+}
+
 fn check_key(key: &str) -> Result<(), String> {
     let good = match key.split_once('/') {
         None => is_name(key),

@@ -1,6 +1,9 @@
 //! `kubectl ichor status` and `why` for a TalosConfigPatch.
 
+use ichor_api::overrides::OverrideState;
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_diagnosis::findings::reverted_override;
+use ichor_gitops::overrides::is_followed;
 use kube::api::Api;
 use kube::runtime::watcher;
 use serde_json::json;
@@ -35,6 +38,31 @@ async fn machines(
     machines.unwrap_or_default()
 }
 
+/// Without this warning, the rollout of the old value would look like that of the override.
+async fn warn_if_reverted(session: &Session, patch: &TalosConfigPatch, io: &mut Io<'_>) -> bool {
+    let cluster = resources::cluster(session, &patch.spec.cluster_ref.name)
+        .await
+        .ok();
+    let mut records = cluster
+        .iter()
+        .flat_map(|cluster| &cluster.status)
+        .flat_map(|status| &status.overrides);
+    let Some(record) = records.find(|record| {
+        record.kind == "TalosConfigPatch"
+            && record.name == name_of(&patch.metadata)
+            && record.state == OverrideState::Reverted
+            && is_followed(record, session.clock().now)
+    }) else {
+        return false;
+    };
+    io.note(&format!(
+        "Warning: {}. To see the next step:\n  kubectl ichor override list{}",
+        ichor_text::printable(&reverted_override(record)),
+        session.given.at(&session.namespace)
+    ));
+    true
+}
+
 pub async fn status(
     session: &Session,
     patch: &TalosConfigPatch,
@@ -44,6 +72,7 @@ pub async fn status(
 ) -> Result<u8, Error> {
     let machines = machines(session, patch, io).await;
     super::warn_if_stale(session, &machines, io).await;
+    warn_if_reverted(session, patch, io).await;
     let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
     let here = session.given.at(namespace);
     if !watch {
@@ -98,8 +127,9 @@ pub async fn why(
 ) -> Result<u8, Error> {
     let machines = machines(session, patch, io).await;
     let report = Report::new(patch, &machines, &session.given.at(&session.namespace));
-    let needs_attention =
-        super::warn_if_stale(session, &machines, io).await || report.needs_attention;
+    let needs_attention = super::warn_if_stale(session, &machines, io).await
+        | warn_if_reverted(session, patch, io).await
+        || report.needs_attention;
     match output {
         Some(form) => output::document(
             io,

@@ -9,10 +9,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ObjectMeta};
 use serde::Deserialize;
 
+use crate::commands::override_::rows;
 use crate::error::Request;
+use crate::io::Env;
 use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
 use crate::session::Session;
-use crate::view::doctor::{Evidence, Seen, needs_credentials};
+use crate::view::doctor::{Evidence, PausedSync, Seen, needs_credentials};
 
 #[derive(Deserialize)]
 struct Object {
@@ -22,6 +24,7 @@ struct Object {
 
 pub(super) async fn gather(
     session: &Session,
+    env: &Env,
     clusters: &Seen<Vec<TalosCluster>>,
     machines: &Seen<Vec<TalosMachine>>,
 ) -> Evidence {
@@ -45,6 +48,9 @@ pub(super) async fn gather(
         evidence
             .bases
             .extend(Box::pin(super::bases::audit(session, cluster, machines)).await);
+        evidence
+            .paused_syncs
+            .extend(Box::pin(paused_syncs(session, env, cluster)).await);
         let secret = &cluster.spec.talos.credentials_secret_ref.name;
         if needs_credentials(cluster, session.clock())
             && let Some(at) = last_write(session, namespace, secret).await
@@ -58,6 +64,22 @@ pub(super) async fn gather(
         evidence.pod_subnets = pod_subnets(session).await.unwrap_or_default();
     }
     evidence
+}
+
+async fn paused_syncs(session: &Session, env: &Env, cluster: &TalosCluster) -> Vec<PausedSync> {
+    let mut all = rows::read(session, env, cluster).await;
+    if all.iter().any(|row| row.paused().next().is_some()) {
+        // A failed lookup counts as not merged.
+        let _ = rows::add_pull_requests(session, env, false, cluster, &mut all).await;
+    }
+    let paused = all.iter().filter_map(|row| {
+        Some(PausedSync {
+            owner: row.paused().next()?.object.clone(),
+            awaits_merge: row.awaits_merge(&all),
+            resume: row.resume_commands(session),
+        })
+    });
+    paused.collect()
 }
 
 async fn tuppr(session: &Session) -> Vec<String> {

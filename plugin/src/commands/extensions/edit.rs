@@ -22,7 +22,8 @@ use crate::io::{Env, Io};
 use crate::propose::Change;
 use crate::resources::name_of;
 use crate::session::Session;
-use crate::write::plan::Action;
+use crate::write::gather::Gathered;
+use crate::write::plan::{Action, Reason, WritePlan, plan_write};
 use crate::{access, output};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,8 +83,8 @@ pub(super) async fn run(
         return Ok(exit::DONE);
     }
 
-    if is_changed && (args.override_ || selection.cluster.spec.gitops.is_none()) {
-        check_permission(session, name_of(&selection.cluster.metadata)).await?;
+    if is_changed {
+        Box::pin(check_permission(session, env, &selection, args.override_)).await?;
     }
     let mut assignments = Vec::new();
     for group in &groups {
@@ -120,6 +121,7 @@ pub(super) async fn run(
         name,
         changes: &changes,
         base: Some(&base),
+        summary: &summary(verb, args, &groups),
         yes: args.yes,
         queue: args.queue,
         override_asked: args.override_ && (preview.is_some() || was_overridden),
@@ -177,26 +179,50 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<()
 }
 
 /// Admission would refuse the write only after the upload and the prompt.
-async fn check_permission(session: &Session, cluster: &str) -> Result<(), Error> {
-    let review = access::override_of(session, Action::Extensions.resource(), cluster);
-    if access::may(session, &review).await? {
-        return Ok(());
+async fn check_permission(
+    session: &Session,
+    env: &Env,
+    selection: &Selection,
+    overridden: bool,
+) -> Result<(), Error> {
+    let (action, name) = (Action::Extensions, name_of(&selection.cluster.metadata));
+    if !overridden && selection.cluster.spec.gitops.is_some() {
+        let gathered = Gathered::read(session, env, action, name, false).await?;
+        match plan_write(&gathered.snapshot(action, None, false)) {
+            WritePlan::Refused {
+                reason: Reason::CannotTell,
+                message,
+            } => return Err(Error::Refused(message)),
+            WritePlan::Direct => {}
+            // A change in Git needs the schematic, but no permission in the cluster.
+            _ => return Ok(()),
+        }
     }
-    let actor = access::actor(session).await;
-    let actor = actor.unwrap_or_else(|_| access::UNKNOWN.to_owned());
-    Err(Error::Refused(access::denied(
-        &review,
-        &actor,
-        &session.given,
-    )))
+    let review = access::override_of(session, action.resource(), name);
+    access::require(session, &review, &[review.verb, "patch"]).await
+}
+
+/// The change for the description of a pull request.
+fn summary(verb: Verb, args: &ExtensionsArgs, groups: &[Group<'_>]) -> String {
+    let changed = groups
+        .iter()
+        .filter(|group| group.is_changed())
+        .flat_map(|group| &group.machines);
+    let machines: Vec<_> = changed.map(|machine| name_of(&machine.metadata)).collect();
+    let (extensions, names) = (args.names.join(", "), ichor_text::abridged(&machines, 10));
+    match verb {
+        _ if machines.is_empty() => String::new(),
+        Verb::Add => format!("Add {extensions} to {names}."),
+        Verb::Remove => format!("Remove {extensions} from {names}."),
+    }
 }
 
 /// What the changed entries mean for machines that are added later.
 fn future_machines(old: &[InstallerChoice], new: &[InstallerChoice]) -> Vec<String> {
     let changed = new.iter().filter(|entry| !old.contains(entry));
     let notes = changed.map(|entry| match entry.target.machines {
-        Some(_) => "Machines that are added later do not get the installer of an entry that names its machines.",
-        None => "Machines that are added later also get the installer of an entry whose role or labels they match, with its overlay, kernel arguments and Secure Boot setting.",
+        Some(_) => "This change applies only to the current machines. To include machines that are added later, use --role or --selector.",
+        None => "Machines that are added later with the same role or labels also get this installer, including its overlay, kernel arguments and Secure Boot setting.",
     });
     notes
         .collect::<BTreeSet<_>>()

@@ -1,7 +1,7 @@
 //! The `override check` command: reports whether the user can override an object, who manages it
 //! and whether a sync would revert a change.
 
-use ichor_gitops::forecast::{Change, Forecast, InGit, forecast};
+use ichor_gitops::forecast::{Change, Forecast, InGit, Outcome, forecast};
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
@@ -24,6 +24,8 @@ struct Checked {
     actor: String,
     /// Whether the caller has the verb `override`.
     may: bool,
+    /// The other verbs that the caller lacks for some or all overrides of the object.
+    missing: Vec<&'static str>,
     /// The rules that grant the verb, as far as the API server reports them.
     through: Vec<String>,
     /// Whether the list of rules is incomplete.
@@ -70,7 +72,11 @@ pub(super) async fn run(
     let mut lines = vec![format!(
         "User {} {} permission to override {what} in namespace {namespace}.",
         checked.actor,
-        if checked.may { "has" } else { "does NOT have" }
+        match (checked.may, checked.missing.contains(&"patch")) {
+            (true, false) => "has",
+            (true, true) => "has only PART of the",
+            (false, _) => "does NOT have",
+        }
     )];
     for rule in &checked.through {
         lines.push(format!("  Granted by RBAC rule: {rule}"));
@@ -83,8 +89,27 @@ pub(super) async fn run(
     } else if checked.incomplete {
         lines.push("  The API server could not list all RBAC rules for this user.".to_owned());
     }
-    if !checked.may {
-        lines.push(access::grant(&review, &checked.actor, &session.given));
+    for verb in &checked.missing {
+        let purpose = match *verb {
+            "patch" => "Changing the object",
+            "delete" => "Deleting the object",
+            _ => "Joining a machine in maintenance mode",
+        };
+        lines.push(format!(
+            "{purpose} also requires the verb {verb}, which the user does NOT have."
+        ));
+    }
+    // Only joins need `approve`, and the role that has it is equivalent to root.
+    let mut needed = checked.missing.clone();
+    needed.retain(|verb| *verb != "approve");
+    needed.extend((!checked.may).then_some(review.verb));
+    if !needed.is_empty() {
+        lines.push(access::grant_verbs(
+            &review,
+            &needed,
+            &checked.actor,
+            &session.given,
+        ));
     }
     // The forecast already reports an unmanaged object or an unknown owner.
     if let Some(tracking) = checked.tracking.as_ref().filter(|_| checked.managed) {
@@ -94,6 +119,13 @@ pub(super) async fn run(
         lines.push(String::new());
         lines.push("If you override this object now:".to_owned());
         lines.extend(forecast.lines().map(str::to_owned));
+        if checked
+            .revert
+            .as_ref()
+            .is_some_and(|revert| matches!(revert.outcome, Outcome::CannotTell { .. }))
+        {
+            lines.push("A forecast requires the ClusterRole ichor-gitops-reader.".to_owned());
+        }
     }
     lines.push(String::new());
     lines.push(WHEN_THE_AGENT_IS_DOWN.to_owned());
@@ -114,6 +146,18 @@ async fn check(
     };
     let review = access::override_of(session, resource, &name);
     let may = access::may(session, &review).await?;
+    let verbs: &[_] = match resource {
+        "talosmachines"
+            if gathered
+                .as_ref()
+                .is_none_or(|found| found.object["spec"]["approved"] != true) =>
+        {
+            &["patch", "delete", "approve"]
+        }
+        "talosclusters" => &["patch"],
+        _ => &["patch", "delete"],
+    };
+    let missing = access::missing(session, &review, verbs).await?;
     // Listing the granting rules is best effort. The result does not depend on it.
     let (through, incomplete) = access::rules_for(session, &review)
         .await
@@ -130,12 +174,16 @@ async fn check(
             in_git: InGit::Unknown,
         };
         let now = session.clock().now;
+        let mut approved = gathered.object.clone();
+        approved["spec"]["approved"] = true.into();
         forecast(&gathered.subject, &change, &gathered.owner, now)
+            .for_update(&gathered.object, &approved)
     });
     Ok((
         Checked {
             actor,
             may,
+            missing: missing.iter().map(|review| review.verb).collect(),
             through: if may { through } else { Vec::new() },
             incomplete,
             object: object.map(|object| format!("{}/{}", object.kind, object.name)),
@@ -143,8 +191,8 @@ async fn check(
                 matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
             }),
             tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-forecast: revert.clone().map(|forecast| crate::format::notice(&session.given, forecast)),
-revert,
+            forecast: revert.as_ref().map(|forecast| crate::format::notice(&session.given, forecast)),
+            revert,
         },
         review,
     ))

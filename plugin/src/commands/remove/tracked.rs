@@ -20,6 +20,8 @@ const ACTION: Action = Action::DeleteMachine;
 impl Remove<'_> {
     fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
         Call {
+            now: false,
+            summary: "",
             session: self.session,
             env: self.env,
             action: ACTION,
@@ -107,7 +109,14 @@ impl Remove<'_> {
                 let proposed = Box::pin(run.through_git(&request)).await;
                 Box::pin(self.ended(machine, proposed, true, io)).await
             }
-            WritePlan::Override { review, then, .. } => {
+            WritePlan::Override { then, .. } => {
+                run.check_permissions().await?;
+                let warning = run
+                    .imminent_revert()
+                    .filter(|_| !confirmed && self.output.is_none());
+                if let Some(warning) = &warning {
+                    io.note(warning);
+                }
                 if !confirmed {
                     self.confirm(
                         io,
@@ -124,7 +133,10 @@ impl Remove<'_> {
                     }
                 };
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
-                let done = Box::pin(run.over(&review, &then, interrupt.as_mut(), deleting)).await;
+                let mut done = Box::pin(run.over(&then, interrupt.as_mut(), deleting)).await;
+                if let (Some(_), Ok(finished)) = (warning, &mut done) {
+                    finished.omit_warning(self.session);
+                }
                 Box::pin(self.ended(machine, done, true, io)).await
             }
         }
@@ -196,12 +208,12 @@ impl Remove<'_> {
                 Ok(run.written(Written::Already))
             }
             WritePlan::Refused { message, .. } => Err(run.refused(message)),
-            WritePlan::Override { review, then, .. } => {
+            WritePlan::Override { then, .. } => {
                 run.identify().await;
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
                 // The deletion has already been requested, so there is nothing to write.
                 let nothing = std::future::ready(Ok(()));
-                Box::pin(run.over(&review, &then, interrupt.as_mut(), nothing)).await
+                Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await
             }
         };
         self.session.tell(io);

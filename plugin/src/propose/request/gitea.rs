@@ -22,6 +22,7 @@ impl Api for Gitea {
         let of = |side: &str| request[side]["repo_id"].as_i64();
         (of("head") == of("base")).then_some(())?;
         Some(PullRequest {
+            closed_at: super::closed_at(request),
             number: request["number"].as_u64()?,
             url: text(request, "/html_url"),
             branch: text(request, "/head/ref"),

@@ -34,6 +34,7 @@ impl Api for GitHub {
         let of = |side: &str| request[side]["repo"]["full_name"].as_str();
         (of("head") == of("base")).then_some(())?;
         Some(PullRequest {
+            closed_at: super::closed_at(request),
             number: request["number"].as_u64()?,
             url: text(request, "/html_url"),
             branch: text(request, "/head/ref"),

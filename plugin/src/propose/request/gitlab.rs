@@ -38,6 +38,7 @@ impl Api for GitLab {
         // A fork may have a branch of that name.
         (request["source_project_id"] == request["target_project_id"]).then_some(())?;
         Some(PullRequest {
+            closed_at: super::closed_at(request),
             number: request["iid"].as_u64()?,
             url: text(request, "/web_url"),
             branch: text(request, "/source_branch"),

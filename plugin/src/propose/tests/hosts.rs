@@ -95,7 +95,7 @@ async fn a_renamed_repository_gets_its_pull_request() {
         // Without a clone, as over SSH, only the API reveals the new name.
         let api = requests(access, &old).await.unwrap().unwrap();
         assert!(
-            request_of(&api, "approve", &object("m1"), &[])
+            request_of(&api, &object("m1"), &serde_json::from_value(serde_json::json!({"verb": "approve", "kind": "TalosMachine", "name": "m1", "user": "alice", "time": "2020-01-01T00:00:00Z"})).unwrap())
                 .await
                 .unwrap()
                 .is_some()

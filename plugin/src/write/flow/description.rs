@@ -3,21 +3,16 @@
 //! Repositories are often public, so the text contains nothing about the user's connection: no
 //! flags, no API errors and no live patch content. All variable text passes through [`escape`].
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use ichor_api::TalosCluster;
-use ichor_api::upgrade::Component;
+use ichor_api::overrides::digest;
 use ichor_gitops::forecast::{Forecast, Outcome};
-use ichor_text::count;
 use ichor_text::shell::Command;
-use ichor_upgrade::Plan;
 use serde_json::Value;
 
 use super::Run;
+use super::proposal::pointer;
 use crate::propose::{Change, Description, Work};
-use crate::resources;
-use crate::write::gather::Gathered;
 use crate::write::git;
 use crate::write::markdown::escape;
 use crate::write::plan::{Action, Edit};
@@ -54,7 +49,7 @@ impl Run<'_> {
         let (user, subject) = (self.public_user(), escape(&object.to_string()));
         let mut body = if overridden {
             format!(
-                "{user} used an override to {verb} {subject} in cluster {cluster}. **The change is already applied.** Merge this pull request to make Git match the cluster."
+                "{user} used an override to {verb} {subject} in cluster {cluster}. **The object in the cluster already has the change.** Merge this pull request to make Git match the cluster."
             )
         } else {
             format!(
@@ -70,18 +65,25 @@ impl Run<'_> {
                     .then(|| format!("- Add the manifest of {subject}."));
                 let before = in_git.unwrap_or(live);
                 let pending = changes.iter().filter(|change| !change.is_made(before));
-                added.into_iter().chain(pending.map(field)).collect()
+                let summary = Some(self.call.summary)
+                    .filter(|text| !text.is_empty())
+                    .map(|text| format!("- {}", escape(text)));
+                added
+                    .into_iter()
+                    .chain(summary)
+                    .chain(pending.map(field))
+                    .collect()
             }
         };
         let notes: Vec<String> = notes.iter().map(|note| escape(note)).collect();
-        let steps = match self.call.action {
-            Action::Upgrade | Action::Extensions => self.upgrade_steps(in_git).await,
-            _ => String::new(),
+        let (impact, steps) = match self.impact(edit, overridden, &cluster) {
+            Some(impact) => (impact, String::new()),
+            None => self.upgrade_effect(in_git).await,
         };
         let warning = forecast.filter(|_| overridden).map(revert_warning);
         for (heading, text) in [
             ("Changes", changes.join("\n")),
-            ("Impact", self.impact(edit, overridden, &cluster)),
+            ("Impact", impact),
             ("Upgrade steps", steps),
             ("Notes", notes.join("\n\n")),
             ("Until this is merged", warning.unwrap_or_default()),
@@ -90,6 +92,21 @@ impl Run<'_> {
                 let _ = write!(body, "\n\n## {heading}\n\n{text}");
             }
         }
+        let (uid, changed) = (
+            self.version()[0].as_str().unwrap_or_default(),
+            self.changed(),
+        );
+        let digests: Vec<_> = match edit {
+            Edit::RemoveDocument => vec![digest(uid, "/spec", &Value::Null)],
+            _ => self
+                .wanted
+                .write
+                .changes()
+                .iter()
+                .map(|change| digest(uid, &pointer(change), &changed))
+                .collect(),
+        };
+        let _ = write!(body, "\n\n{}", crate::propose::values_mark(&digests));
         let step = match (self.call.action, edit) {
             (Action::Pause, _) => " (pause automatic rollouts)",
             (Action::Resume, _) => " (resume automatic rollouts)",
@@ -108,40 +125,6 @@ impl Run<'_> {
         }
     }
 
-    /// The plan for the cluster as it is with the new versions. `in_git` is its manifest before the change.
-    async fn upgrade_steps(&self, in_git: Option<&Value>) -> String {
-        let (
-            session,
-            Gathered {
-                namespace,
-                name,
-                object,
-                ..
-            },
-        ) = (self.call.session, &self.gathered);
-        let mut cluster = object.clone();
-        for change in self.call.versions {
-            change.make(&mut cluster);
-        }
-        let pending = self.call.versions.iter();
-        let changed: Vec<_> = pending
-            .filter(|change| !in_git.is_some_and(|git| change.is_made(git)))
-            .map(|change| match change.path {
-                ["spec", "kubernetes", ..] => Component::Kubernetes,
-                _ => Component::Talos,
-            })
-            .collect();
-        let machines = resources::machines(session, Some(namespace), Some(name)).await;
-        match (serde_json::from_value::<TalosCluster>(cluster), machines) {
-            (Ok(cluster), Ok(machines)) => {
-                steps(&ichor_upgrade::plan(&cluster, &machines), &changed)
-            }
-            _ => {
-                format!("The cluster could not be read, so the steps are unknown. {UNKNOWN_STEPS}")
-            }
-        }
-    }
-
     /// With `--as`, the user name is that flag's value, so only the cluster's records have it.
     fn public_user(&self) -> String {
         if self.call.session.given.impersonates() {
@@ -151,7 +134,8 @@ impl Run<'_> {
         }
     }
 
-    fn impact(&self, edit: Edit, overridden: bool, cluster: &str) -> String {
+    /// `None` if the impact depends on the upgrade plan.
+    fn impact(&self, edit: Edit, overridden: bool, cluster: &str) -> Option<String> {
         let name = escape(&self.gathered.name);
         let spec = &self.gathered.object["spec"];
         let role = match spec["role"].as_str() {
@@ -159,7 +143,7 @@ impl Run<'_> {
             _ => "worker",
         };
         let targets = targets(&spec["target"]);
-        match self.call.action {
+        Some(match self.call.action {
             Action::Approve => {
                 format!("Machine {name} is allowed to join cluster {cluster} as a {role}.")
             }
@@ -169,12 +153,7 @@ impl Run<'_> {
             Action::UpdatePatch => {
                 format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
             }
-            Action::Upgrade => format!(
-                "Ichor upgrades cluster {cluster}. A new Talos version drains and **reboots** every machine. Reverting this change does not downgrade anything."
-            ),
-            Action::Extensions => format!(
-                "Ichor drains and **reboots** each machine of cluster {cluster} whose schematic changes. Deleting an entry afterwards does not restore the previous schematic."
-            ),
+            Action::Upgrade | Action::Extensions => return None,
             Action::Pause => format!(
                 "Automatic upgrades and reboots of cluster {cluster} start no further machine."
             ),
@@ -196,50 +175,8 @@ impl Run<'_> {
             Action::DeleteMachine => format!(
                 "When a sync prunes the TalosMachine, machine {name} ({role}) is drained, removed from cluster {cluster} and **wiped**."
             ),
-        }
+        })
     }
-}
-
-const UNKNOWN_STEPS: &str = "The upgrade may have a **point of no return** that is not listed here. Before you merge, run `kubectl ichor plan upgrade` with the new versions.";
-
-/// Lists the hops of the `changed` components. Others come from another change, such as an override.
-fn steps(plan: &Plan, changed: &[Component]) -> String {
-    let hops = plan.hops.iter();
-    let (own, others): (Vec<_>, Vec<_>) = hops.partition(|hop| changed.contains(&hop.component));
-    if own.is_empty() && plan.blockers.is_empty() {
-        return "Every machine already runs these versions.".to_owned();
-    }
-    let mut paragraphs = Vec::new();
-    for (index, hop) in own.iter().enumerate() {
-        let point = match &hop.point_of_no_return {
-            Some(point) => format!(" **Point of no return:** {}.", escape(point)),
-            None => String::new(),
-        };
-        paragraphs.push(format!(
-            "{}. {} {} to {}, on {}.{point}",
-            index + 1,
-            hop.component,
-            escape(&hop.from.to_string()),
-            escape(&hop.to.to_string()),
-            count(hop.machines.len(), "machine"),
-        ));
-    }
-    if let Some(other) = others.last() {
-        paragraphs.push(format!(
-            "The cluster is also being upgraded to {} {}, which is not part of this pull request.",
-            other.component,
-            escape(&other.to.to_string()),
-        ));
-    }
-    // A blocker's message can quote a machine, so only its reason is published.
-    let reasons: BTreeSet<_> = plan.blockers.iter().map(|b| b.reason.as_str()).collect();
-    if !reasons.is_empty() {
-        let reasons = Vec::from_iter(reasons).join(", ");
-        paragraphs.push(format!(
-            "The upgrade is blocked ({reasons}), and starts once it is possible. {UNKNOWN_STEPS}"
-        ));
-    }
-    paragraphs.join("\n\n")
 }
 
 fn revert_warning(forecast: &Forecast) -> String {
@@ -247,9 +184,14 @@ fn revert_warning(forecast: &Forecast) -> String {
     if matches!(forecast.outcome, Outcome::CannotTell { .. }) {
         return "Argo CD or Flux may revert the change at any time.".to_owned();
     }
-    let (text, command) = forecast.text_and_command();
-    let mut paragraphs: Vec<String> = text.lines().map(escape).collect();
-    paragraphs.extend(command.map(|command| format!("    {command}")));
+    let paragraph = |line: &str| {
+        if line.starts_with("  ") {
+            format!("  {line}")
+        } else {
+            escape(line)
+        }
+    };
+    let paragraphs: Vec<_> = forecast.notice.lines().map(paragraph).collect();
     paragraphs.join("\n\n")
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The command reports whether a sync will revert the write, even if the pull request fails.
 
+use ichor_api::names;
 use ichor_gitops::forecast::{Forecast, InGit};
 
 use super::{Failed, Finished, Interrupt, Run, Written};
@@ -10,27 +11,74 @@ use crate::error::Error;
 use crate::interrupt::Listening;
 use crate::write::audit::GitResult;
 use crate::write::failure;
-use crate::write::plan::{AccessReview, AfterWrite, Edit};
+use crate::write::plan::{Action, AfterWrite, Edit, WritePlan};
 use crate::write::words::is_deletion;
 
 impl Run<'_> {
-    /// Overrides the object by running `write`, then proposes the change. `write` starts only
-    /// after the permission check, and not at all if the object already has the change.
+    /// Checks every permission that an override needs, so that one message names all missing ones.
     ///
     /// # Errors
-    /// If the user lacks permission, the write fails, or the user interrupts.
+    /// If the user lacks one.
+    pub async fn check_permissions(&self) -> Result<(), Error> {
+        let call = self.call;
+        if !self.overrides() && !call.now {
+            return Ok(());
+        }
+        let mut verbs = [&[names::OVERRIDE_VERB], call.action.write_verbs()].concat();
+        if (call.action == Action::DeleteMachine && !self.gathered.consents())
+            || (call.action == Action::DeletePatch && call.now)
+        {
+            verbs.push("patch");
+        }
+        let mut changes = self.wanted.write.changes().iter();
+        if changes.any(|change| {
+            matches!(change.path, [_, "join" | "replaceMember"])
+                && !change.is_made(&self.gathered.object)
+        }) {
+            verbs.push("approve");
+        }
+        let review = access::override_of(call.session, call.action.resource(), call.name);
+        access::require(call.session, &review, &verbs).await
+    }
+
+    fn overrides(&self) -> bool {
+        !self.wanted.is_live && matches!(self.decide(), WritePlan::Override { .. })
+    }
+
+    /// The warning to show before the write, if a sync is about to revert it.
+    pub fn imminent_revert(&self) -> Option<String> {
+        // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
+        let in_git = match self
+            .wanted
+            .write
+            .changes()
+            .first()
+            .map(|change| change.read(&self.gathered.object))
+        {
+            Some(serde_json::Value::Null) => InGit::No,
+            _ if self.call.action == Action::UpdatePatch => InGit::Yes,
+            _ => InGit::Unknown,
+        };
+        let forecast = self.forecast(in_git);
+        (self.overrides() && !self.call.dry_run && forecast.is_imminent())
+            .then(|| crate::format::notice(&self.call.session.given, &forecast))
+    }
+
+    /// Overrides the object by running `write`, then proposes the change. `write` does not start
+    /// if the object already has the change. Call [`Self::check_permissions`] first.
+    ///
+    /// # Errors
+    /// If the write fails, or the user interrupts.
     pub async fn over(
         &self,
-        review: &AccessReview,
         then: &AfterWrite,
         mut interrupt: Interrupt<'_>,
         write: impl Future<Output = Result<(), Error>>,
     ) -> Result<Finished, Box<Failed>> {
         let mut finished = if self.wanted.is_live {
-            self.written(Written::Already)
+            self.already().await.map_err(Failed::from)?
         } else {
-            self.write_if_permitted(review, &mut interrupt, write)
-                .await?
+            self.write_override(&mut interrupt, write).await?
         };
         let request = match then {
             AfterWrite::Propose(request) => request,
@@ -81,17 +129,12 @@ impl Run<'_> {
         Ok(finished)
     }
 
-    async fn write_if_permitted(
+    async fn write_override(
         &self,
-        review: &AccessReview,
         interrupt: &mut Interrupt<'_>,
         write: impl Future<Output = Result<(), Error>>,
     ) -> Result<Finished, Box<Failed>> {
         let (call, session) = (self.call, self.call.session);
-        if !access::may(session, review).await.map_err(Failed::from)? {
-            let denied = access::denied(review, &self.actor, &session.given);
-            return Err(Box::new(Error::Refused(denied).into()));
-        }
         let receipts = session.override_receipts();
         let Some(written) = unless(interrupt, write).await else {
             return Err(interrupted(format!(
@@ -115,6 +158,7 @@ impl Run<'_> {
                 ));
             }
         }
+        self.add_timing(&mut finished).await;
         Ok(finished)
     }
 
@@ -131,10 +175,7 @@ impl Run<'_> {
     }
 
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
-        finished.note(&crate::format::notice(
-            &self.call.session.given,
-            forecast.clone(),
-        ));
+        finished.note(&crate::format::notice(&self.call.session.given, &forecast));
         finished.report.revert = Some(forecast);
     }
 }

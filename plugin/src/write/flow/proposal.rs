@@ -60,6 +60,16 @@ impl Run<'_> {
         let session = self.call.session;
         let (gathered, now) = (&self.gathered, session.clock().now);
         forecast(&gathered.subject, &change, &gathered.owner, now)
+            .for_update(&gathered.object, &self.changed())
+    }
+
+    /// The object with the new values.
+    pub(super) fn changed(&self) -> Value {
+        let mut object = self.gathered.object.clone();
+        for change in self.wanted.write.changes() {
+            change.make(&mut object);
+        }
+        object
     }
 
     /// Opens the pull request. A dry run only prepares the change.
@@ -270,7 +280,7 @@ fn in_git(prepared: &Prepared, work: &Work) -> InGit {
 }
 
 /// A field as a JSON pointer.
-fn pointer(change: &Change) -> String {
+pub(super) fn pointer(change: &Change) -> String {
     let steps = change.path.iter();
     steps.fold(String::new(), |pointer, step| {
         pointer + "/" + &step.replace('~', "~0").replace('/', "~1")

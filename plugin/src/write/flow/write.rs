@@ -1,68 +1,118 @@
 //! Sends the patch or delete request, with preconditions on the object that was read.
 
 use ichor_api::names;
+use ichor_api::overrides::Urgent;
 use kube::api::{
     Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams,
     Preconditions,
 };
+use serde_json::{Value, json};
 
 use super::super::{Write, failure, merge_patch};
-use super::Run;
+use super::{Finished, Run, Written};
 use crate::error::{Error, Request};
 use crate::resources;
 
 impl Run<'_> {
     /// Writes once. An update is conditional on the version that was read, a deletion on the UID.
     pub(super) async fn write(&self) -> Result<(), Error> {
-        let (call, action) = (self.call, self.call.action);
-        let (namespace, name) = (&self.gathered.namespace, &self.gathered.name);
+        let call = self.call;
+        let answer = match &self.wanted.write {
+            Write::Fields(changes) => {
+                let mut patch = merge_patch(changes, &self.gathered.object);
+                if call.now {
+                    patch["metadata"]["annotations"][names::APPLY_NOW] =
+                        self.marker(Urgent::Update, 1);
+                }
+                self.patch(&patch).await
+            }
+            Write::Deletion if call.now => self.delete_now().await,
+            Write::Deletion => self.delete().await,
+        };
+        match answer {
+            Ok(()) => Ok(()),
+            Err(error) => Err(failure::told(call.session, error, call.action, call.name).await),
+        }
+    }
+
+    /// The result if the object already has the change, which `--now` can still hasten.
+    pub(super) async fn already(&self) -> Result<Finished, Error> {
+        let mut finished = self.written(Written::Already);
+        if self.call.now && self.wanted.write != Write::Deletion {
+            self.mark(self.marker(Urgent::Update, 0)).await?;
+            self.add_timing(&mut finished).await;
+        }
+        Ok(finished)
+    }
+
+    /// The marker for the generation that is `ahead` of the one that was read.
+    fn marker(&self, change: Urgent, ahead: i64) -> Value {
+        let [uid, generation] = self.version();
+        change
+            .marker(
+                uid.as_str().unwrap_or_default(),
+                generation.as_i64().unwrap_or_default() + ahead,
+            )
+            .into()
+    }
+
+    async fn mark(&self, marker: Value) -> Result<(), Error> {
+        self.patch(&json!({"metadata": {"uid": self.version()[0], "annotations": {names::APPLY_NOW: marker}}})).await
+    }
+
+    async fn delete_now(&self) -> Result<(), Error> {
+        let marker = self.marker(Urgent::Deletion, 0);
+        // The agent honors only a marker that has just been set.
+        if self.gathered.object["metadata"]["annotations"][names::APPLY_NOW] == marker {
+            self.mark(Value::Null).await?;
+        }
+        self.mark(marker).await?;
+        self.delete().await
+    }
+
+    async fn patch(&self, patch: &Value) -> Result<(), Error> {
+        let params = PatchParams {
+            dry_run: self.call.dry_run,
+            field_manager: Some(names::FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        let ((api, request), patch) = (self.api("patch"), Patch::Merge(patch));
+        self.call
+            .session
+            .bounded(request, api.patch(self.call.name, &params, &patch))
+            .await
+            .map(drop)
+    }
+
+    async fn delete(&self) -> Result<(), Error> {
+        let params = DeleteParams {
+            dry_run: self.call.dry_run,
+            preconditions: Some(Preconditions {
+                uid: self.version()[0].as_str().map(str::to_owned),
+                resource_version: None,
+            }),
+            ..DeleteParams::default()
+        };
+        let (api, request) = self.api("delete");
+        self.call
+            .session
+            .bounded(request, api.delete(self.call.name, &params))
+            .await
+            .map(drop)
+    }
+
+    fn api(&self, verb: &'static str) -> (Api<DynamicObject>, Request) {
+        let (action, namespace) = (self.call.action, &self.gathered.namespace);
         let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, action.kind());
         let resource = ApiResource::from_gvk_with_plural(&kind, action.resource());
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(call.session.client(), namespace, &resource);
-        let request = |verb| {
+        (
+            Api::namespaced_with(self.call.session.client(), namespace, &resource),
             Request::one(
                 verb,
                 resources::rbac_name(action.resource()),
                 namespace,
-                name,
-            )
-        };
-        let answer = match &self.wanted.write {
-            Write::Fields(changes) => {
-                let params = PatchParams {
-                    dry_run: call.dry_run,
-                    field_manager: Some(names::FIELD_MANAGER.to_owned()),
-                    ..PatchParams::default()
-                };
-                let patch = merge_patch(changes, &self.gathered.object);
-                let patch = Patch::Merge(&patch);
-                let writing = api.patch(name, &params, &patch);
-                call.session
-                    .bounded(request("patch"), writing)
-                    .await
-                    .map(|_| ())
-            }
-            Write::Deletion => {
-                let uid = self.gathered.object["metadata"]["uid"].as_str();
-                let params = DeleteParams {
-                    dry_run: call.dry_run,
-                    preconditions: Some(Preconditions {
-                        uid: uid.map(str::to_owned),
-                        resource_version: None,
-                    }),
-                    ..DeleteParams::default()
-                };
-                let deleting = api.delete(name, &params);
-                call.session
-                    .bounded(request("delete"), deleting)
-                    .await
-                    .map(|_| ())
-            }
-        };
-        match answer {
-            Ok(()) => Ok(()),
-            Err(error) => Err(failure::told(call.session, error, action, name).await),
-        }
+                self.call.name,
+            ),
+        )
     }
 }

@@ -20,7 +20,13 @@ fn managed(setup: Setup) -> Setup {
 }
 
 fn created(setup: &Setup) -> bool {
-    setup.steps().iter().any(|step| step == CREATED)
+    let dry_runs = setup
+        .api
+        .asked()
+        .iter()
+        .filter(|asked| asked.method == "POST" && asked.uri.contains("dryRun"))
+        .count();
+    setup.steps().iter().filter(|step| *step == CREATED).count() > dry_runs
 }
 
 #[test]

@@ -86,11 +86,13 @@ fn failed_write_is_not_retried_or_proposed() {
     ] {
         let setup = Setup::new().declares().argocd();
         setup.patches_answer(code, reason, message);
-        setup.with(|world| world.lacks = "patch");
+        // A missing permission is found before the write.
+        let is_denied = code == 403;
+        setup.with(|world| world.lacks = if is_denied { "patch" } else { "" });
         let ran = setup.ichor("approve m1 --override");
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(patches_sent(&setup), 1);
+        assert_eq!(patches_sent(&setup), usize::from(!is_denied));
         assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
@@ -239,6 +241,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
     let (env, mut out, mut err) = (setup.env(), Vec::new(), Vec::new());
     let flags = kubectl_ichor::cli::ConnectionFlags::default();
     let args = GatedArgs {
+        now: false,
         write: GatedWriteArgs {
             names: vec!["m1".into(), "m2".into()],
             yes: false,

@@ -76,8 +76,8 @@ fn override_checks_access_then_deletes_then_proposes() {
         let ran = setup.ichor("override delete-patch p1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
         let steps = setup.steps();
-        assert_eq!(steps[..2], [REVIEW, DELETE]);
-        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        assert_eq!(steps[..3], [REVIEW, REVIEW, DELETE]);
+        assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
         let asked = setup.api.asked();
         let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
         assert_eq!(sent.body["preconditions"]["uid"], "uid-p1");
@@ -231,7 +231,7 @@ fn failed_deletion_is_not_retried_or_proposed() {
         let ran = setup.ichor("delete-patch p1 --override");
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(setup.steps(), [REVIEW, DELETE]);
+        assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
@@ -243,7 +243,7 @@ fn concurrently_replaced_patch_is_not_deleted() {
     let ran = setup.ichor("delete-patch p1 --override");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("uid mismatch"), "{}", ran.err);
-    assert_eq!(setup.steps(), [REVIEW, DELETE]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
     assert!(there(&setup) && !setup.asked_git());
 }
 
@@ -252,7 +252,7 @@ fn dry_run_calls_the_api_server_and_shows_the_diff() {
     let setup = Setup::new().declares().argocd();
     let ran = setup.ichor("delete-patch p1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(setup.steps(), [REVIEW, DELETE]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
     let asked = setup.api.asked();
     let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
     assert_eq!(sent.body["dryRun"], json!(["All"]));

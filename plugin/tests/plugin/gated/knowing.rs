@@ -266,3 +266,21 @@ pub(super) fn listed_by(setup: &Setup) {
         })
     });
 }
+
+#[test]
+fn check_names_the_other_missing_permissions() {
+    let setup = Setup::new().declares().argocd();
+    setup.with(|world| world.lacks = "patch");
+    let ran = setup.ichor("override check tcp/p1");
+    assert!(
+        ran.code == 0
+            && ran.out.contains("only PART")
+            && ran.out.contains("--clusterrole=ichor-admin"),
+        "{ran:?}"
+    );
+    let checked = json_of(&setup.ichor("override check tcp/p1 -o json").out);
+    assert_eq!(
+        [&checked["may"], &checked["missing"]],
+        [&json!(true), &json!(["patch"])]
+    );
+}

@@ -146,8 +146,8 @@ fn override_annotates_and_deletes_then_proposes() {
         let ran = setup.ichor(words);
         assert_eq!(ran.code, 0, "{ran:?}");
         let steps = setup.steps();
-        assert_eq!(steps[..3], [REVIEW, PATCH, DELETE]);
-        assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
+        assert_eq!(steps[..5], [REVIEW, REVIEW, REVIEW, PATCH, DELETE]);
+        assert!(steps.len() > 5 && steps[5..].iter().all(|step| step.starts_with("git ")));
         assert!(allowed(&setup) && deleted(&setup));
         assert_eq!(proposed(&setup), second());
         assert_eq!(
@@ -168,7 +168,7 @@ fn denied_override_neither_annotates_nor_deletes() {
     setup.with(|world| world.may = false);
     let ran = setup.ichor("remove m1 --yes --override");
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert_eq!(sent(&setup), [REVIEW]);
+    assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW]);
     assert!(!allowed(&setup) && !deleted(&setup) && !setup.asked_git());
     assert!(
         ran.err
@@ -187,7 +187,7 @@ fn denied_deletion_reverts_the_annotation_and_proposes_nothing() {
     });
     let ran = setup.ichor("remove m1 --yes --override");
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert_eq!(sent(&setup), [REVIEW, PATCH, DELETE, PATCH]);
+    assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW, PATCH, DELETE, PATCH]);
     assert!(!allowed(&setup) && !deleted(&setup) && !setup.asked_git());
     assert!(ran.err.contains("[rule: quorum]"), "{}", ran.err);
 }
@@ -319,7 +319,7 @@ fn a_dry_run_writes_and_proposes_nothing() {
     let setup = tracked();
     let ran = setup.ichor("remove m1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(sent(&setup), [REVIEW, PATCH]);
+    assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW, PATCH]);
     assert!(ran.out.contains("-  name: m1\n"), "{}", ran.out);
     let ran = setup.ichor("remove m1 --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");

@@ -526,7 +526,8 @@ impl ServerState {
         if path.ends_with("/selfsubjectaccessreviews") {
             let mut body = asked.body.clone();
             let verb = &body["spec"]["resourceAttributes"]["verb"];
-            body["status"] = json!({"allowed": self.may && *verb != self.lacks});
+            body["status"] =
+                json!({"allowed": (self.may || verb != "override") && *verb != self.lacks});
             return (201, body);
         }
         if let Some(object) = self.objects.get(path) {

@@ -127,7 +127,13 @@ fn an_override_without_a_pull_request_still_warns_of_the_revert() {
         let ran = setup.ichor("approve m1 --override --context one -o json");
         assert_eq!((ran.code, setup.approved("m1")), (0, true), "{ran:?}");
         let record = json_of(&ran);
-        let command = record["notice"].as_str().unwrap().lines().last().unwrap();
+        let command = record["notice"]
+            .as_str()
+            .unwrap()
+            .lines()
+            .skip_while(|line| *line != "To pause syncing:")
+            .nth(1)
+            .unwrap();
         assert!(
             command.contains(pause) && command.ends_with("--context one"),
             "{record}"

@@ -60,8 +60,8 @@ fn override_checks_access_then_writes_then_proposes() {
         let ran = setup.ichor(&format!("override {words} -o json"));
         assert_eq!(ran.code, 0, "{ran:?}");
         let steps = setup.steps();
-        assert_eq!(steps[..2], [REVIEW, PATCH]);
-        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
+        assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
         let asked = setup.api.asked();
         let review = asked.iter().find(|a| a.uri.contains("accessreviews"));
         assert_eq!(
@@ -317,7 +317,7 @@ fn dry_run_shows_the_diff_and_persists_nothing() {
     let words = update(&setup, &new_text());
     let ran = setup.ichor(&format!("{words} --override --dry-run=server"));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     let asked = setup.api.asked();
     let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
     assert!(sent.uri.contains("dryRun=All"), "{}", sent.uri);
@@ -346,7 +346,7 @@ fn denied_or_failed_override_changes_nothing() {
     setup.with(|world| world.may = false);
     let words = format!("override {}", update(&setup, &new_text()));
     let ran = setup.ichor(&words);
-    assert_eq!((ran.code, setup.steps()), (3, vec![REVIEW.to_owned()]));
+    assert_eq!((ran.code, setup.steps()), (3, vec![REVIEW.to_owned(); 2]));
     let said = "--clusterrole=ichor-override-role --user=alice";
     assert!(ran.err.contains(said), "{}", ran.err);
     for (code, reason, exit, said) in [
@@ -360,7 +360,7 @@ fn denied_or_failed_override_changes_nothing() {
         let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
         assert_eq!(ran.code, exit, "{ran:?}");
         assert!(ran.err.contains(said), "{}", ran.err);
-        assert_eq!(setup.steps(), [REVIEW, PATCH]);
+        assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
@@ -377,7 +377,7 @@ fn update_does_not_overwrite_a_concurrent_change() {
     let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
-    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     assert!(!setup.asked_git());
 }
 
@@ -392,4 +392,26 @@ fn terminating_patch_is_not_updated() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("TalosConfigPatch p1"), "{}", ran.err);
     assert!(setup.steps().is_empty());
+}
+
+#[test]
+fn an_imminent_revert_is_confirmed_only_on_a_terminal_without_yes() {
+    let setup = Setup::new().declares().flux();
+    let words = format!("{} --override", update(&setup, &new_text()));
+    let declined = setup.asked(&words, "n\n");
+    assert!(
+        declined.code == 1
+            && declined.err.contains(r#""suspend":true"#)
+            && declined.err.contains(r#""suspend":false"#),
+        "{declined:?}"
+    );
+    assert_eq!((setup.text("p1").as_str(), setup.requests()), (TEXT, 0));
+    assert_eq!(setup.asked(&format!("{words} --yes"), "n\n").code, 0);
+    assert_eq!(setup.text("p1"), new_text());
+    let script = setup.ichor("delete-patch p1 --override");
+    assert!(
+        script.code == 0 && !script.err.contains("Continue"),
+        "{script:?}"
+    );
+    assert_eq!(script.err.matches("will recreate").count(), 1, "{script:?}");
 }

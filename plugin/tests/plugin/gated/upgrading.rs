@@ -359,3 +359,50 @@ fn the_description_leaves_out_the_steps_of_an_override_in_progress() {
     );
     assert!(body.contains("not part of this pull request"), "{body}");
 }
+
+#[test]
+fn a_kubernetes_upgrade_announces_no_reboot() {
+    let setup = managed();
+    upgrade(&setup, "--kubernetes v1.36.4");
+    let [pull] = open(&setup);
+    assert!(
+        pull.body.contains("reboots no machine") && !pull.body.contains("**reboots**"),
+        "{pull:?}"
+    );
+}
+
+#[test]
+fn an_invalid_machine_is_not_proposed() {
+    let setup = managed();
+    for flags in [
+        "--address 192.0.2.9/24",
+        "--address 192.0.2.9 --label rack=a/b",
+    ] {
+        let ran = setup.ichor(&format!("add m9 --of demo --role worker {flags}"));
+        assert!(ran.code == 3 && !setup.asked_git(), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_row_does_not_link_the_pull_request_of_the_opposite_change() {
+    let setup = managed();
+    succeeds(&setup, "pause tcl/demo --override");
+    setup.cluster(|cluster| {
+        let uid = cluster["metadata"]["uid"].as_str().unwrap().to_owned();
+        let object = |paused: bool| json!({"spec": {"rollout": {"paused": paused}}});
+        let records = [true, false].map(|paused| {
+            let field = ichor_api::overrides::FieldDigest::new(&uid, "/spec/rollout/paused", &object(!paused), &object(paused));
+            json!({"verb": "update", "kind": "TalosCluster", "name": "demo", "user": "alice", "time": "2026-01-01T00:00:00Z", "state": "Pending", "uid": uid, "digests": [field]})
+        });
+        cluster["spec"]["rollout"]["paused"] = false.into();
+        cluster["status"]["overrides"] = json!(records);
+    });
+    super::knowing::listed_by(&setup);
+    let rows = json_of(&succeeds(&setup, "override list -o json"));
+    assert_eq!([&rows[0]["git"], &rows[1]["git"]], ["open", "none"]);
+    assert!(
+        succeeds(&setup, "override list")
+            .err
+            .contains("Close https://")
+    );
+}

@@ -92,8 +92,8 @@ fn override_checks_access_then_writes_then_proposes() {
         let ran = setup.ichor("override approve m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
         let steps = setup.steps();
-        assert_eq!(steps[..2], [REVIEW, PATCH]);
-        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
+        assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
         let review = setup
             .api
             .asked()
@@ -149,7 +149,7 @@ fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
 
         let ran = setup.ichor("approve m1 --override");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(setup.steps(), [REVIEW, PATCH]);
+        assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
         assert!(!setup.asked_git() && setup.approved("m1"));
         assert_eq!(setup.patches().len(), 1);
         let said = format!("{ran:?}");
@@ -165,12 +165,12 @@ fn unknown_ownership_requires_an_override_which_saves_a_patch() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("argocd-cm"), "{}", ran.err);
     // Admission always admits a user with `override`, so no dry run is sent.
-    assert_eq!(setup.steps(), [REVIEW]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW]);
     assert!(!setup.asked_git());
     setup.log.lock().unwrap().clear();
     let ran = setup.ichor("approve m1 --override -o yaml");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     assert!(!setup.asked_git() && setup.approved("m1"));
     let left = setup.patches();
     assert_eq!(left.len(), 1);
@@ -279,7 +279,7 @@ fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
     let setup = Setup::new().declares().argocd();
     let ran = setup.ichor("approve m1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(setup.steps(), [REVIEW, PATCH]);
+    assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     let asked = setup.api.asked();
     let patch = asked.iter().find(|a| a.method == "PATCH").unwrap();
     assert!(patch.uri.contains("dryRun=All"), "{}", patch.uri);

@@ -126,6 +126,7 @@ pub struct GitOps {
     authority: String,
     account_token: String,
     applied: Mutex<BTreeSet<Applied>>,
+    tasks: tokio::task::JoinSet<()>,
 }
 
 impl GitOps {
@@ -155,10 +156,16 @@ impl GitOps {
             authority: plane.authority().pem(),
             account_token: String::new(),
             applied: Mutex::default(),
+            tasks: tokio::task::JoinSet::new(),
         };
         crds::apply(client, manager).await?;
         for object in gitops.declared() {
             objects::ensure(client, object).await?;
+        }
+        if matches!(manager, Manager::Flux) {
+            gitops
+                .tasks
+                .spawn(flux::acknowledge_requests(client.clone()));
         }
         gitops.account_token =
             crate::agents::service_account_token(client, manager.namespace(), manager.account())

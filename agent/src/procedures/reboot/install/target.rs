@@ -39,7 +39,7 @@ pub fn resolve(
         Some(UpgradeRequest::Image(image)) => image,
         Some(UpgradeRequest::Rollback) => last.and_then(Installation::rollback_image).ok_or_else(|| {
             let message = format!(
-                "{} has no recorded image to roll back to, because it does not run an upgrade by Ichor. Create an operation with upgrade.talos or upgrade.image instead",
+                "{} has no recorded image to roll back to, because Ichor did not install its current image. Create an operation with upgrade.talos or upgrade.image instead",
                 machine.name_any()
             );
             refusal(InstallReason::NoPreviousImage, message)

@@ -1,5 +1,8 @@
 //! Flux objects, owner labels and statuses for the simulated controller.
 
+use futures::StreamExt as _;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::runtime::{WatchStreamExt as _, watcher};
 use serde_json::{Value, json};
 
 use super::{Applied, BRANCH, FOLDER, NAME};
@@ -67,4 +70,31 @@ pub(super) fn fetched(revision: &str, now: &str) -> Value {
             "digest": format!("sha1:{revision}"),
         },
     }})
+}
+
+/// Acknowledges each request to fetch the GitRepository, as source-controller does.
+pub(super) async fn acknowledge_requests(client: kube::Client) {
+    let kind = GroupVersionKind::gvk("source.toolkit.fluxcd.io", "v1", "GitRepository");
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(client, NAMESPACE, &ApiResource::from_gvk(&kind));
+    let mut sources = watcher(api.clone(), watcher::Config::default())
+        .default_backoff()
+        .applied_objects()
+        .boxed();
+    while let Some(source) = sources.next().await {
+        if let Some(token) = source.ok().and_then(|source| {
+            source
+                .metadata
+                .annotations?
+                .remove("reconcile.fluxcd.io/requestedAt")
+        }) {
+            let status = Patch::Merge(json!({"status": {"lastHandledReconcileAt": token}}));
+            if let Err(error) = api
+                .patch_status(NAME, &PatchParams::default(), &status)
+                .await
+            {
+                eprintln!("failed to acknowledge a fetch of the GitRepository: {error}");
+            }
+        }
+    }
 }

@@ -1,0 +1,174 @@
+//! The commands with which a user pauses and resumes a sync. Ichor never runs them.
+
+use ichor_text::shell::Command;
+use serde_json::{Value, json};
+
+use super::argocd::go_true;
+use super::flux::{RESOURCE_SET_RECONCILE, is_suspended};
+use super::{Owner, annotation, items, text};
+use crate::tracking::{Answer, ArgoCdOwner, FluxKind, FluxOwner};
+
+const SKIP_RECONCILE: &str = "argocd.argoproj.io/skip-reconcile";
+
+/// An object that syncs automatically unless it is paused.
+#[derive(Debug)]
+pub struct Switch {
+    /// The kind, namespace and name.
+    pub object: String,
+    /// Whether the object manages the owner, instead of being the owner.
+    pub is_parent: bool,
+    /// Whether the sync is known to be paused.
+    pub is_paused: bool,
+    /// Pauses the sync.
+    pub pause: Command,
+    /// Whether `resume` first fetches the source, so that the sync does not apply the previous commit.
+    pub fetches: bool,
+    /// The commands that resume the sync.
+    pub resume: Vec<Command>,
+}
+
+/// The owner and its parents, in the order in which to resume them.
+pub fn switches(owner: &Owner) -> Vec<Switch> {
+    match owner {
+        Owner::Nobody | Owner::CannotTell(_) => Vec::new(),
+        Owner::ArgoCd {
+            owner,
+            application,
+            parents,
+            ..
+        } => {
+            let parents = parents
+                .iter()
+                .map(|(parent, answer)| argocd(parent, found(answer), true));
+            [argocd(owner, found(application), false)]
+                .into_iter()
+                .chain(parents)
+                .flatten()
+                .collect()
+        }
+        Owner::Flux { owner, object } => vec![flux(owner, found(object))],
+    }
+}
+
+/// An object that manages the owner, and that has no [`Switch`].
+pub(super) fn generator(owner: &Owner) -> Option<String> {
+    match owner {
+        Owner::Nobody | Owner::CannotTell(_) => None,
+        Owner::ArgoCd {
+            owner, application, ..
+        } => items(found(application), "/metadata/ownerReferences")
+            .find(|reference| reference["kind"] == "ApplicationSet")
+            .map(|set| format!("ApplicationSet {}/{}", owner.namespace, text(set, "/name"))),
+        Owner::Flux { object, .. } => FluxKind::ALL.into_iter().find_map(|kind| {
+            let labels = &found(object)["metadata"]["labels"];
+            let label = |key: &str| labels[format!("{}/{key}", kind.label_prefix())].as_str();
+            Some(format!(
+                "{} {}/{}",
+                kind.as_str(),
+                label("namespace")?,
+                label("name")?
+            ))
+        }),
+    }
+}
+
+fn found(answer: &Answer) -> &Value {
+    match answer {
+        Answer::Found(object) => object,
+        _ => &Value::Null,
+    }
+}
+
+fn argocd(owner: &ArgoCdOwner, application: &Value, is_parent: bool) -> Option<Switch> {
+    let automated = &application["spec"]["syncPolicy"]["automated"];
+    // The resume command would turn on the automation of a manually synced Application.
+    if automated.is_null() && !application.is_null() {
+        return None;
+    }
+    let patch = |patch: Value| {
+        Command::new("kubectl")
+            .namespace(&owner.namespace)
+            .words("patch")
+            .object("applications.argoproj.io", &owner.name)
+            .words("--type merge")
+            .flag("-p", patch)
+    };
+    let spec = |enabled: bool| json!({"syncPolicy": {"automated": {"enabled": enabled}}});
+    let is_skipped = go_true(annotation(application, SKIP_RECONCILE));
+    let mut annotations = json!({"argocd.argoproj.io/refresh": "normal"});
+    if is_skipped {
+        annotations[SKIP_RECONCILE] = Value::Null;
+    }
+    Some(Switch {
+        object: format!("Application {}/{}", owner.namespace, owner.name),
+        is_parent,
+        fetches: true,
+        is_paused: is_skipped || automated["enabled"] == false,
+        pause: patch(json!({"spec": spec(false)})),
+        resume: vec![patch(
+            json!({"metadata": {"annotations": annotations}, "spec": spec(true)}),
+        )],
+    })
+}
+
+fn flux(owner: &FluxOwner, object: &Value) -> Switch {
+    let kubectl = |verb| {
+        let resource = format!("{}.{}", owner.kind.plural(), owner.kind.group());
+        Command::new("kubectl")
+            .namespace(&owner.namespace)
+            .words(verb)
+            .object(resource, &owner.name)
+    };
+    // Flux removes fields whose manager's name starts with "kubectl".
+    let suspend = |on: bool| match owner.kind {
+        FluxKind::Kustomization | FluxKind::HelmRelease => kubectl("patch")
+            .words("--type merge --field-manager flux")
+            .flag("-p", json!({"spec": {"suspend": on}})),
+        FluxKind::ResourceSet => kubectl("annotate")
+            .arg(format_args!(
+                "{RESOURCE_SET_RECONCILE}={}",
+                if on { "disabled" } else { "enabled" }
+            ))
+            .words("--overwrite --field-manager flux"),
+    };
+    let fetch = fetch(owner, object).map(Vec::from).unwrap_or_default();
+    Switch {
+        object: format!("{} {}/{}", owner.kind.as_str(), owner.namespace, owner.name),
+        is_parent: false,
+        is_paused: is_suspended(owner.kind, object),
+        pause: suspend(true),
+        fetches: !fetch.is_empty(),
+        resume: fetch.into_iter().chain([suspend(false)]).collect(),
+    }
+}
+
+/// The equivalent of `flux reconcile source`. Other sources need a pipeline to publish the merge.
+fn fetch(owner: &FluxOwner, object: &Value) -> Option<[Command; 2]> {
+    let source =
+        Some(&object["spec"]["sourceRef"]).filter(|source| source["kind"] == "GitRepository")?;
+    let kubectl = |verb| {
+        Command::new("kubectl")
+            .namespace(source["namespace"].as_str().unwrap_or(&owner.namespace))
+            .words(verb)
+            .object(
+                "gitrepositories.source.toolkit.fluxcd.io",
+                text(source, "/name"),
+            )
+    };
+    // Each pause increments the generation.
+    let token = format!(
+        "{}-{}",
+        owner.name,
+        object["metadata"]["generation"]
+            .as_i64()
+            .unwrap_or_default()
+    );
+    Some([
+        kubectl("annotate")
+            .words("--overwrite")
+            .arg(format_args!("reconcile.fluxcd.io/requestedAt={token}")),
+        kubectl("wait").arg(format_args!(
+            "--for=jsonpath={{.status.lastHandledReconcileAt}}={token}"
+        )),
+    ])
+}

@@ -1,0 +1,26 @@
+//! Warns about a sync that was paused for an override.
+
+use super::{Check, State, check};
+
+/// A paused Argo CD or Flux object.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PausedSync {
+    /// The kind, namespace and name.
+    pub owner: String,
+    /// Whether resuming may revert an override.
+    pub awaits_merge: bool,
+    /// The commands that resume the sync.
+    pub resume: Vec<String>,
+}
+
+pub(super) fn warning(sync: &PausedSync) -> Check {
+    let message = if sync.awaits_merge {
+        "paused, and Git may not have an override yet. After the merge, resume the sync:"
+    } else {
+        "still paused, although no override waits for a merge. To resume the sync:"
+    };
+    Check {
+        commands: sync.resume.clone(),
+        ..check(&sync.owner, State::Warning, message)
+    }
+}

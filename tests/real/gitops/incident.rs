@@ -1,0 +1,242 @@
+//! Follows the override guide for a bad patch, with the agent's default durations.
+
+use std::time::{Duration, Instant};
+
+use ichor_api::overrides::OverrideState;
+use ichor_bed::bed::BedOptions;
+use ichor_bed::docs;
+use ichor_bed::gitops::{Manager, NAME};
+use ichor_bed::shared::SharedBed;
+use ichor_bed::wait::until;
+use ichor_test_env::TestEnv;
+use serde_json::{Value, json};
+
+use super::Controller;
+
+const WORKERS: [&str; 2] = ["m1", "worker-1"];
+const BAD: &str = "8191";
+const FIXED: &str = "4194304";
+
+fn options(manager: Manager) -> BedOptions {
+    BedOptions {
+        workers: 1,
+        agent_args: Vec::new(),
+        ..super::options(manager)
+    }
+}
+
+#[test]
+fn a_bad_patch_under_argo_cd() {
+    SharedBed::new(|| options(Manager::ArgoCd)).run(async |bed| {
+        let env = &TestEnv::attach(bed).await;
+        Controller::ArgoCd.reset(env).await;
+        add_parent(env).await;
+        let role = docs::section("docs/emergency-override.md", "To pause Argo CD").unwrap();
+        incident(env, Controller::ArgoCd, role).await;
+    });
+}
+
+#[test]
+fn a_bad_patch_under_flux() {
+    SharedBed::new(|| options(Manager::Flux)).run(async |bed| {
+        let env = &TestEnv::attach(bed).await;
+        Controller::Flux.reset(env).await;
+        let role = docs::section("docs/emergency-override.md", "To pause Flux").unwrap();
+        incident(env, Controller::Flux, role).await;
+    });
+}
+
+/// Puts the Application under a parent that restores `enabled: true`.
+async fn add_parent(env: &TestEnv) {
+    let api = env.api("argoproj.io", "v1alpha1", "Application");
+    let mut spec = api.get(NAME).await.unwrap().data["spec"].take();
+    spec["syncPolicy"]["automated"]["enabled"] = true.into();
+    let manifest = |name: &str, spec: &Value| {
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name, "namespace": "argocd"}, "spec": spec}).to_string()
+    };
+    env.real_git()
+        .gitea()
+        .write("apps/infra.json", &manifest(NAME, &spec))
+        .await
+        .unwrap();
+    spec["source"]["path"] = "apps".into();
+    let mut root: Value = serde_json::from_str(&manifest("root", &spec)).unwrap();
+    root["metadata"]["annotations"] = json!({"argocd.argoproj.io/refresh": "normal"});
+    let created = env
+        .kubectl_with("admin", &["create", "-f", "-"], &root.to_string())
+        .await;
+    assert_eq!(created.code, 0, "{created:?}");
+    eventually("the parent's sync", async || {
+        api.get(NAME).await.unwrap().data["spec"]["syncPolicy"]["automated"]["enabled"] == true
+    })
+    .await;
+}
+
+async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
+    until(Duration::from_mins(6), what, || async {
+        holds().await.then_some(()).ok_or_else(String::new)
+    })
+    .await
+    .unwrap();
+}
+
+/// Runs a shell command as `user`, and returns its output.
+async fn types(env: &TestEnv, user: &str, line: &str, code: i32) -> String {
+    let script = format!(
+        "exec 2>&1; kubectl config view --flatten --minify --context {user} >{user}.config; export KUBECONFIG=$PWD/{user}.config; {line}"
+    );
+    let kubectl = env.bed.kubectl();
+    let mut shell = tokio::process::Command::new("sh");
+    for (name, value) in kubectl.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    let output = shell
+        .args(["-c", &script])
+        .env("KUBECONFIG", env.bed.kubeconfig())
+        .env("PATH", ichor_test_env::path(env.bed))
+        .current_dir(env.bed.state())
+        .output()
+        .await
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    println!("$ {line}\n{text}");
+    assert_eq!(output.status.code(), Some(code), "{line}");
+    text
+}
+
+async fn run_printed(env: &TestEnv, output: &str, heading: &str) {
+    let (_, rest) = output.split_once(heading).expect(heading);
+    for command in rest
+        .lines()
+        .skip(1)
+        .map_while(|line| line.strip_prefix("  "))
+    {
+        types(env, "editor", command, 0).await;
+    }
+}
+
+async fn until_listed(env: &TestEnv, wanted: [&str; 4]) {
+    until(Duration::from_mins(6), &wanted.join(" "), async || {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let row = env.listed().await;
+        let found =
+            ["state", "machines", "git", "sync"].map(|key| row[key].as_str().unwrap_or_default());
+        if found == wanted {
+            Ok(())
+        } else {
+            Err(row.to_string())
+        }
+    })
+    .await
+    .unwrap();
+}
+
+async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>) {
+    let text = |value: &str| {
+        format!("machine: {{sysctls: {{fs.inotify.max_user_watches: \"{value}\"}}}}\n")
+    };
+    let having = |value: &str| {
+        WORKERS
+            .iter()
+            .filter(|name| {
+                env.machine_of(name)
+                    .config()
+                    .contains(&format!("\"{value}\""))
+            })
+            .count()
+    };
+    let gitea = env.real_git().gitea();
+    let manifest = format!(
+        "apiVersion: ichor.maesh.dev/v1alpha1\nkind: TalosConfigPatch\nmetadata: {{name: inotify, namespace: default}}\nspec:\n  clusterRef: {{name: demo}}\n  target: {{role: worker}}\n  patch: |\n    {}",
+        text(BAD)
+    );
+    gitea
+        .write("clusters/demo/inotify.yaml", &manifest)
+        .await
+        .unwrap();
+    controller.resume(env, &gitea.head().await.unwrap()).await;
+    std::fs::write(env.bed.state().join("fixed.yaml"), text(FIXED)).unwrap();
+    // The user keeps only the roles of the guide.
+    types(env, "admin", r#"kubectl get rolebindings,clusterrolebindings -A -o 'jsonpath={range .items[?(@.subjects[0].name=="editor")]}{.kind}/{.metadata.name} -n={.metadata.namespace}{"\n"}{end}' | xargs -L1 kubectl delete"#, 0).await;
+    for command in docs::section("docs/emergency-override.md", "Grant the roles")
+        .unwrap()
+        .iter()
+        .chain(&pause_role)
+    {
+        types(env, "admin", command, 0).await;
+    }
+    let [check, fix, list] =
+        &docs::section("docs/emergency-override.md", "Fix a bad patch").unwrap()[..]
+    else {
+        panic!("the guide has other steps");
+    };
+    eventually("the bad patch", async || having(BAD) == 2).await;
+
+    // Without the pause, the fix is lost before it has settled.
+    let said = types(env, "editor", &fix.replace(" --now", ""), 0).await;
+    assert!(said.contains("opened pull request"));
+    assert!(said.find("To pause syncing").unwrap() < said.find("under override").unwrap());
+    eventually("the record of the revert", async || {
+        env.overrides()
+            .await
+            .last()
+            .is_some_and(|last| last.state == OverrideState::Reverted)
+    })
+    .await;
+    until_listed(env, ["Reverted", "", "open", "active"]).await;
+    assert!(
+        types(env, "editor", "kubectl ichor why", 4)
+            .await
+            .contains("OverrideReverted")
+    );
+    assert_eq!(having(BAD), 2);
+
+    run_printed(
+        env,
+        &types(env, "editor", check, 0).await,
+        "To pause syncing:",
+    )
+    .await;
+    let began = Instant::now();
+    let first = async {
+        eventually("the first machine", async || having(FIXED) > 0).await;
+        began.elapsed()
+    };
+    let (_, took) = tokio::join!(types(env, "editor", fix, 0), first);
+    println!(
+        "proof: from --override --now to the first machine with {}: {took:.1?}",
+        env.manager_name()
+    );
+    until_listed(env, ["Pending", "2/2", "open", "paused"]).await;
+    let changes = env.calls_of("ApplyConfiguration").len();
+
+    let pulls = gitea.pulls().await.unwrap();
+    assert_eq!(pulls.len(), 1, "{pulls:?}");
+    gitea.merge(pulls[0].number).await.unwrap();
+    let doctor = "kubectl ichor doctor --timeout 0 | cat";
+    assert!(
+        types(env, "editor", doctor, 0)
+            .await
+            .contains("still paused")
+    );
+    run_printed(
+        env,
+        &types(env, "editor", list, 0).await,
+        "The sync is still paused.",
+    )
+    .await;
+    until_listed(env, ["Kept", "2/2", "merged", "active"]).await;
+    eventually("the record of the sync", async || {
+        env.overrides().await.last().unwrap().state == OverrideState::Kept
+    })
+    .await;
+    assert!(!types(env, "editor", doctor, 0).await.contains("paused"));
+    types(env, "editor", "kubectl ichor why", 0).await;
+    assert_eq!(
+        (having(FIXED), env.calls_of("ApplyConfiguration").len()),
+        (2, changes)
+    );
+}
