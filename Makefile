@@ -10,7 +10,7 @@ TEST_FLAGS ?=
 # The shards to run, instead of all: make proof SHARDS='backups manual'
 SHARDS ?=
 
-.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
@@ -27,10 +27,13 @@ help:
 	@echo "make real-talos    Test the simulator and the agent against real Talos (as root)"
 	@echo "make bench         Run the benchmarks and print their ratios to kubectl"
 	@echo "make bench-upgrade Measure what clients notice of an upgrade of real Talos (as root)"
-	@echo "make generate      Regenerate the CRDs and docs/reference"
-	@echo "make image         Build the agent's image archive, without a container engine"
+	@echo "make generate      Regenerate the CRDs, the chart's files and docs/reference"
+	@echo "make image         Build the agent's image archive"
 	@echo "make package       Build install.yaml and the Helm chart"
-	@echo "make install       Install kubectl-ichor in ~/.cargo/bin (or CARGO_INSTALL_ROOT)"
+	@echo "make install       Install kubectl-ichor and ichor-agent in ~/.cargo/bin (or CARGO_INSTALL_ROOT)"
+	@echo "make deploy        Build the image, push it as IMAGE=REGISTRY/NAME, and install Ichor in the current context"
+	@echo "make push          Only build and push that image"
+	@echo "make dist          Build the release artifacts in target/dist"
 
 # Downloaded or built once, kept outside the checkout.
 control-plane:
@@ -148,10 +151,16 @@ crds:
 
 generate: crds
 	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current reference_page_is_current
+	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current reference_page_is_current the_charts_files_are_current
 
 install:
-	$(CARGO) install --locked --path plugin
+	@deploy/install.sh
+
+deploy push:
+	@deploy/deploy.sh $@
+
+dist:
+	@deploy/dist.sh $(PARTS)
 
 image:
 	@deploy/image.sh

@@ -7,9 +7,9 @@ spec:
   homepage: https://github.com/maesh-dev/ichor
   shortDescription: Manage Talos Linux machines safely
   description: |
-    Adds, removes, replaces, reboots and configures Talos Linux machines through the
-    Ichor agent. Checks etcd quorum, PodDisruptionBudgets and local data first, and
-    explains why an operation is blocked.
+    Upgrades, configures, adds, removes and reboots Talos Linux machines, and backs
+    up etcd, through the Ichor agent. Checks etcd quorum, PodDisruptionBudgets and
+    local data first, and explains why an operation is blocked.
 
     Usage:
       kubectl ichor status
@@ -17,5 +17,7 @@ spec:
       kubectl ichor remove MACHINE -w
   caveats: |
     The plugin requires the Ichor CRDs and agent in the cluster.
+    Restoring etcd requires the program ichor-agent from the same release.
+    Download it before you need it.
     To enable shell completion, install its helper in a directory on your PATH:
       kubectl ichor completion --install ~/.local/bin

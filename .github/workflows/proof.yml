@@ -35,6 +35,8 @@ jobs:
           persist-credentials: false
           # The tests build the previous release from its commit.
           fetch-depth: 0
+      - name: Free disk space, because the builds exceed the 14 GB that a runner guarantees
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /usr/share/swift /opt/hostedtoolcache/CodeQL
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@c19371144df3bb44fab255c43d04cbc2ab54d1c4 # v2.9.1
         with:
@@ -47,7 +49,7 @@ jobs:
             ~/.cache/ichor/*
             !~/.cache/ichor/proof
           key: proof-programs-${{ matrix.shard }}-${{ hashFiles('tests/support/go/**', 'tests/releases/*/schemas.json') }}
-      - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
+      - run: sudo apt-get update && sudo apt-get install --yes age busybox libarchive-tools redis-server skopeo zstd
       - if: startsWith(matrix.shard, 'qemu')
         run: sudo apt-get install --yes mtools ovmf qemu-system-x86 systemd-boot-efi
       - name: Install micromamba, which fetches Garage, and Kubernetes for the real cluster

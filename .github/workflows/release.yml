@@ -3,6 +3,8 @@ name: Release
 on:
   push:
     tags: ["v*"]
+  # A dry run, which uploads the artifacts and publishes nothing.
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -12,9 +14,10 @@ jobs:
     uses: ./.github/workflows/ci.yml
 
   proof:
+    if: github.event_name == 'push'
     uses: ./.github/workflows/proof.yml
 
-  plugin:
+  programs:
     strategy:
       matrix:
         include:
@@ -32,41 +35,19 @@ jobs:
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install --yes musl-tools
       - run: rustup toolchain install && rustup target add ${{ matrix.target }}
-      - name: Build it and see it start
-        run: cargo run --release --locked --package kubectl-ichor --target ${{ matrix.target }} -- version --client
+      # Windows has no make of its own.
+      - name: Build the programs and start them
+        shell: bash
+        run: |
+          deploy/dist.sh programs
+          for program in target/dist/*/*ichor*; do "$program" --help; done
         env:
+          TARGET: ${{ matrix.target }}
           RUSTFLAGS: -Ctarget-feature=+crt-static # Windows has no C runtime of its own
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: kubectl-ichor_${{ matrix.platform }}
-          path: |
-            target/${{ matrix.target }}/release/kubectl-ichor
-            target/${{ matrix.target }}/release/kubectl-ichor.exe
-          if-no-files-found: error
-
-  # For `ichor-agent restore`, which runs on a workstation.
-  agent:
-    strategy:
-      matrix:
-        include:
-          - { platform: linux_amd64, target: x86_64-unknown-linux-musl, runner: ubuntu-24.04 }
-          - { platform: linux_arm64, target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm }
-          - { platform: darwin_amd64, target: x86_64-apple-darwin, runner: macos-15 }
-          - { platform: darwin_arm64, target: aarch64-apple-darwin, runner: macos-15 }
-    runs-on: ${{ matrix.runner }}
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with:
-          persist-credentials: false
-      - if: runner.os == 'Linux'
-        run: sudo apt-get update && sudo apt-get install --yes musl-tools
-      - run: rustup toolchain install && rustup target add ${{ matrix.target }}
-      - run: cargo run --release --locked --package ichor-agent --target ${{ matrix.target }} -- restore --help
-      - run: tar -czf ichor-agent_${{ matrix.platform }}.tar.gz LICENSE -C target/${{ matrix.target }}/release ichor-agent
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        with:
-          name: agent-${{ matrix.platform }}
-          path: ichor-agent_${{ matrix.platform }}.tar.gz
+          name: part-${{ matrix.platform }}
+          path: target/dist
           if-no-files-found: error
 
   image:
@@ -81,17 +62,40 @@ jobs:
         with:
           persist-credentials: false
       - name: The tag is the version in Cargo.toml
+        if: github.event_name == 'push'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: cargo install --locked cargo-auditable@0.7.7
-      - run: deploy/image.sh ${{ matrix.architecture }}
+      - run: make dist PARTS=images ARCHITECTURES=${{ matrix.architecture }}
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: image-${{ matrix.architecture }}
-          path: target/image/*.tar
+          name: part-image-${{ matrix.architecture }}
+          path: target/dist
+          if-no-files-found: error
+
+  dist:
+    needs: [programs, image]
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          pattern: part-*
+          merge-multiple: true
+          path: target/dist
+      - run: make dist PARTS=packages
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist
+          path: |
+            target/dist/*.*
+            target/dist/SHA256SUMS
           if-no-files-found: error
 
   publish:
-    needs: [test, proof, plugin, agent, image]
+    if: github.event_name == 'push'
+    needs: [test, proof, dist]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release
@@ -105,34 +109,31 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          pattern: "{kubectl-ichor_*,agent-*,image-*}"
-          path: target/install
+          name: dist
+          path: target/dist
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - uses: anchore/sbom-action/download-syft@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
       - name: Push the image with its signature and SBOM
-        working-directory: target/install
+        working-directory: target/dist
         run: |
-          image=ghcr.io/maesh-dev/ichor-agent
+          image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/ichor-agent
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          podman manifest create release oci-archive:image-amd64/ichor-agent_linux_amd64.tar oci-archive:image-arm64/ichor-agent_linux_arm64.tar
+          podman manifest create release oci-archive:image_linux_amd64.tar oci-archive:image_linux_arm64.tar
           podman manifest push --all --digestfile digest release "docker://$image:$GITHUB_REF_NAME"
           image+=@$(cat digest)
           syft scan "registry:$image" --output cyclonedx-json=ichor-agent.cdx.json
           cosign sign --yes "$image"
           cosign attest --yes --type cyclonedx --predicate ichor-agent.cdx.json "$image"
-      - run: make package
       - name: Push the chart with its signature
         shell: bash
         run: |
-          charts=ghcr.io/maesh-dev/charts
+          charts=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          helm push target/install/ichor-chart.tgz "oci://$charts" 2>&1 | tee "$RUNNER_TEMP/pushed"
+          helm push target/dist/ichor-chart.tgz "oci://$charts" 2>&1 | tee "$RUNNER_TEMP/pushed"
           cosign sign --yes "$charts/ichor@$(sed -n 's/^Digest: //p' "$RUNNER_TEMP/pushed")"
       - name: Publish everything else
         run: |
-          krew/package.sh target/install
-          cd target/install
-          mv agent-*/*.tar.gz .
-          sha256sum -- *.* >SHA256SUMS
+          cd target/dist
+          sha256sum ichor-agent.cdx.json >>SHA256SUMS
           gh release create "$GITHUB_REF_NAME" SHA256SUMS ./*.* --verify-tag --generate-notes \
             --prerelease=${{ contains(github.ref_name, '-') }}

@@ -12,6 +12,7 @@ mod membership;
 mod migration;
 mod observe;
 mod probes;
+mod readme;
 mod reboot;
 mod recovery;
 mod talos_upgrade;

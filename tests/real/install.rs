@@ -161,8 +161,8 @@ fn image_and_manifest_install_and_uninstall_ichor() {
             ..BedOptions::default()
         };
         // Create the TalosCluster immediately, before any agent is running.
-        let [install, _plugin, _init, _doctor, _context, _status] = &documented("README.md", "Install")[..] else {
-            panic!("the README installs in another way");
+        let [install, _plugin] = &documented("docs/install.md", "From a release")[..] else {
+            panic!("the manual installs in another way");
         };
         let line = &format!("touch begun; {install}; kubectl apply -f cluster.json");
         let bed = person.install(line, options).await;
@@ -181,6 +181,7 @@ fn image_and_manifest_install_and_uninstall_ichor() {
         let took = begun.modified().unwrap().elapsed().unwrap().as_secs();
         println!("{status}\nproof: from the first command to a healthy cluster: {took} s");
 
+        person.types(&format!("ln -s {}/deploy .", root.display()));
         person.types(&documented("docs/install.md", "Uninstall").join("\n"));
         let left = person.types("kubectl get crds,ns,clusterroles,validatingwebhookconfigurations -o name");
         assert!(!left.contains("ichor"), "{left}");
@@ -264,8 +265,68 @@ fn chart_renders_the_same_objects_as_the_manifests() {
     );
 }
 
-/// The commit to upgrade from. Until there is a release, this is the first chart.
-const BEFORE: &str = "dd2b3b4";
+#[test]
+fn chart_accepts_the_usual_values() {
+    let person = Runtime::new().unwrap().block_on(Person::new());
+    let (helm, deploy) = (
+        tools(),
+        workspace_root().join("deploy").display().to_string(),
+    );
+    let template = |values: Value| {
+        person.writes("values.json", values.to_string());
+        objects(&person.types(&format!("{helm}/helm lint --strict {deploy}/chart -f values.json >&2; {helm}/helm template ichor {deploy}/chart -f values.json")))
+    };
+    let mut expected = objects(&person.types(&format!("cat install.yaml; echo ---; cat monitoring.yaml; echo ---; kubectl kustomize {deploy}/network-policy/cilium")));
+    for object in expected.values_mut() {
+        object["metadata"]["labels"]["app.kubernetes.io/part-of"] = "ichor".into();
+    }
+    assert_eq!(
+        template(
+            json!({"monitoring": {"enabled": true}, "networkPolicy": {"enabled": true, "cilium": true}})
+        ),
+        expected
+    );
+
+    let all = template(json!({
+        "resources": {"limits": {"memory": "1Gi"}}, "imagePullSecrets": [{"name": "pull"}], "nodeSelector": {"a": "b"},
+        "tolerations": [{"key": "c", "operator": "Exists"}], "priorityClassName": "high", "podAnnotations": {"d": "e"},
+        "podLabels": {"f": "g", "app.kubernetes.io/name": "other"}, "commonLabels": {"h": "i"}, "commonAnnotations": {"j": "k"},
+    }));
+    assert!(
+        all.values().all(
+            |o| o["metadata"]["labels"]["h"] == "i" && o["metadata"]["annotations"]["j"] == "k"
+        )
+    );
+    for (name, limit) in [("ichor-agent", "1Gi"), ("ichor-webhook-ca", "64Mi")] {
+        let pod = &all[&format!(r#""Deployment" "ichor-system" "{name}""#)]["spec"]["template"];
+        let spec = &pod["spec"];
+        assert_eq!(
+            pod["metadata"]["labels"],
+            json!({"app.kubernetes.io/name": name, "f": "g", "h": "i"})
+        );
+        assert_eq!(
+            [
+                &pod["metadata"]["annotations"]["d"],
+                &spec["imagePullSecrets"][0]["name"],
+                &spec["nodeSelector"]["a"],
+                &spec["priorityClassName"],
+                &spec["containers"][0]["resources"]["limits"]["memory"],
+                &spec["tolerations"].as_array().unwrap().last().unwrap()["key"]
+            ],
+            ["e", "pull", "b", "high", limit, "c"]
+        );
+    }
+}
+
+#[test]
+fn scripts_work_without_gnu_tools() {
+    let person = Runtime::new().unwrap().block_on(Person::new());
+    let variables = format!("root={} tools={}\n", workspace_root().display(), tools());
+    person.types(&(variables + include_str!("install/portable.sh")));
+}
+
+/// The release to upgrade from.
+const BEFORE: &str = "e004a3ce";
 
 #[test]
 fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
@@ -280,12 +341,12 @@ fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
         let install = format!(
             "{helm}/helm install ichor before/out/ichor -n ichor-system --create-namespace --set clusterNamespaces={{default}}"
         );
-        let _bed = person.install(&install, BedOptions::default()).await;
-        let removals = "kubectl explain talosclusters.status.removals";
-        person.types(&format!("! {removals}"));
+        let bed = person.install(&install, BedOptions::default()).await;
+        let new_field = "kubectl explain talosclusters.status.overrides.state";
+        person.types(&format!("! {new_field}"));
         person.types(&format!(
             "{helm}/helm upgrade ichor ichor-chart.tgz -n ichor-system --reuse-values --force-conflicts
-             {removals}
+             {new_field}
              kubectl wait tcl/demo --for=condition=Healthy --timeout=2m"
         ));
 
@@ -305,6 +366,9 @@ fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
         assert_eq!(person.types(living), before);
         person.types(&format!("{helm}/helm install ichor ichor-chart.tgz -n ichor-system --create-namespace"));
         assert_eq!(person.types(&format!("kubectl get {secret} -o jsonpath={{.data.key}}")), "a2V5");
+        let calls = bed.calls(None).unwrap();
+        let changes = ["ApplyConfiguration", "Reboot", "Reset", "Shutdown", "Upgrade"];
+        assert!(!calls.is_empty() && calls.iter().all(|call| !changes.contains(&call.method.as_str())));
         println!("proof: the chart, installed, upgraded, uninstalled and reinstalled by Helm: passed");
     });
 }

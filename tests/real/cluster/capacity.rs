@@ -4,8 +4,12 @@
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-/// Each node needs about 1 GB of memory.
-const MOST: usize = 14;
+/// Each node needs about 1 GB, and the registry, the clients and the page cache need as much again.
+fn nodes_that_fit_in_memory() -> usize {
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let total_kib: usize = memory.split_whitespace().nth(1).unwrap().parse().unwrap();
+    (total_kib / 2_000_000).min(14)
+}
 
 static CLUSTERS: Mutex<Clusters> = Mutex::new(Clusters {
     running: 0,
@@ -26,7 +30,7 @@ pub struct Reservation(usize);
 /// Waits for room. The largest cluster that fits goes first, because it also takes the longest.
 pub fn reserve(nodes: usize) -> Reservation {
     let cores = std::thread::available_parallelism().unwrap().get();
-    let capacity = (cores * 7 / 2).min(MOST);
+    let capacity = (cores * 7 / 2).min(nodes_that_fit_in_memory());
     CLUSTERS.lock().unwrap().waiting.push(nodes);
     // The other tests register meanwhile.
     std::thread::sleep(Duration::from_millis(200));

@@ -49,10 +49,17 @@ prepare() {
   stores) for server in garage minio; do tests/support/go/fetch-s3-server.sh $server; done ;;
   prometheus) for program in promtool prometheus; do tests/support/go/build.sh $program; done ;;
   gitops) make gitops ;;
-  image) make gitops image; tests/support/go/build-tools.sh ;;
+  image)
+    for tool in bsdtar busybox skopeo; do
+      command -v $tool >/dev/null || die "$tool is not installed. Run: apt-get install busybox libarchive-tools skopeo"
+    done
+    make gitops image
+    tests/support/go/build-tools.sh
+    ;;
   talos) make lab-talos ;;
-  cluster | cilium)
+  cluster | cilium | checkout)
     make lab-release
+    [ "$1" != checkout ] || make install CARGO_INSTALL_ROOT=target/lab
     [ "$1" != cilium ] || provide ICHOR_CILIUM tests/support/go/build-cilium.sh
     # shellcheck source=tests/support/go/cluster-env.sh
     source tests/support/go/cluster-env.sh

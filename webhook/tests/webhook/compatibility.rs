@@ -163,7 +163,8 @@ fn released_alerts_still_exist() {
 #[test]
 fn released_chart_values_are_still_accepted_and_used() {
     let (values, schema) = (read("chart/values.yaml"), read("chart/values.schema.json"));
-    let templates = std::fs::read_to_string(deploy().join("package.sh")).unwrap();
+    let templates = std::fs::read_to_string(deploy().join("chart/templates/_helpers.tpl")).unwrap()
+        + &std::fs::read_to_string(deploy().join("chart/templates/ichor.yaml")).unwrap();
     for value in released("chart-values") {
         assert!(values.get(&value).is_some(), "{value} has no default");
         assert!(

@@ -729,3 +729,51 @@ fn the_chart_reference_is_current() {
         "run with UPDATE=1"
     );
 }
+
+/// Helm reads no file outside a chart, and Flux drops symbolic links.
+#[test]
+fn the_charts_files_are_current() {
+    assert_eq!(
+        read("chart/Chart.yaml")["version"],
+        env!("CARGO_PKG_VERSION")
+    );
+    assert_eq!(
+        read("chart/Chart.yaml")["appVersion"],
+        concat!("v", env!("CARGO_PKG_VERSION"))
+    );
+    let directories = "base base/clusters components/credentials crds monitoring network-policy/base network-policy/cilium overlays/cert-manager";
+    let files = |directory: &std::path::Path| -> std::collections::BTreeMap<_, _> {
+        let paths = directory
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().path());
+        let manifests =
+            paths.filter(|path| path.is_file() && !path.ends_with("kustomization.yaml"));
+        manifests
+            .map(|path| {
+                (
+                    path.file_name().unwrap().to_owned(),
+                    std::fs::read(&path).unwrap(),
+                )
+            })
+            .collect()
+    };
+    for directory in directories.split(' ') {
+        let (originals, copy) = (
+            files(&deploy().join(directory)),
+            deploy().join("chart/files").join(directory),
+        );
+        if std::env::var_os("UPDATE").is_some() {
+            let _ = std::fs::remove_dir_all(&copy);
+            std::fs::create_dir_all(&copy).unwrap();
+            for (name, bytes) in &originals {
+                std::fs::write(copy.join(name), bytes).unwrap();
+            }
+        }
+        assert!(
+            files(&copy) == originals,
+            "deploy/chart/files/{directory} is outdated. Run: make generate"
+        );
+    }
+}

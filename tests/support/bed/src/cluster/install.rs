@@ -14,16 +14,19 @@ impl Cluster {
     }
 
     /// Runs a page's install commands, and those that `init` prints, without pausing between them.
-    /// Only the release URL differs, and the cluster keeps the default name `main`.
+    /// A local release replaces the `make` commands, and the cluster keeps the default name `main`.
     pub async fn install_from(&self, page: &str) -> Result<String> {
         // krew clones its index even to install from a URL.
         self.terminal
             .run("git init -q krew-index; mkdir krew-index/plugins; cd krew-index; touch plugins/.keep; git add .; \
                   git -c user.name=lab -c user.email=lab@localhost commit -qm 'Create the index'")
             .await?;
-        let commands = docs::section(page, "Install");
+        let release = docs::section("docs/install.md", "From a release");
+        let mut commands = release.map_err(|e| BedError::file(page, e))?;
+        commands.extend(docs::section(page, "Install").map_err(|e| BedError::file(page, e))?);
+        commands.retain(|command| !command.starts_with("make "));
         let mut doctor = None;
-        for command in commands.map_err(|e| BedError::file(page, e))? {
+        for command in commands {
             let local = command.replace(PUBLISHED, LOCAL).replace(" demo", "");
             let output = self.terminal.run(&local).await?;
             if command.starts_with("kubectl ichor init") {
