@@ -81,6 +81,8 @@ impl Reporter {
         };
         let mut machines = ctx.watched();
         machines.retain(|machine| machine.has_finalizer() && !machine.is_being_deleted());
+        // A machine whose approval was withdrawn before it joined never gets a patch.
+        machines.retain(|machine| machine.spec.approved || machine.identity().node_id.is_some());
         let versions = machines
             .iter()
             .map(|machine| machine.metadata.resource_version.clone());

@@ -269,6 +269,23 @@ fn a_machine_that_is_added_with_an_override_is_listed() {
 }
 
 #[test]
+fn a_reverted_approval_does_not_keep_a_patch_pending() {
+    scenario(Topology::Dedicated, async |world| {
+        world.declare("worker-4", true);
+        clock::minutes(1).await;
+        for name in ["worker-3", "worker-4"] {
+            world.edit(
+                crate::api::resources::MACHINE,
+                name,
+                json!({"spec": {"approved": false}}),
+            );
+        }
+        create(world, "tuning", "worker", SYSCTL);
+        until(world, "tuning", "Applied").await;
+    });
+}
+
+#[test]
 fn entering_observe_mode_is_audited() {
     scenario(Topology::Single, async |world| {
         world
