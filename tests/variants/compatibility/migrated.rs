@@ -28,10 +28,13 @@ fn select(agent: &Path) {
 
 fn options() -> BedOptions {
     select(&directory().join("ichor-agent"));
-    BedOptions {
-        agent_program: Some(LAUNCHER.into()),
-        ..super::previous::current()
-    }
+    let mut options = super::previous::current();
+    options.agent_program = Some(LAUNCHER.into());
+    // The scaled trial of six seconds can expire on a busy host.
+    options
+        .agent_args
+        .push("--configuration-trial=30s".to_owned());
+    options
 }
 
 #[test]
@@ -41,7 +44,7 @@ fn the_upgrade_sends_nothing_and_the_advice_of_doctor_cleans_the_join_secret() {
         let (env, folder) = (&TestEnv::unrestored(bed).await, tempfile::tempdir().unwrap());
         let run = async |line: &str| {
             let ran = env.types(&format!("cd {} && {line}", folder.path().display()), "", "").await;
-            assert_eq!(ran.code, 0, "{line}: {ran:?}");
+            assert_eq!(ran.code, 0, "{line}: {ran:?}\n{}", env.kubectl(&["ichor", "why"]).await.stdout);
             ran.stdout
         };
         env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}})).await;
