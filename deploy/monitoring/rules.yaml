@@ -23,7 +23,7 @@ spec:
           expr: >-
             max by (namespace, cluster) (ichor_needs_action) > 0
             or (max by (namespace, cluster) (max_over_time(ichor_needs_action[5m])) > 0
-              unless on (namespace, cluster) ichor_cluster_healthy)
+            unless on (namespace, cluster) ichor_cluster_healthy)
           for: 15m
           labels:
             severity: warning
