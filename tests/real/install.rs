@@ -342,7 +342,8 @@ fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
             "{helm}/helm install ichor before/out/ichor -n ichor-system --create-namespace --set clusterNamespaces={{default}}"
         );
         let bed = person.install(&install, BedOptions::default()).await;
-        let new_field = "kubectl explain talosclusters.status.overrides.state";
+        // `kubectl explain` lags behind a changed CRD.
+        let new_field = "kubectl get crd talosclusters.ichor.maesh.dev -o jsonpath={.spec} | grep -c revertedAt";
         person.types(&format!("! {new_field}"));
         person.types(&format!(
             "{helm}/helm upgrade ichor ichor-chart.tgz -n ichor-system --reuse-values --force-conflicts
