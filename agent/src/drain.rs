@@ -43,6 +43,9 @@ pub enum DrainError {
         "cannot start the drain: {0}. Fix spec.drain.skipSelector on the TalosCluster or TalosMachine"
     )]
     Selector(#[from] SelectorError),
+    /// The state of the Node's storage could not be read.
+    #[error(transparent)]
+    Storage(#[from] ichor_k8s::reader::ReadError),
     /// The cluster lock was lost, so another operation may be running.
     #[error(
         "the drain stopped because the cluster lock was lost; it resumes when the agent reacquires the lock"

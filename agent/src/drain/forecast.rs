@@ -2,11 +2,13 @@
 
 use ichor_api::common::{DrainOptions, MESSAGE, one_line};
 use ichor_api::machine::DrainPodStatus;
+use ichor_k8s::DirectReader;
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, blocked_by, classify, explain_for, forecast,
-    is_agent_pod, is_ready, outlasts_cordon, pod_name,
+    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, classify, explain_for,
+    forecast, is_agent_pod, is_ready, outlasts_cordon, pod_name,
 };
 use ichor_text::printable;
+use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt as _};
 
 use super::calls::{budgets, list, pods_on};
@@ -46,7 +48,8 @@ pub async fn lasting_blocker(
                 let api = Api::namespaced(client.clone(), &namespace);
                 let (others, _) = list(&api, "pods", None, limits.read).await?;
                 // A webhook that denies the eviction may move the pod itself.
-                if !outlasts_cordon(pod, budget, &others)
+                if !(outlasts_cordon(pod, budget, &others)
+                    || guards_last_replica(client, pod, node).await?)
                     || !matches!(
                         dry_run(client, pod, limits.evict).await,
                         Answer::Budget { .. }
@@ -72,4 +75,20 @@ pub async fn lasting_blocker(
         }));
     }
     Ok(None)
+}
+
+/// Whether Longhorn keeps `pod` for a volume's last replica. Without permission to check, the drain is tried.
+async fn guards_last_replica(client: &Client, pod: &Pod, node: &str) -> Result<bool, DrainError> {
+    if Operator::of(pod) != Some(Operator::Longhorn) {
+        return Ok(false);
+    }
+    match Box::pin(ichor_storage::drain_blockers(
+        &DirectReader::new(client.clone()),
+        node,
+    ))
+    .await
+    {
+        Err(error) if error.is_forbidden() => Ok(false),
+        volumes => Ok(!volumes?.is_empty()),
+    }
 }

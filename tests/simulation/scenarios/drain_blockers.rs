@@ -78,7 +78,7 @@ fn a_budget_for_one_pod_of_several_gets_its_cordon() {
 }
 
 #[test]
-fn plan_names_the_longhorn_volume_whose_last_replica_blocks_the_drain() {
+fn the_last_replica_of_a_longhorn_volume_blocks_the_drain_before_the_cordon() {
     on_workers(2, async |world| {
         protect(world, "worker-1").await;
         own(world, "longhorn.io/v1beta2", "InstanceManager", json!({}));
@@ -102,6 +102,10 @@ fn plan_names_the_longhorn_volume_whose_last_replica_blocks_the_drain() {
         );
         let parts = ["volumes.longhorn.io stored", "node-drain-policy"];
         prints(world, "kubectl ichor plan reboot worker-1", 4, &parts).await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.operation_with("DrainFailed").await;
+        assert!(!is_cordoned(world, "worker-1"));
+        prints(world, "kubectl ichor why", 4, &parts).await;
         create(
             world,
             LONGHORN_REPLICA,
@@ -110,6 +114,27 @@ fn plan_names_the_longhorn_volume_whose_last_replica_blocks_the_drain() {
             replica("worker-2"),
         );
         world.types("kubectl ichor plan reboot worker-1").await;
+        world.reach("cordon", "worker-1").await;
+    });
+}
+
+#[test]
+fn a_last_longhorn_replica_that_follows_its_pod_gets_its_cordon() {
+    on_workers(2, async |world| {
+        protect(world, "worker-1").await;
+        own(world, "longhorn.io/v1beta2", "InstanceManager", json!({}));
+        let state = json!({"robustness": "healthy", "currentNodeID": "worker-1"});
+        store(
+            world,
+            LONGHORN_VOLUME,
+            json!({"numberOfReplicas": 1, "dataLocality": "best-effort"}),
+            state,
+        );
+        let replica = json!({"volumeName": "stored", "nodeID": "worker-1", "healthyAt": "t"});
+        create(world, LONGHORN_REPLICA, "first", Value::Null, replica);
+        world.types("kubectl ichor plan reboot worker-1").await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.reach("cordon", "worker-1").await;
     });
 }
 

@@ -60,7 +60,19 @@ pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<Str
             .map(|replica| text(replica, "/spec/volumeName").to_owned())
             .collect()
     };
-    Ok(Vec::from_iter(&volumes(true) - &volumes(false)))
+    let mut blockers = &volumes(true) - &volumes(false);
+    // Longhorn builds a new replica of such a volume beside its evicted pod.
+    for volume in reader
+        .list_foreign(&super::recovery::LONGHORN_VOLUMES)
+        .await?
+    {
+        if text(&volume, "/spec/dataLocality") == "best-effort"
+            && text(&volume, "/status/currentNodeID") == node
+        {
+            blockers.remove(text(&volume, "/metadata/name"));
+        }
+    }
+    Ok(Vec::from_iter(blockers))
 }
 
 /// Longhorn's disks, by UUID. Longhorn fails a detached volume's replica only at the next attach,

@@ -16,7 +16,7 @@ use super::{STORES, Store, claim_name, full_name, handle, pool_status, text};
 use crate::affinity::{claim_of, names_of, phase_of};
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 
-const LONGHORN_VOLUMES: ForeignKind = ForeignKind {
+pub(super) const LONGHORN_VOLUMES: ForeignKind = ForeignKind {
     group: "longhorn.io",
     version: "v1beta2",
     plural: "volumes",

@@ -63,7 +63,7 @@ rules:
     resources: [persistentvolumes]
     verbs: [list]
   - apiGroups: [longhorn.io]
-    resources: [nodes, replicas, volumes]
+    resources: [nodes, replicas, settings, volumes]
     verbs: [list]
   - apiGroups: [ceph.rook.io]
     resources: [cephclusters]
