@@ -75,6 +75,8 @@ pub struct IntentLog {
     pub(super) cache_lags: bool,
     /// A handover that did not move the virtual IP is not repeated before this time.
     pub(super) no_handover_before: Duration,
+    /// How many handovers in a row were not sent.
+    pub(super) unsent_handovers: u8,
 }
 
 impl IntentLog {

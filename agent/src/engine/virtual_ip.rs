@@ -35,6 +35,9 @@ use crate::status::{events, write};
 /// The Talos versions on which `tests/real/cluster/virtual_ip.rs` tests the handover.
 const PROVEN: [Minor; 2] = [Minor(1, 13), Minor(1, 14)];
 
+/// How often a handover that was not sent is tried again.
+const RETRIES: u8 = 2;
+
 /// What the calling procedure does instead of its own step.
 pub enum Next {
     Return(Outcome),
@@ -69,15 +72,21 @@ pub async fn advance<S: Send + Sync>(
     let Some(request) = Box::pin(prepare(ctx, machine)).await else {
         return Ok(None);
     };
-    let sent = send(ctx, run, &request, machine).await?;
-    skip(ctx, run);
-    if let Err(why) = sent {
-        tracing::warn!(
-            machine = machine.metadata.name,
-            ?why,
-            "skipping the handover of the virtual IP"
-        );
+    match send(ctx, run, &request, machine).await? {
+        Err(Unsent::Changed(_)) if run.intents.unsent_handovers < RETRIES => {
+            run.intents.unsent_handovers += 1;
+            return Ok(Some(AGAIN));
+        }
+        Err(Unsent::Changed(cause) | Unsent::Refused(_, cause)) => {
+            let note = format!(
+                "the API server restarts while this machine holds the virtual IP, because the handover could not start: {cause}"
+            );
+            events::configuration_warning(ctx, machine, "HandoverFailed", &note).await;
+        }
+        Ok(_) => {}
     }
+    run.intents.unsent_handovers = 0;
+    skip(ctx, run);
     Ok(Some(AGAIN))
 }
 

@@ -232,3 +232,13 @@ fn a_power_failure_during_the_trial_needs_no_person() {
         world.restore_power(HOLDER).await;
     }));
 }
+
+#[test]
+fn a_handover_that_a_concurrent_edit_prevents_is_tried_again() {
+    assert!(!is_interrupted(AllPurpose, V1_14, async |world| {
+        upgrade(world);
+        world.reach("intent-MoveVirtualIP", HOLDER).await;
+        let holder = world.machine(HOLDER);
+        holder.reconfigure(format!("# edited\n{}", holder.config()), ApplyMode::Now);
+    }));
+}
