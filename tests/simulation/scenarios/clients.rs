@@ -257,3 +257,16 @@ fn cluster_dns_is_upgraded_after_kube_proxy() {
         assert!(dns().is_some());
     });
 }
+
+#[test]
+fn an_api_server_that_hangs_after_its_turn_stops_the_rollout() {
+    without_workers(async |world| {
+        world.edit_cluster(json!({"rollout": {"delay": "2m"}, "talos": {"version": "v1.14.2"}}));
+        world.operation_with("Delay").await;
+        world.faults().blocks_readyz = true;
+        clock::minutes(5).await;
+        assert_eq!(world.calls("Upgrade").len(), 1);
+        world.faults().blocks_readyz = false;
+        world.settle().await;
+    });
+}

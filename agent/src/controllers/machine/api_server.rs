@@ -2,7 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::api_server::ApiServerStatus;
-use ichor_api::operation::OperationPhase::{Paused, Running};
+use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
 use ichor_machine_config::disruption::is_restarting;
 use ichor_talos::TalosClient;
 use ichor_talos::kubernetes::ApiServer;
@@ -73,6 +73,7 @@ pub async fn check(
     (checked, Some(status))
 }
 
+/// Whether the machine is restarting, or an operation that has restarted it is still in progress.
 fn is_disrupted(ctx: &Context, machine: &TalosMachine) -> bool {
     let operations = ctx.watched_operations(
         &machine.namespace().unwrap_or_default(),
@@ -85,6 +86,8 @@ fn is_disrupted(ctx: &Context, machine: &TalosMachine) -> bool {
         .flat_map(|s| &s.machines);
     is_restarting(machine)
         || entries.any(|entry| {
-            entry.name == machine.name_any() && matches!(entry.phase, Running | Paused)
+            entry.name == machine.name_any()
+                && !entry.skipped
+                && matches!(entry.phase, Running | Paused | Complete)
         })
 }
