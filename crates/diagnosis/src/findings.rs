@@ -112,10 +112,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         {
             // No operation causes a new address or other hardware.
             found.extend(unready(machine).filter(|_| has_moved(machine)));
-            // Any other step may be the repair, and a pause reports the damage itself.
-            if matter.on.reason == ichor_api::reason::Reason::AwaitingDaemonSets.as_str() {
-                found.extend(machine::damage(machine, group));
-            }
+            found.extend(machine::unreported_by(&matter, machine, group));
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)

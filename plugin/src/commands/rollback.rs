@@ -1,6 +1,7 @@
 //! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
 
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::installation::InstallationState;
 use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_text::{count, printable};
@@ -88,6 +89,12 @@ pub async fn run(
     if let Some(machine) = selected.iter().find(|m| is_named && image(m).is_none()) {
         return Err(no_image(session, machine));
     }
+    for advice in selected.iter().filter_map(|m| unbooted(session, m)) {
+        if machines.is_empty() {
+            return Err(Error::Refused(advice));
+        }
+        io.note(&format!("Warning: {advice}"));
+    }
     if machines.is_empty() {
         return Err(Error::Refused(format!(
             "no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines. To list the upgrades:\n  kubectl ichor history{}",
@@ -153,7 +160,36 @@ fn kept_version(machine: &TalosMachine) -> Option<Version> {
     previous.version.filter(|_| is_kept)
 }
 
+/// Why a machine with an unfinished upgrade has to boot before its rollback.
+fn unbooted(session: &Session, machine: &TalosMachine) -> Option<String> {
+    let pending = machine
+        .pending_installation()
+        .filter(|next| !next.rollback && next.previous_image.is_some())?;
+    let name = name_of(&machine.metadata);
+    if pending.state == InstallationState::Installing {
+        return Some(format!(
+            "cannot roll back {name} yet: its installer is still running. To follow it:\n  {}",
+            session.suggest("kubectl ichor status", name, "-w")
+        ));
+    }
+    // After a failed installation, it is unknown which boot entry `talosctl rollback` would select.
+    let discard = if pending.state == InstallationState::Installed {
+        " To discard the image, drain the Node and run \"talosctl rollback\" on it."
+    } else {
+        ""
+    };
+    Some(format!(
+        "cannot roll back {name} yet: the machine has not booted since the installer {} ran, and a second installation can erase its working boot entry. Delete the unfinished upgrade, if there is one.{discard} To boot the new image once, even if that causes downtime, and then roll back:\n  {} && {}",
+        printable(&pending.image),
+        session.suggest("kubectl ichor reboot", name, "--override -w"),
+        session.suggest("kubectl ichor rollback", name, ""),
+    ))
+}
+
 fn no_image(session: &Session, machine: &TalosMachine) -> Error {
+    if let Some(advice) = unbooted(session, machine) {
+        return Error::Refused(advice);
+    }
     let name = name_of(&machine.metadata);
     let cause = if is_rolled_back(machine) {
         "it has already been rolled back"

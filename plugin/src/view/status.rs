@@ -84,16 +84,23 @@ pub fn state(machine: &TalosMachine) -> String {
         None if !is_ready(machine) => ready_word(machine),
         None => match machine.unready_control_plane() {
             Some(pods) => pods.reason.clone(),
-            None if is_cordoned(machine) => SchedulableReason::Cordoned.as_str().to_owned(),
-            None => "Ready".to_owned(),
+            None => restriction(machine)
+                .map_or("Ready", SchedulableReason::as_str)
+                .to_owned(),
         },
     }
 }
 
+/// Why the machine's Node accepts no pods for now. A taint is usually permanent, and does not count.
+fn restriction(machine: &TalosMachine) -> Option<SchedulableReason> {
+    use SchedulableReason::{Cordoned, UnderPressure};
+    SchedulableReason::parse(&machine.condition(SCHEDULABLE)?.reason)
+        .filter(|reason| matches!(reason, Cordoned | UnderPressure))
+}
+
 /// Whether the machine's Node was cordoned at the agent's last probe.
 pub fn is_cordoned(machine: &TalosMachine) -> bool {
-    let schedulable = machine.condition(SCHEDULABLE);
-    schedulable.is_some_and(|c| c.reason == SchedulableReason::Cordoned.as_str())
+    restriction(machine) == Some(SchedulableReason::Cordoned)
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {
@@ -558,7 +565,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             !wide
                 && machine.spec.role == MachineRole::Worker
                 && is_ready(machine)
-                && !is_cordoned(machine)
+                && restriction(machine).is_none()
                 && !all.iter().any(|matter| {
                     matter.on.name == name
                         && (matter.needs_action(group)

@@ -1,5 +1,7 @@
 //! Findings about one machine.
 
+use std::time::Duration;
+
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY,
@@ -11,6 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::from_condition;
 use crate::objects::name_of;
 use crate::{Activity, Finding, Group, Subject};
+
+/// How long a machine may be unhealthy after a reboot that a paused operation no longer follows.
+const RESTART: Duration = Duration::from_mins(15);
 
 /// When the removal's current step started or, if the removal is blocked, when it became blocked.
 pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time {
@@ -117,6 +122,22 @@ pub(super) fn damage<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option
         subject: Subject::Damaged(machine),
     };
     finding.needs_action(group).then_some(finding)
+}
+
+/// The fault of `machine` that the `step` of its operation neither reports nor may be repairing.
+pub(super) fn unreported_by<'a>(
+    step: &Finding<'_>,
+    machine: &'a TalosMachine,
+    group: &Group<'_>,
+) -> Option<Finding<'a>> {
+    match Reason::parse(&step.on.reason)? {
+        Reason::AwaitingDaemonSets => damage(machine, group),
+        Reason::RolloutPaused if !super::has_moved(machine) => unready(machine)
+            .or_else(|| control_plane(machine))
+            .filter(|fault| group.age(fault.on.since.as_ref()) >= RESTART)
+            .or_else(|| damage(machine, group)),
+        _ => None,
+    }
 }
 
 /// Reports a machine that is not healthy. For an unapproved machine, that is not a problem.
