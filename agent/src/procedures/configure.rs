@@ -1,6 +1,7 @@
 //! Applies TalosConfigPatches to a machine, verifies its health, and reverts changes that break it.
 
 mod assess;
+mod baseline;
 mod contract;
 mod decide;
 mod execute;

@@ -8,7 +8,7 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::reason::Reason;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::precedes_boot;
+use ichor_machine_config::disruption::{only_undo, precedes_boot};
 use ichor_machine_config::{
     Change, ParsedPatch, PlanError, changes, due, is_newer, on_record, wanted,
 };
@@ -245,7 +245,8 @@ fn pending_changes(
             return Vec::new();
         }
     }
-    outstanding(&due(patches, machine, all), recorded, machine)
+    let due = due(patches, machine, all);
+    outstanding(&only_undo(&due, machine).unwrap_or(due), recorded, machine)
 }
 
 /// Wakes the machines of `cluster` that have waited longest and may start now.

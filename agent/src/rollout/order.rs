@@ -6,7 +6,7 @@ use ichor_api::conditions::{ConfigurationReason as Reason, JOINING, NODE_READY};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Change, Effect, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries, risk,
+    Change, Effect, Entry, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries, risk,
 };
 
 use crate::engine::Blocked;
@@ -36,6 +36,26 @@ fn are_proven<'m, V>(
         values.retain(|value| !has(&applied, value));
     }
     values.is_empty()
+}
+
+/// Whether one of `machines` is healthy without `entry`. A removal leaves no entry, so only the record
+/// of a recent change proves it.
+fn is_removal_proven<'m>(
+    entry: &Entry,
+    mut machines: impl Iterator<Item = &'m TalosMachine>,
+) -> bool {
+    let title = entry.title();
+    machines.any(|machine| {
+        machine
+            .recovery()
+            .is_some_and(|record| record.losses.is_empty() && record.entries.contains(&title))
+            && !entries(machine).iter().any(|own| is_of(own, entry))
+    })
+}
+
+/// Whether the machine has a Ready Node and no loss. On any other machine, a change may be the repair.
+fn is_intact(machine: &TalosMachine) -> bool {
+    machine.damage().is_none() && is_true(machine, NODE_READY)
 }
 
 pub(super) struct CanaryFirst;
@@ -83,7 +103,9 @@ impl Order for CanaryFirst {
                 values.collect(),
                 others.clone(),
                 |applied, (entry, value)| applied.of(entry).any(|theirs| theirs.value == **value),
-            )
+            ) && changes.iter().all(|(entry, value)| {
+                value.is_some() || !is_intact(machine) || is_removal_proven(entry, others.clone())
+            })
         };
         let refuses = |other: &&TalosMachine| {
             let shares = || {
@@ -107,8 +129,7 @@ impl Order for CanaryFirst {
             let Some(record) = other.damage().filter(|record| !record.skipped) else {
                 return false;
             };
-            machine.damage().is_none()
-                && is_true(machine, NODE_READY)
+            is_intact(machine)
                 && is_true(other, NODE_READY)
                 && changes.iter().any(|(entry, _)| {
                     risk(&entry.map, &entry.key, None).class.effect() == Effect::Live
@@ -139,12 +160,18 @@ impl Order for CanaryFirst {
             .iter()
             .copied()
             .filter(|m| m.metadata.uid != machine.metadata.uid);
-        !are_proven(entries.to_vec(), others, |applied, entry| {
-            applied
-                .matching(entry)
-                .iter()
-                .any(|theirs| theirs.value == entry.value)
-        })
+        let (removed, set): (Vec<&ConfigurationEntry>, Vec<_>) = entries
+            .iter()
+            .partition(|own| own.patch.is_empty() && is_intact(machine));
+        removed
+            .iter()
+            .any(|own| !is_removal_proven(&Entry::of(own), others.clone()))
+            || !are_proven(set, others, |applied, entry| {
+                applied
+                    .matching(entry)
+                    .iter()
+                    .any(|theirs| theirs.value == entry.value)
+            })
     }
 
     async fn holds_restart(

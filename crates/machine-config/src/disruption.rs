@@ -3,10 +3,10 @@
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, TalosOperation};
 
-use crate::record::read_record;
+use crate::record::{Record, read_record};
 use crate::risk::{covers, table};
 use crate::wanted::{current, withhold};
-use crate::{Change, Effect, Wanted, boot, changes, on_record, risk::risk, title};
+use crate::{Change, Effect, Entry, Wanted, boot, changes, is_held, on_record, risk::risk, title};
 
 /// Whether the entry is on trial or is restarting a service. A staged entry is neither.
 pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
@@ -54,17 +54,75 @@ pub fn only_undo(wanted: &Wanted, machine: &TalosMachine) -> Option<Wanted> {
     let recorded = read_record(on_record(machine));
     let can_start = |change: &Change| {
         let state = recorded.get(&change.0).map(|own| own.state);
-        precedes_boot(change, machine)
-            && !matches!(state, Some(EntryState::Failed | EntryState::Conflict))
+        !matches!(state, Some(EntryState::Failed | EntryState::Conflict))
+            && !is_held(machine, change)
     };
-    let all = changes(wanted, on_record(machine));
-    all.iter()
-        .any(|change| is_undo(change) && can_start(change))
-        .then(|| {
-            without_new(wanted, machine, |change| {
-                !is_undo(change) && precedes_boot(change, machine)
-            })
+    let all = changes(wanted, on_record(machine))
+        .into_iter()
+        .filter(can_start);
+    let (early, at_boot): (Vec<_>, Vec<_>) = all.partition(|change| precedes_boot(change, machine));
+    let without_early = || {
+        without_new(wanted, machine, |change| {
+            !is_undo(change) && precedes_boot(change, machine)
         })
+    };
+    if early.iter().any(is_undo) {
+        return Some(without_early());
+    }
+    let at_boot = at_boot
+        .into_iter()
+        .map(|(entry, _)| entry)
+        .chain(staged(machine).map(Entry::of));
+    let (undone, mut others): (Vec<_>, Vec<_>) =
+        at_boot.partition(|entry| undoes(machine, [entry.title()]));
+    others.retain(can_wait);
+    let gated: Vec<_> = early
+        .into_iter()
+        .map(|(entry, _)| entry)
+        .filter(can_wait)
+        .collect();
+    // The values of one patch may be valid only together.
+    let joint: Vec<_> = undone
+        .iter()
+        .flat_map(|entry| authors(entry, wanted, &recorded))
+        .collect();
+    let mut unrelated = others
+        .iter()
+        .chain(&gated)
+        .flat_map(|entry| authors(entry, wanted, &recorded));
+    if undone.is_empty() || unrelated.any(|patch| joint.contains(&patch)) {
+        return None;
+    }
+    let mut rest = if gated.is_empty() {
+        wanted.clone()
+    } else {
+        without_early()
+    };
+    for entry in &others {
+        withhold(&mut rest, entry, &recorded, boot::last_working);
+    }
+    Some(rest)
+}
+
+/// Whether a change of `entry` can wait for a gate or a reboot.
+fn can_wait(entry: &Entry) -> bool {
+    let risk = risk(&entry.map, &entry.key, None);
+    risk.restarts || risk.class.effect() != Effect::Live
+}
+
+/// The patches that set `entry`, or that set it before its current change.
+fn authors<'a>(entry: &Entry, wanted: &'a Wanted, recorded: &'a Record<'_>) -> Vec<&'a String> {
+    let own = recorded.get(entry);
+    let patches = [
+        wanted.get(entry).map(|(_, patch)| patch),
+        own.map(|own| &own.patch),
+        own.and_then(|own| Some(&own.previous.as_ref()?.patch)),
+    ];
+    patches
+        .into_iter()
+        .flatten()
+        .filter(|patch| !patch.is_empty())
+        .collect()
 }
 
 /// Whether a change of the entries with these `titles` touches nothing but the entries whose last
@@ -78,19 +136,23 @@ pub fn undoes(machine: &TalosMachine, titles: impl IntoIterator<Item = String>) 
 
 /// Whether the changes that wait for the machine's next boot are such an undo.
 pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
-    // Just after a reboot, the record still shows the changes of that reboot as staged.
-    let ended = machine
-        .recovery()
-        .and_then(|record| record.boot_id.as_ref());
-    let staged = on_record(machine)
-        .iter()
-        .filter(|own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
-        .map(|own| title(&own.map, &own.key));
+    let staged = staged(machine).map(|own| title(&own.map, &own.key));
     let pending = machine.pending_boot_changes().iter();
     undoes(
         machine,
         staged.chain(pending.map(|own| title(&own.map, &own.key))),
     )
+}
+
+/// The entries that are staged for the machine's next boot.
+fn staged(machine: &TalosMachine) -> impl Iterator<Item = &ConfigurationEntry> {
+    // Just after a reboot, the record still shows the changes of that reboot as staged.
+    let ended = machine
+        .recovery()
+        .and_then(|record| record.boot_id.as_ref());
+    on_record(machine)
+        .iter()
+        .filter(move |own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
 }
 
 /// Whether `change` takes effect without a reboot.

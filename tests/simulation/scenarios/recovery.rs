@@ -1,5 +1,7 @@
 //! A change that damages a Ready Node stops at that machine, and no gate blocks its undo.
 
+mod interference;
+
 use std::time::Duration;
 
 use ichor_bed::sim::installer::ImageFault;

@@ -4,9 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ichor_api::machine::EntryState;
+use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase;
-use ichor_api::recovery::Recovery;
 use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
@@ -15,11 +14,12 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::{
     is_disruptive, only_boot_changes, only_undo, undoes, undoes_at_boot,
 };
-use ichor_machine_config::{Effect, ParsedPatch, Plan, Wanted, on_record, title};
+use ichor_machine_config::{ParsedPatch, Wanted, on_record, title};
 use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
 
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
+use super::baseline::before_live_change;
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
 use super::planning::{PlanError, Planner, without_waived_conflicts};
@@ -37,6 +37,7 @@ use crate::probe::{look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal;
+use crate::runtime::time::elapsed;
 use crate::safeguards::{Checked, Safeguards};
 use crate::status::activity::operations;
 use crate::status::overwrite;
@@ -316,53 +317,11 @@ fn may_unblock_boot(ctx: &Context, machine: &TalosMachine) -> bool {
         .flat_map(|o| &o.status)
         .flat_map(|status| &status.machines)
         .any(|entry| entry.name == machine.name_any() && entry.boot_id.is_some());
-    wait.is_some_and(|wait| wait.rules_version >= CORRECTIONS || is_resumed)
-}
-
-/// The record for a change that restarts nothing. Only the first machine to get a value is followed.
-async fn before_live_change(
-    ctx: &Context,
-    order: &dyn Order,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    all: &[&TalosMachine],
-    plan: &Plan,
-    (client, node): &(kube::Client, String),
-) -> Result<Option<Box<Recovery>>, PassError> {
-    let new: Vec<_> = plan
-        .entries
-        .iter()
-        .filter(|own| own.state == EntryState::Sending && own.boot_id.is_none())
-        .collect();
-    if plan.effect != Effect::Live
-        || machine.damage().is_some()
-        || !order.is_canary(machine, &new, all)
-    {
-        return Ok(None);
-    }
-    let Some(state) = NodeState::read(client, node).await? else {
-        return Ok(None);
-    };
-    let mut titles: Vec<_> = new.iter().map(|own| title(&own.map, &own.key)).collect();
-    // An earlier change that is still unproven remains a possible cause.
-    let earlier = machine.recovery();
-    titles.extend(earlier.iter().flat_map(|record| record.entries.clone()));
-    let have_passed = cluster
-        .health_check_status()
-        .is_some_and(|last| last.failures.is_empty());
-    let passed = if have_passed {
-        &cluster.rollout().health_checks[..]
-    } else {
-        &[]
-    };
-    let mut record = state.baseline(machine, passed, titles.into_iter(), &ctx.settings);
-    if let Some(earlier) = earlier {
-        record.talos_target.clone_from(&earlier.talos_target);
-        record
-            .kubernetes_target
-            .clone_from(&earlier.kubernetes_target);
-    }
-    Ok(Some(record))
+    // Services also wait for a moment in an ordinary boot, which must not let a change pass its gates.
+    let is_stuck = machine.condition(READY).is_some_and(|ready| {
+        elapsed(&ready.last_transition_time) >= ctx.settings.configuration_watch
+    });
+    wait.is_some_and(|wait| (wait.rules_version >= CORRECTIONS && is_stuck) || is_resumed)
 }
 
 /// `machine` and `others`, sorted by name.

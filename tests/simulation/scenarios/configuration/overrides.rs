@@ -142,6 +142,9 @@ fn now_deletes_the_last_patch_without_a_wait() {
             .types("kubectl ichor config delete-patch bad --override --now")
             .await;
         clock::seconds(2).await;
+        assert_eq!(having(world, "vm.swappiness").len(), 2);
+        // The canary is monitored for a minute.
+        clock::seconds(65).await;
         assert!(having(world, "vm.swappiness").is_empty());
         clock::minutes(1).await;
         let rows = listed(world).await;

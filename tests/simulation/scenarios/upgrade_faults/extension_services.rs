@@ -1,10 +1,12 @@
 //! Extensions whose service keeps a machine from finishing its boot until it has a configuration.
 
 use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_talos::ApplyMode;
 use serde_json::json;
 
 use crate::api::resources::{CLUSTER, MACHINE, OPERATION, PATCH};
 use crate::api::text;
+use crate::clock;
 use crate::scenarios::configuration::fixture::{on_cluster, stays, until_current};
 use crate::scenarios::operations::{next_operation, until_message};
 use crate::scenarios::steps::{assert_mentions, delete, holder, prints, put_secret};
@@ -123,4 +125,30 @@ fn a_booting_machine_names_the_service_and_receives_its_patch_under_the_upgrades
             until_installed(world).await;
         });
     }
+}
+
+#[test]
+fn only_a_boot_that_is_stuck_receives_a_paused_patch() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        let manual = "---\napiVersion: v1alpha1\nkind: ExtensionServiceConfig\nname: tailscale\nenvironment: [A=b]\n";
+        for machine in world.sim.nodes() {
+            machine.reconfigure(machine.config() + manual, ApplyMode::Now);
+        }
+        install(world, &["siderolabs/tailscale"]);
+        until_installed(world).await;
+        world.edit_cluster(json!({"rollout": {"paused": true}}));
+        configure(world);
+        clock::minutes(2).await;
+        // The agents have left the machine that was drained last.
+        let machine = world.machine(&world.calls("Reboot")[2]);
+        let has_patch = || machine.config().contains("TS_AUTHKEY");
+        machine.reconfigure(machine.config().replace(manual, ""), ApplyMode::Staged);
+        machine.power_cycle().await;
+        let is_waiting =
+            || !world.object(MACHINE, &machine.name).unwrap()["status"]["bootWait"].is_null();
+        world.until(5, "the service waits", is_waiting).await;
+        clock::seconds(50).await;
+        assert!(!has_patch());
+        world.until(5, "the patch is applied", has_patch).await;
+    });
 }
