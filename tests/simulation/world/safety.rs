@@ -365,13 +365,18 @@ impl World {
                 && (spec["node"]["machineRef"]["name"] == *name
                     || (!spec["reboot"].is_null() && lists))
         };
+        let stored = self.object(MACHINE, name);
+        let sender = stored
+            .as_ref()
+            .and_then(|m| m["status"]["intent"]["operation"].as_str());
         let mut requests = self
             .unfinished_operations()
             .into_iter()
+            .filter(|operation| sender.is_some_and(|sender| sender.contains(operation.uid())))
             .filter(is_requested);
         let mut monitor = self.monitor();
         let booted = monitor.boots[name].1.clone();
-        // A request justifies one reboot, and a reboot for another cause does not use it up.
+        // A request justifies one reboot of its own, and a reboot for another cause does not use it up.
         machine.boot_slots()[0] != machine.system()
             || environment(&machine.config()) != environment(&booted)
             || !self.is_healthy(machine)
