@@ -69,13 +69,15 @@ pub async fn advance<S: Send + Sync>(
     if !restarts || ctx.clock.now() < run.intents.no_handover_before {
         return Ok(None);
     }
-    let Some(request) = Box::pin(prepare(ctx, machine)).await else {
-        return Ok(None);
+    let sent = match Box::pin(prepare(ctx, machine)).await {
+        Ok(None) => return Ok(None),
+        Ok(Some(request)) => send(ctx, run, &request, machine).await?,
+        Err(obstacle) => Err(Unsent::Changed(obstacle.to_string())),
     };
-    match send(ctx, run, &request, machine).await? {
+    match sent {
         Err(Unsent::Changed(_)) if run.intents.unsent_handovers < RETRIES => {
             run.intents.unsent_handovers += 1;
-            return Ok(Some(AGAIN));
+            return Ok(Some(Next::Return(Outcome::After(ctx.settings.wipe_poll))));
         }
         Err(Unsent::Changed(cause) | Unsent::Refused(_, cause)) => {
             let note = format!(
@@ -109,26 +111,62 @@ pub fn trial(
     }
 }
 
-/// The request, if every precondition holds.
-async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Option<Apply<S>> {
-    let (namespace, name) = (machine.namespace()?, machine.name_any());
-    let cluster = ctx.watched_cluster(&namespace, &machine.spec.cluster_ref.name)?;
-    if !cluster.rollout().move_virtual_ip {
-        return None;
+/// Why the holder of a supported virtual IP cannot hand it over now.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("a read from the machine failed")]
+    Unreadable,
+    #[error("the machine has a staged configuration or a running trial")]
+    Unsettled,
+    #[error("the state of the other control planes could not be read")]
+    UnknownPeers,
+    #[error("the API server of another control plane is not ready")]
+    UnreadyPeer,
+}
+
+/// The request, or `None` if no handover applies to the machine.
+async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Apply<S>>, Obstacle> {
+    let (namespace, name) = (machine.namespace().unwrap_or_default(), machine.name_any());
+    let cluster = ctx.watched_cluster(&namespace, &machine.spec.cluster_ref.name);
+    let Some(cluster) = cluster.filter(|c| c.rollout().move_virtual_ip) else {
+        return Ok(None);
+    };
+    let watched = ctx.watched_of(&namespace, &cluster.name_any());
+    if !watched.iter().any(|m| is_peer(m, &name)) {
+        return Ok(None);
     }
-    let live = Live::read(ctx, machine).await.filter(Live::is_settled)?;
-    let version = machine.status.as_ref()?.talos_version.as_ref()?;
-    let (address, withdrawn) = trial(version, &live.active, &live.addresses)?;
+    let was_movable = machine
+        .api_server()
+        .is_some_and(|s| s.can_move_virtual_ip == Some(true));
+    let live = match Live::read(ctx, machine).await {
+        Some(live) => live,
+        None if was_movable => return Err(Obstacle::Unreadable),
+        None => return Ok(None),
+    };
+    let version = machine
+        .status
+        .as_ref()
+        .and_then(|s| s.talos_version.as_ref());
+    let Some((address, withdrawn)) =
+        version.and_then(|version| trial(version, &live.active, &live.addresses))
+    else {
+        return Ok(None);
+    };
+    let (Ok(all), Ok(client), Ok(config)) = (
+        machines::related(ctx, &namespace, &cluster.name_any(), &name).await,
+        ctx.credentials.kubernetes(&cluster).await,
+        ctx.credentials.talos(&cluster).await,
+    ) else {
+        return Err(Obstacle::UnknownPeers);
+    };
+    if !live.is_settled() {
+        return Err(Obstacle::Unsettled);
+    }
     // Any of the other control planes can win the election.
-    let all = machines::related(ctx, &namespace, &cluster.name_any(), &name)
-        .await
-        .ok()?;
-    let client = ctx.credentials.kubernetes(&cluster).await.ok()?;
-    let config = ctx.credentials.talos(&cluster).await.ok()?;
     let mut peers = peers::read(ctx, &client, &config, &all, &name).await;
     peers.needs_only_api_servers = true;
-    if !all.iter().any(|m| is_peer(m, &name)) || peers.blocking().next().is_some() {
-        return None;
+    if peers.blocking().next().is_some() {
+        return Err(Obstacle::UnreadyPeer);
     }
     let record = Handover::new(
         address.to_string(),
@@ -136,7 +174,7 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Option<Apply<S>> {
         digest(&live.active),
         stamp(),
     );
-    Some(Apply::new(live, withdrawn.text, Some(record)))
+    Ok(Some(Apply::new(live, withdrawn.text, Some(record))))
 }
 
 /// Runs the next step of a handover that has begun.

@@ -242,3 +242,31 @@ fn a_handover_that_a_concurrent_edit_prevents_is_tried_again() {
         holder.reconfigure(format!("# edited\n{}", holder.config()), ApplyMode::Now);
     }));
 }
+
+#[test]
+fn a_handover_that_a_failed_read_prevents_is_reported() {
+    assert!(is_interrupted(AllPurpose, V1_14, async |world| {
+        world
+            .machine(HOLDER)
+            .set_unreadable(Some("AddressSpecs.net.talos.dev"));
+        upgrade(world);
+        world.settle().await;
+        assert_eq!(world.events("HandoverFailed").len(), 1);
+    }));
+}
+
+#[test]
+fn the_handover_for_a_patch_survives_a_lost_response_or_a_late_arrival() {
+    for fault in [
+        Fault::AnswerLate,
+        Fault::ActLate(std::time::Duration::from_secs(50)),
+    ] {
+        assert!(!is_interrupted(AllPurpose, V1_14, async |world| {
+            Request::ApiServerPatch.make(world, "flag").await;
+            world.reach("intent-MoveVirtualIP", HOLDER).await;
+            world.machine(HOLDER).fault("ApplyConfiguration", fault);
+            world.settle().await;
+            assert_eq!(world.trials()[2..], [HOLDER; 2]);
+        }));
+    }
+}

@@ -152,6 +152,7 @@ pub(super) struct Inner {
     pub(super) lying_list: Option<Vec<machine::EtcdMember>>,
     pub(super) lock_next_reset: bool,
     pub(super) faults: BTreeMap<String, Fault>,
+    pub(super) unreadable: Option<&'static str>,
     pub(super) snapshot_file: Option<std::path::PathBuf>,
     /// Canceled when this boot ends.
     pub(super) life: CancellationToken,
@@ -242,6 +243,7 @@ impl Node {
             lying_list: None,
             lock_next_reset: false,
             faults: BTreeMap::new(),
+            unreadable: None,
             snapshot_file: None,
             life: CancellationToken::new(),
             api: CancellationToken::new(),
@@ -639,6 +641,11 @@ impl Node {
     /// Injects a fault into the next call of `method`.
     pub fn fault(&self, method: &str, fault: Fault) {
         lock(&self.inner).faults.insert(method.to_owned(), fault);
+    }
+
+    /// Makes every read of the resources of one type fail.
+    pub fn set_unreadable(&self, kind: Option<&'static str>) {
+        lock(&self.inner).unreadable = kind;
     }
 
     /// Clears all pending faults.

@@ -148,6 +148,9 @@ fn authorize(caller: &Caller, kind: &str) -> Result<(), Status> {
 fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resource>, Status> {
     authorize(caller, kind)?;
     let node = &caller.node;
+    if lock(&node.inner).unreadable == Some(kind) {
+        return Err(Status::unavailable("the read failed"));
+    }
     let make = |id: &str, proto: Vec<u8>, yaml: String| resource(namespace, kind, id, proto, yaml);
     let one = |id: &str, proto: Vec<u8>, yaml: String| Ok(vec![make(id, proto, yaml)]);
     let none = || Ok(Vec::new());
