@@ -17,6 +17,7 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, PATCHES, name_of};
 use crate::session::Session;
+use crate::view::status::is_under_pressure;
 use crate::view::why;
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
@@ -136,6 +137,9 @@ pub async fn run(
     match (output, name) {
         (Some(form), _) => output::document(io, form, &report)?,
         _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
+        (None, Some(name)) if machine.is_some_and(is_under_pressure) => io.out_lines([format!(
+            "Nothing is blocked, but the Node of {name} is under pressure and accepts no new pods."
+        )]),
         (None, Some(name)) if named.is_none() => {
             io.out_lines([format!("{name} is healthy. Nothing is blocked.")]);
         }

@@ -16,7 +16,7 @@ use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::drain;
-use crate::view::status::{etcd_word, is_cordoned};
+use crate::view::status::{etcd_word, is_cordoned, is_under_pressure};
 
 /// Returns the suggested next step, if there is one.
 fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Option<Advice> {
@@ -86,6 +86,7 @@ fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
         )),
         node_of(machine).map(|node| format!("Node {node}")),
         is_cordoned(machine).then(|| "cordoned".to_owned()),
+        is_under_pressure(machine).then(|| "under pressure".to_owned()),
         (etcd.is_some() && machine.is_control_plane())
             .then(|| format!("etcd {}", etcd_word(machine, etcd))),
         version("Talos", status.and_then(|s| s.talos_version.as_ref())),

@@ -103,6 +103,11 @@ pub fn is_cordoned(machine: &TalosMachine) -> bool {
     restriction(machine) == Some(SchedulableReason::Cordoned)
 }
 
+/// Whether the machine's Node reported a pressure condition at the agent's last probe.
+pub fn is_under_pressure(machine: &TalosMachine) -> bool {
+    restriction(machine) == Some(SchedulableReason::UnderPressure)
+}
+
 fn is_ready(machine: &TalosMachine) -> bool {
     !machine.is_being_deleted()
         && machine.spec.approved

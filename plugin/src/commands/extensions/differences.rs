@@ -83,7 +83,7 @@ pub(in crate::commands) async fn check(
                 .any(|own| own.map == "ExtensionServiceConfig" && own.key == service)
             {
                 warn(format!(
-                    "the boot will not finish without an ExtensionServiceConfig named {service}. Add its patch first, or in the same commit"
+                    "no patch has set an ExtensionServiceConfig named {service} yet, and the boot will not finish without one. Add its patch first, or in the same commit"
                 ));
             }
         }
