@@ -1,7 +1,6 @@
 //! `ichor-agent restore` against simulated Talos machines and real etcd.
 
 mod faults;
-mod old_members;
 mod refusals;
 mod sources;
 

@@ -1,6 +1,7 @@
 //! `ichor-agent restore` against simulated Talos machines and real etcd.
 
 mod bump;
+mod discarded_cluster;
 mod faults;
 mod old_members;
 mod refusals;

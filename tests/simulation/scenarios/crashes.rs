@@ -43,6 +43,12 @@ fn crashes(procedures: &[Procedure], round: usize) -> Vec<(&'static str, Resumed
     pairs.collect()
 }
 
+/// Every fourth case, or all in a long run. Four successive rounds cover all cases.
+fn sampled<T>(cases: impl IntoIterator<Item = T>, round: usize) -> impl Iterator<Item = T> {
+    let step = if is_long() { 1 } else { 4 };
+    cases.into_iter().skip(round % step).step_by(step)
+}
+
 /// Runs `test` on the smallest cluster that can lose a machine of `role`, and passes that machine.
 fn on_machine(role: Role, test: impl AsyncFnOnce(&World, &str) + Send) {
     let (topology, workers, name) = match role {

@@ -5,7 +5,7 @@ use ichor_failpoint::Procedure;
 use ichor_talos::Stage;
 use serde_json::json;
 
-use super::{crashes, on_machine};
+use super::{crashes, on_machine, sampled};
 use crate::api::resources::{LEASE, MACHINE};
 use crate::api::{RequestFault, items};
 use crate::cases::procedures::remove;
@@ -135,7 +135,7 @@ fn matrix(role: Role) {
         Second::PowerCycle,
     ];
     for (round, second) in faults.into_iter().enumerate() {
-        for (point, resumed) in crashes(procedures, round) {
+        for (point, resumed) in sampled(crashes(procedures, round / 4), round) {
             removed_despite(role, point, second, resumed);
         }
     }

@@ -1,13 +1,12 @@
-//! The control planes that were offline during a restore return with their old data.
+//! `why` leads from two etcd clusters, after a restore, back to one.
 
 use ichor_api::ConditionStatus::{False, True};
 use ichor_api::conditions::{HEALTHY, READY};
+use ichor_bed::shared::SharedBed;
 use ichor_talos::proto::machine::ShutdownRequest;
 use ichor_test_env::recovery::old_members::{MULTIPLE, OLD, power_returns, restore, resume, run};
 use ichor_test_env::{TestEnv, reset_by_hand};
 use jiff::Timestamp;
-
-use crate::beds;
 
 /// The output of `why`, and its only command.
 async fn advice(env: &TestEnv, subject: &[&str]) -> (String, String) {
@@ -20,7 +19,8 @@ async fn advice(env: &TestEnv, subject: &[&str]) -> (String, String) {
 
 #[test]
 fn the_discarded_cluster_is_never_backed_up_and_why_leads_back_to_three_voters() {
-    beds::SEPARATE_ETCD.run_first(async |bed| {
+    static BED: SharedBed = SharedBed::own(ichor_test_env::options);
+    BED.run(async |bed| {
         let env = &TestEnv::unrestored(bed).await;
         let backups = restore(env).await;
         resume(env).await;
