@@ -1190,6 +1190,28 @@ spec:
                   nodeName:
                     description: The name of the Node before the change.
                     type: string
+                  shared:
+                    description: >-
+                      The other machines that had the damaging values when a user first edited these
+                      entries. Further edits reach only those machines while a health check fails.
+                    items:
+                      description: The part of a damaging change that has reached the same other machines.
+                      properties:
+                        entries:
+                          description: The configuration entries.
+                          items:
+                            type: string
+                          type: array
+                        machines:
+                          description: The names of the TalosMachines.
+                          items:
+                            type: string
+                          type: array
+                      required:
+                      - entries
+                      - machines
+                      type: object
+                    type: array
                   skipped:
                     description: >-
                       Whether a user with the RBAC verb `override` skipped the machine, so that its

@@ -8,6 +8,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
     Change, Effect, Entry, ParsedPatch, RecordIndex, is_newer, is_of, on_record as entries, risk,
 };
+use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
 use crate::error::PassError;
@@ -129,11 +130,19 @@ impl Order for CanaryFirst {
             let Some(record) = other.damage().filter(|record| !record.skipped) else {
                 return false;
             };
+            // A health check can keep failing until every machine with the damaging value is repaired.
+            let is_repair = |entry: &Entry| {
+                other.blocking_loss().is_none()
+                    && record
+                        .shared_with(&entry.title())
+                        .is_some_and(|names| names.contains(&machine.name_any()))
+            };
             is_intact(machine)
                 && is_true(other, NODE_READY)
                 && changes.iter().any(|(entry, _)| {
                     risk(&entry.map, &entry.key, None).class.effect() == Effect::Live
                         && record.entries.contains(&entry.title())
+                        && !is_repair(entry)
                 })
         };
         let open: Vec<&TalosMachine> = others.clone().filter(|other| is_open(other)).collect();

@@ -26,6 +26,9 @@ pub struct Recovery {
     /// The configuration entries that the change sets or removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<String>,
+    /// The other machines that had the damaging values when a user first edited these entries. Further edits reach only those machines while a health check fails.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared: Vec<SharedChange>,
     /// The name of the Node before the change.
     pub node_name: String,
     /// The pressure and network conditions that the Node already had.
@@ -46,6 +49,16 @@ pub struct Recovery {
     /// Whether a user with the RBAC verb `override` skipped the machine, so that its losses block no other machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
+}
+
+/// The part of a damaging change that has reached the same other machines.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SharedChange {
+    /// The configuration entries.
+    pub entries: Vec<String>,
+    /// The names of the TalosMachines.
+    pub machines: Vec<String>,
 }
 
 /// A boot that waits for extension services.
@@ -105,6 +118,7 @@ impl Recovery {
             talos_target: None,
             kubernetes_target: None,
             entries: Vec::new(),
+            shared: Vec::new(),
             node_name,
             node_conditions: Vec::new(),
             daemon_sets: Vec::new(),
@@ -138,6 +152,30 @@ impl Recovery {
                 .map_or(now, |loss| &loss.since)
                 .clone(),
             absent_since: None,
+        }
+    }
+
+    /// The other machines that the damaging change of `entry` has reached, if that is recorded.
+    pub fn shared_with(&self, entry: &str) -> Option<&[String]> {
+        let part = self
+            .shared
+            .iter()
+            .find(|part| part.entries.iter().any(|own| own == entry))?;
+        Some(&part.machines)
+    }
+
+    /// Records that the damaging change of `entry` has reached `machines`.
+    pub fn share(&mut self, entry: String, machines: Vec<String>) {
+        match self
+            .shared
+            .iter_mut()
+            .find(|part| part.machines == machines)
+        {
+            Some(part) => part.entries.push(entry),
+            None => self.shared.push(SharedChange {
+                entries: vec![entry],
+                machines,
+            }),
         }
     }
 

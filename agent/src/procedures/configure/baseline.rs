@@ -1,9 +1,10 @@
 //! Describes a change that restarts nothing in the machine's `status.recovery`.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_api::recovery::{Loss, Recovery};
+use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Effect, Plan, RecordIndex, on_record, title};
+use kube::ResourceExt as _;
 
 use super::Order;
 use crate::error::PassError;
@@ -32,7 +33,7 @@ pub(super) async fn before_live_change(
         return Ok(None);
     }
     if machine.damage().is_some() || !order.is_canary(machine, &new, all) {
-        return Ok(release_undo(order, machine, all, &new));
+        return Ok(with_extent(machine, all, &new));
     }
     let Some(state) = NodeState::read(client, node).await? else {
         return Ok(None);
@@ -59,24 +60,36 @@ pub(super) async fn before_live_change(
     Ok(Some(record))
 }
 
-/// The record of a damaged machine without the entries that it undoes, if the damaging change may
-/// have reached other machines. A health check can then keep failing until they have the undo too.
-fn release_undo(
-    order: &dyn Order,
+/// The record of a damaged machine, with the other machines that have the values which `new` replaces.
+fn with_extent(
     machine: &TalosMachine,
     all: &[&TalosMachine],
     new: &[&ConfigurationEntry],
 ) -> Option<Box<Recovery>> {
-    let damage = machine
-        .damage()
-        .filter(|record| !record.losses.iter().any(Loss::blocks_others))?;
+    let damage = machine.damage()?;
     let (mut record, recorded) = (damage.clone(), RecordIndex::new(on_record(machine)));
+    let others: Vec<_> = all
+        .iter()
+        .filter(|other| other.metadata.uid != machine.metadata.uid)
+        .map(|other| (other.name_any(), RecordIndex::new(on_record(other))))
+        .collect();
     for own in new {
-        if !order.is_canary(machine, recorded.matching(own), all) {
-            record
-                .entries
-                .retain(|entry| *entry != title(&own.map, &own.key));
+        let entry = title(&own.map, &own.key);
+        if record.entries.contains(&entry) && record.shared_with(&entry).is_none() {
+            let equal = others
+                .iter()
+                .filter(|(_, theirs)| value(theirs, own) == value(&recorded, own));
+            record.share(entry, equal.map(|(name, _)| name.clone()).collect());
         }
     }
     (record != *damage).then(|| Box::new(record))
+}
+
+/// The value that a patch has set for `entry`.
+fn value<'r>(record: &RecordIndex<'r>, entry: &ConfigurationEntry) -> Option<&'r str> {
+    let own = record
+        .matching(entry)
+        .iter()
+        .find(|own| !own.patch.is_empty())?;
+    Some(&own.value)
 }

@@ -56,6 +56,15 @@ fn status_shows_pressure_that_no_change_has_caused() {
                 .any(|row| row.contains("worker-1") && row.contains("UnderPressure")),
             "{status}"
         );
+        for command in ["status", "why"] {
+            prints(
+                world,
+                &format!("kubectl ichor {command} worker-1"),
+                0,
+                &["under pressure"],
+            )
+            .await;
+        }
     });
 }
 
@@ -147,6 +156,51 @@ fn the_advice_for_an_unbooted_image_leads_to_the_last_image_that_worked() {
 }
 
 #[test]
+fn why_leads_a_damaged_machine_through_its_unbooted_image_to_the_rollback() {
+    with_network_check(AllPurpose, async |world| {
+        break_network(world, Some(BAD));
+        upgrade(world, BAD);
+        world.operation_with("DaemonSetNotReady").await;
+        let [canary] = world.calls("Upgrade").try_into().unwrap();
+        world
+            .sim
+            .registry()
+            .set_fault("v1.14.3", Some(ImageFault::InstallerFailsLate));
+        upgrade(world, "v1.14.3");
+        let failed = world.operation_with("InstallFailed").await;
+        world
+            .types(&format!("kubectl delete talosoperation {}", failed.name()))
+            .await;
+        alerts(world, "NotRecovered").await;
+        let reboot = format!("kubectl ichor reboot {canary} --override");
+        prints(world, &format!("kubectl ichor why {canary}"), 4, &[&reboot]).await;
+        world.types(&format!("{reboot} -w")).await;
+        world
+            .types(&format!("kubectl ichor rollback {canary}"))
+            .await;
+        rolled_back(world).await;
+    });
+}
+
+#[test]
+fn a_rollback_is_refused_while_the_installer_runs() {
+    on_workers(1, async |world| {
+        let registry = world.sim.registry();
+        registry.set_fault(BAD, Some(ImageFault::InstallerHangs));
+        upgrade(world, BAD);
+        world
+            .until(20, "the installer runs", || {
+                !world.calls("Upgrade").is_empty()
+            })
+            .await;
+        let rollback = format!("kubectl ichor rollback {}", world.calls("Upgrade")[0]);
+        prints(world, &rollback, 3, &["installer is still running"]).await;
+        registry.set_fault(BAD, None);
+        world.settle().await;
+    });
+}
+
+#[test]
 fn the_undo_of_a_live_change_reaches_every_machine_while_its_health_check_fails() {
     for is_removal in [false, true] {
         on_workers(2, async |world| {
@@ -177,6 +231,39 @@ fn the_undo_of_a_live_change_reaches_every_machine_while_its_health_check_fails(
             clears(world).await;
         });
     }
+}
+
+#[test]
+fn edits_of_a_damaging_value_reach_only_the_machines_that_had_it() {
+    on_workers(3, async |world| {
+        let patch = |value: &str| json!({"machine": {"sysctls": {"user.tuned": value}}});
+        let set = |value: &'static str, machines: usize| {
+            let target = json!({"machines": &["worker-1", "worker-2", "worker-3"][..machines]});
+            world.edit(
+                PATCH,
+                "tuned",
+                json!({"spec": {"patch": patch(value).to_string(), "target": target}}),
+            );
+            world.until(10, "the value is applied", move || {
+                configured_with(world, value) >= 2
+            })
+        };
+        set_check(world, true);
+        world.create_patch("tuned", "worker-1", &patch("original"));
+        set("original", 2).await;
+        clock::minutes(7).await;
+        set("harmful", 2).await;
+        set_check(world, false);
+        alerts(world, "NotRecovered").await;
+        for value in ["guessed", "harmful", "original"] {
+            set(value, 3).await;
+            clock::minutes(2).await;
+            assert_eq!(configured_with(world, value), 2);
+        }
+        set_check(world, true);
+        world.settle().await;
+        assert_eq!(configured_with(world, "original"), 3);
+    });
 }
 
 #[test]
