@@ -253,8 +253,9 @@ fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
     let mut all = points(&[Procedure::Join, Procedure::Removal, Procedure::EtcdLeave]);
     // cp-3 is not etcd's leader.
     all.retain(|point| *point != "before-forfeit");
-    for (index, point) in all.into_iter().enumerate() {
-        let resumed = [BySamePod, ByAnotherPod][index % 2];
+    // The tests of joins and removals stop at all of these points.
+    for (turn, (index, point)) in sampled(all.into_iter().enumerate(), 0).enumerate() {
+        let resumed = [BySamePod, ByAnotherPod][turn % 2];
         // If the reset's response is lost, the agent never sees the services stop.
         let fault = faults[if point == "reset-after-services-stopped" {
             1
