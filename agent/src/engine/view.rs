@@ -166,14 +166,10 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
         return false;
     };
     let identity = machine.identity();
-    let still_there = members.all.iter().any(|m| {
-        m.listed.id == id
-            || (m.listed.started() && Some(&m.listed.name) == identity.etcd_member_name.as_ref())
-            || m.listed
-                .peer_urls
-                .iter()
-                .any(|url| identity.etcd_peer_urls.contains(url))
-    });
+    let still_there = members
+        .all
+        .iter()
+        .any(|m| m.listed.id == id || ichor_rules::owners::matches_identity(&m.listed, &identity));
     if still_there {
         return false;
     }

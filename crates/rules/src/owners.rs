@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ichor_api::TalosMachine;
+use ichor_api::machine::MachineIdentity;
 use ichor_api::names::{ETCD_MEMBER_ID, format_etcd_id, parse_etcd_id};
 
 use crate::count::counts_as_approved;
@@ -100,6 +101,7 @@ pub fn add_joining(
             let report = reports.get(&name(m));
             report.is_some_and(|r| r.as_ref().is_ok_and(|r| r.member_id == member.id))
                 || listens_at(member, m)
+                || has_recorded_address(member, &m.identity())
         });
         if let (Some(owner), None) = (its_own.next(), its_own.next()) {
             owners.insert(member.id, name(owner));
@@ -111,6 +113,26 @@ pub fn add_joining(
 pub fn listens_at(member: &ListedMember, machine: &TalosMachine) -> bool {
     let address = host(&machine.spec.address);
     member.peer_urls.iter().any(|url| host(url) == address)
+}
+
+/// Whether `member` has a machine's recorded member name or one of its recorded peer addresses.
+/// Unlike [`listens_at`], this also works if etcd and the Talos API use different networks.
+pub fn matches_identity(member: &ListedMember, identity: &MachineIdentity) -> bool {
+    (member.started() && identity.etcd_member_name.as_ref() == Some(&member.name))
+        || has_recorded_address(member, identity)
+}
+
+fn has_recorded_address(member: &ListedMember, identity: &MachineIdentity) -> bool {
+    let mut urls = member.peer_urls.iter();
+    urls.any(|url| identity.etcd_peer_urls.contains(url))
+}
+
+/// Whether `list` has a new member of `machine`. `taken` are the member IDs of the other machines,
+/// which may have reused its name or address.
+pub fn is_rejoining(list: &[ListedMember], machine: &TalosMachine, taken: &[u64]) -> bool {
+    let mut unowned = list.iter().filter(|member| !taken.contains(&member.id));
+    unowned
+        .any(|member| listens_at(member, machine) || matches_identity(member, &machine.identity()))
 }
 
 /// The host of `[scheme://]host[:port]`.
@@ -227,6 +249,21 @@ mod tests {
         assert_eq!(owners(&machines), [owned(1, "cp-1"), owned(8, "cp-3")]);
         machines[2].metadata.deletion_timestamp = Some(crate::testing::time());
         assert_eq!(owners(&machines), [owned(1, "cp-1")]);
+    }
+
+    #[test]
+    fn another_machines_member_at_a_recorded_address_is_not_a_rejoin() {
+        let list = [member(2, "198.51.100.1")];
+        let mut former = machine("cp-1", Some(ONE), None);
+        assert!(!is_rejoining(&list, &former, &[]));
+        let identity = former
+            .status
+            .get_or_insert_default()
+            .identity
+            .get_or_insert_default();
+        identity.etcd_peer_urls.clone_from(&list[0].peer_urls);
+        assert!(is_rejoining(&list, &former, &[]));
+        assert!(!is_rejoining(&list, &former, &[2]));
     }
 
     #[test]

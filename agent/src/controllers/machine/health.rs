@@ -4,7 +4,7 @@ use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason};
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_rules::etcd::ListedMember;
-use ichor_rules::owners::listens_at;
+use ichor_rules::owners::is_rejoining;
 use ichor_talos::TalosClient;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 
@@ -69,13 +69,15 @@ pub fn recorded_member(identity: &MachineIdentity) -> Option<u64> {
     names::parse_etcd_id(identity.etcd_member_id.as_deref()?)
 }
 
-/// The machine's membership according to `list`, and the state of its member.
+/// The machine's membership according to `list`, and the state of its member. `taken` are the
+/// member IDs of the other machines.
 pub async fn membership(
     client: &TalosClient,
     list: &[ListedMember],
     answered: &Answer,
     identity: &mut MachineIdentity,
     machine: &TalosMachine,
+    taken: &[u64],
 ) -> (Option<Joined>, Member) {
     let own = answered.member_id;
     let listed = own.and_then(|id| list.iter().find(|m| m.id == id));
@@ -106,9 +108,8 @@ pub async fn membership(
         let message = "the machine is no longer an etcd member";
         let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
         // A member that has left has no data. One that is rejoining has new data.
-        let is_rejoining = list.iter().any(|m| listens_at(m, machine));
         let files = client.directory(ETCD_DIRECTORY).await.unwrap_or_default();
-        let is_stale = !is_rejoining && !files.is_empty();
+        let is_stale = !files.is_empty() && !is_rejoining(list, machine, taken);
         (joined, if is_stale { Member::Stale } else { member })
     } else {
         let message = "the machine has not joined etcd";

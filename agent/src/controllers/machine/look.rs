@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::conditions::MachineReadyReason;
+use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::owners::member_id_of;
 use ichor_rules::roles::Ability;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use ichor_upgrade::kubernetes::image_version;
 
-use super::found::Found;
+use super::found::{Found, Joined};
 use super::health::{Member, lacks_uuid, membership, readiness, recorded_member, registration};
 use super::unanswered::{unanswered, unmanaged};
 use super::{api_server, identity, moved};
@@ -100,19 +102,16 @@ async fn identified(
     }
 
     let (joined, member) = if control_plane {
-        let id = answered.member_id.or(recorded_member(&identity));
-        let list = Box::pin(etcd::members_for(
+        Box::pin(etcd_member(
             ctx,
-            config,
-            cluster,
+            key,
             (machine, client),
-            id,
-        ));
-        match list.await {
-            Some(list) => membership(client, &list, &answered, &mut identity, machine).await,
-            // Membership is unknown, so keep the recorded condition.
-            None => (None, Member::Unhealthy),
-        }
+            cluster,
+            config,
+            &answered,
+            &mut identity,
+        ))
+        .await
     } else {
         // If the Node could not be read, keep the recorded condition.
         (
@@ -191,6 +190,35 @@ async fn identified(
         node_ready,
         control_plane,
     })
+}
+
+/// The membership of a control plane, and the state of its etcd member.
+async fn etcd_member(
+    ctx: &Context,
+    key: &Key,
+    (machine, client): (&TalosMachine, &TalosClient),
+    cluster: &TalosCluster,
+    config: &Arc<TalosConfig>,
+    answered: &Answer,
+    identity: &mut MachineIdentity,
+) -> (Option<Joined>, Member) {
+    let id = answered.member_id.or(recorded_member(identity));
+    let mut others = ctx.watched_of(&key.namespace, &key.cluster);
+    others.retain(|m| m.is_control_plane() && m.metadata.name != machine.metadata.name);
+    let taken: Vec<_> = others.iter().filter_map(|m| member_id_of(m)).collect();
+    let mut was_stale = false;
+    loop {
+        let Some(list) = etcd::members_for(ctx, config, cluster, (machine, client), id).await
+        else {
+            // Membership is unknown, so keep the recorded condition.
+            return (None, Member::Unhealthy);
+        };
+        match membership(client, &list, answered, identity, machine, &taken).await {
+            // The data can belong to a member that joined after the list was read.
+            (_, Member::Stale) if !was_stale => was_stale = true,
+            found => return found,
+        }
+    }
 }
 
 /// Uncordons a Node whose cordon was set `by` a finished or deleted operation, such as a shutdown,

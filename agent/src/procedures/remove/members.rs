@@ -116,15 +116,5 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
 
 /// Whether a member has the target's recorded name or one of its peer addresses.
 pub(super) fn looks_like_target(s: &Snapshot, member: &ListedMember) -> bool {
-    let identity = &s.machine.identity;
-    let same_name = member.started()
-        && identity
-            .etcd_member_name
-            .as_deref()
-            .is_some_and(|name| name == member.name);
-    same_name
-        || member
-            .peer_urls
-            .iter()
-            .any(|url| identity.etcd_peer_urls.contains(url))
+    ichor_rules::owners::matches_identity(member, &s.machine.identity)
 }

@@ -4,10 +4,10 @@ use ichor_api::backup::S3Bucket;
 use ichor_api::cluster::{AlarmKind, EtcdStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, MachineReadyReason as Ready,
+    BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, JOINING, MachineReadyReason as Ready,
     NotJoinedReason,
 };
-use ichor_api::{MachineRole, TalosMachine, names};
+use ichor_api::{ConditionStatus, MachineRole, TalosMachine, names};
 use ichor_rules::owners::{assigned_member_id, member_id_of};
 use ichor_text::shell::Command;
 
@@ -69,6 +69,14 @@ impl Advisor<'_> {
             self.multiple_clusters()
         } else if ready_reason(machine) == Some(Ready::StaleEtcdData) {
             self.stale_data(machine)
+        } else if machine
+            .condition(JOINING)
+            .is_some_and(|c| c.status == ConditionStatus::True)
+        {
+            self.run(
+                format!("{name} is joining etcd. To watch the join:"),
+                ichor("status", name).words("-w"),
+            )
         } else {
             Advice::run(
                 format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),

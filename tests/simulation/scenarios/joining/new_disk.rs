@@ -1,13 +1,17 @@
 //! Repairs one of three control planes without a spare machine.
 
+use std::time::Duration;
+
 use ichor_bed::sim::Fault;
 use serde_json::json;
 
 use crate::api::resources::MACHINE;
 use crate::clock;
+use crate::scenarios::scenario_with;
 use crate::scenarios::steps::{
     assert_mentions, changes, condition, healthy, prints, ready, unlocked, voters, without_workers,
 };
+use crate::world::Topology::AllPurpose;
 use crate::world::World;
 
 pub async fn replace_disk(world: &World, name: &str) {
@@ -57,10 +61,82 @@ fn the_advised_command_brings_back_any_control_plane_with_a_new_disk() {
                 &world.follow_advice("EtcdUnhealthy").await,
                 &["--replace-member"],
             );
-            assert!(clock::elapsed() >= started + std::time::Duration::from_mins(5));
+            assert!(clock::elapsed() >= started + Duration::from_mins(5));
             is_repaired(world, name).await;
             clock::minutes(15).await;
             prints(world, "kubectl ichor why", 0, &["Nothing is blocked"]).await;
+        });
+    }
+}
+
+fn assert_never_stale(world: &World) {
+    for machine in world.versions(MACHINE) {
+        assert_ne!(machine.reason("Ready"), "StaleEtcdData");
+    }
+}
+
+#[test]
+fn new_data_is_not_stale_if_etcd_uses_another_network() {
+    // Talos reports the new member's ID only after its first health check.
+    scenario_with(
+        AllPurpose,
+        |options, _| options.timings.etcd_check = Duration::from_secs(20),
+        async |world| {
+            let (machine, address) = (world.machine("cp-3"), world.sim.spare_address());
+            machine.change_address(address).await.unwrap();
+            world.edit(MACHINE, "cp-3", json!({"spec": {"address": address}}));
+            replace_disk(world, "cp-3").await;
+            // The new member cannot report its ID for a while.
+            machine.etcd_stop();
+            request(world, "cp-3", "cp-3");
+            condition(
+                world,
+                MACHINE,
+                "cp-3",
+                ["Joined", "False", "MemberGone"],
+                "",
+            )
+            .await;
+            machine.etcd_freeze();
+            machine.etcd_start();
+            clock::minutes(2).await;
+            assert_eq!(world.sim.etcd_members().await.unwrap().len(), 3);
+            assert_ne!(world.cluster().reason("Healthy"), "UnknownMember");
+            machine.etcd_thaw();
+            is_repaired(world, "cp-3").await;
+            assert_never_stale(world);
+        },
+    );
+}
+
+#[test]
+fn new_data_is_not_stale_if_the_member_joins_during_a_probe() {
+    // The agent probes a joining machine every five seconds, so one of these starts is during the call.
+    for start in [2, 4, 6] {
+        without_workers(async |world| {
+            let machine = world.machine("cp-3");
+            replace_disk(world, "cp-3").await;
+            machine.etcd_stop();
+            request(world, "cp-3", "cp-3");
+            condition(
+                world,
+                MACHINE,
+                "cp-3",
+                ["Joined", "False", "MemberGone"],
+                "",
+            )
+            .await;
+            clock::seconds(30).await;
+            assert_eq!(voters(world), ["cp-1", "cp-2"]);
+            for command in ["kubectl ichor why", "kubectl ichor why cp-3"] {
+                let advice = world.run_command(command).await.text();
+                assert!(!advice.contains("Reboot it"), "{advice}");
+            }
+            machine.fault("List", Fault::ActLate(Duration::from_secs(3)));
+            clock::seconds(start).await;
+            machine.etcd_start();
+            is_repaired(world, "cp-3").await;
+            assert_never_stale(world);
         });
     }
 }

@@ -28,6 +28,20 @@ impl Apid {
                     return Err(Status::unknown(format!("lstat {root}: input/output error")));
                 }
                 let path = caller.node.host_path(&root).filter(|path| path.exists());
+                // An etcd in memory has no files on the host.
+                if path.is_none()
+                    && root == ichor_talos::recovery::ETCD_DIRECTORY
+                    && caller.node.etcd.has_data()
+                {
+                    let entries = [".", "member"].map(|name| {
+                        Ok(FileInfo {
+                            is_dir: true,
+                            relative_name: name.to_owned(),
+                            error: String::new(),
+                        })
+                    });
+                    return Ok(Box::pin(futures::stream::iter(entries)) as Answers<FileInfo>);
+                }
                 let path = path.ok_or_else(|| {
                     Status::unknown(format!("lstat {root}: no such file or directory"))
                 })?;
