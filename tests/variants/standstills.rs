@@ -23,6 +23,8 @@ static BED: SharedBed = SharedBed::own(|| {
     // Long enough to observe states that resolve automatically.
     let times = [
         "--retry=4s",
+        // A blocked drain yields the lock to every waiter after four retries.
+        "--drain-retry=15s",
         "--settle-after=60s",
         "--quorum-lost-after=15s",
         "--hold-after=2h",
@@ -251,9 +253,9 @@ impl Play<'_> {
         if let Some(words) = command.strip_prefix("talosctl -n ") {
             return self.talosctl(words).await;
         }
-        let answers = match command.strip_prefix("kubectl ichor remove ") {
-            Some(rest) => format!("{}\n", rest.split(' ').next().unwrap()),
-            None => "y\n".to_owned(),
+        let answers = match command.split(' ').collect::<Vec<_>>()[..] {
+            ["kubectl", "ichor", "remove" | "replace", name, ..] => format!("{name}\n"),
+            _ => "y\n".to_owned(),
         };
         let ran = self.env.types(command, &answers, editor).await;
         assert_eq!(ran.code, 0, "{command}\n{}", ran.stdout);

@@ -7,6 +7,7 @@ use ichor_api::{ConditionStatus, names};
 use ichor_bed::bed::objects::CLUSTER;
 use ichor_bed::sim::Fault;
 use ichor_test_env::leave_by_hand;
+use kube::api::DeleteParams;
 use serde_json::json;
 
 use super::{Act, Why, command, play};
@@ -83,7 +84,7 @@ fn why_resolves_control_plane_and_etcd_blocks() {
             play.ended(name, why).await;
         }
 
-        // The unhealthy machine is removed first, and its rejected calls are retried.
+        // The unhealthy machine is reinstalled first, and its rejected calls are retried.
         let survivors = [going, other, spare].map(|name| env.machine_of(name));
         for node in survivors {
             node.fault("EtcdRemoveMemberByID", Fault::UnhealthyCluster);
@@ -92,7 +93,7 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         let unhealthy = Why::Cluster(Cluster::EtcdUnhealthy);
         play.told(CLUSTER, unhealthy).await;
         let waits = Why::Removal(Removal::EtcdUnhealthy);
-        let remove = command(&play.told(going, waits).await);
+        let replace = command(&play.told(going, waits).await);
         let refusals = async {
             let refused = Why::Removal(Removal::LeaveFailed);
             play.told(sick, refused).await;
@@ -105,12 +106,27 @@ fn why_resolves_control_plane_and_etcd_blocks() {
                 play.told(sick, Why::Removal(reason)).await;
                 play.ended(sick, Why::Removal(reason)).await;
             }
+            let wiped = async || {
+                let is_configured = env.machine_of(sick).now().configured;
+                (!is_configured).then_some(()).ok_or_else(String::new)
+            };
+            env.wait("the wipe", wiped).await;
+            env.machine_of(sick).etcd_start();
         };
-        // The command waits until the machine is gone.
-        tokio::join!(play.run(&remove, "false"), refusals);
+        tokio::join!(play.run(&replace, "false"), refusals);
+        env.until_condition(sick, JOINED, ConditionStatus::True, "Member")
+            .await;
+        assert_ne!(env.machine(sick).await.identity().etcd_member_id, id);
         play.ended(going, waits).await;
-        env.gone(sick).await;
         play.ended(CLUSTER, unhealthy).await;
+
+        env.stands(going, "DrainFailed").await;
+        let budget = format!("budget-{going}");
+        env.budgets()
+            .delete(&budget, &DeleteParams::default())
+            .await
+            .unwrap();
+        env.gone(going).await;
         play.ended("worker-1", transition).await;
     });
 }
