@@ -258,3 +258,8 @@ impl World {
         command.to_owned()
     }
 }
+
+/// Whether to run every variant of a scenario, as `make proof` does.
+fn is_long() -> bool {
+    std::env::var_os("ICHOR_LONG").is_some()
+}

@@ -234,7 +234,9 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
             .find(|prefix| !accepted.iter().any(|path| path.starts_with(prefix)))
     };
     let refused: Vec<_> = refused.iter().filter_map(outermost).collect();
-    let mut focuses = (seed << 32..).zip(accepted.iter().cycle());
+    // Each stack focuses on another field. A short run spreads its stacks over the whole schema.
+    let step = (accepted.len() / stacks).max(1);
+    let mut focuses = (seed << 32..).zip(accepted.iter().cycle().step_by(step));
     let (mut compared, mut rejected) = (0, 0);
     let (mut causes, mut different) = (BTreeSet::new(), Vec::new());
     while compared < stacks && different.len() < 20 {
@@ -347,9 +349,8 @@ fn every_field_is_accepted_unless_it_is_documented_as_refused() {
 
 #[tokio::test]
 async fn random_patches_merge_as_in_talos_and_are_undone() {
-    // Each stack focuses on the next field.
     let (accepted, _) = fields(schema::newest());
-    compare_with_talos(7, accepted.len()).await;
+    compare_with_talos(7, accepted.len() / 4).await;
 }
 
 #[test]

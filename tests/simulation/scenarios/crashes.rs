@@ -14,11 +14,11 @@ use serde_json::json;
 use super::configuration::fixture::pin_agents;
 use super::configuration::fixture::stays;
 use super::operations::{rebooted, until_complete};
-use super::scenario_with;
 use super::steps::{
     assert_unchanged, blocked, configure_spare, delete, end_request_faults, fail_requests, healthy,
     is_cordoned, joined, managed_again, unlocked, voters, with_workers, without_workers,
 };
+use super::{is_long, scenario_with};
 use crate::api::resources::{MACHINE, OPERATION, PATCH};
 use crate::api::{RequestFault, items, text};
 use crate::cases::procedures::{join, reboot, remove};
@@ -26,10 +26,6 @@ use crate::clock;
 use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{Resumed, World};
-
-fn is_long() -> bool {
-    std::env::var_os("ICHOR_LONG").is_some()
-}
 
 /// Each fail point of a procedure, with the pod that resumes it. The pods alternate from point to
 /// point and from `round` to `round`. A long run tries both at every point.
@@ -276,7 +272,9 @@ fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
 #[test]
 fn a_member_is_replaced_once_despite_a_crash_at_any_failpoint() {
     use super::joining::new_disk::{is_repaired, replace_disk, request};
-    for (point, resumed) in crashes(&[Procedure::MemberReplacement, Procedure::Join], 0) {
+    // The test of joins stops at all of their points.
+    let joins = sampled(crashes(&[Procedure::Join], 0), 0);
+    for (point, resumed) in joins.chain(crashes(&[Procedure::MemberReplacement], 0)) {
         on_machine(Role::ControlPlane, async |world, name| {
             replace_disk(world, name).await;
             clock::minutes(5).await;

@@ -154,7 +154,7 @@ fn an_address_that_no_other_machine_takes_does_not_block_the_upgrade() {
 
 #[test]
 fn the_handover_survives_a_crash_at_any_failpoint() {
-    let rounds = 1 + 3 * usize::from(std::env::var_os("ICHOR_LONG").is_some());
+    let rounds = 1 + 3 * usize::from(super::is_long());
     for (at, point) in points(&[Procedure::Handover]).into_iter().enumerate() {
         for turn in at..at + rounds {
             let interrupted = is_interrupted(AllPurpose, V1_14, async |world| {

@@ -206,11 +206,7 @@ fn run_randomly(seed: u64) {
 
 #[test]
 fn random_runs_keep_the_invariants() {
-    let all = if std::env::var_os("ICHOR_LONG").is_some() {
-        0..16
-    } else {
-        1..2
-    };
+    let all = if super::is_long() { 0..16 } else { 1..2 };
     let seeds =
         std::env::var("ICHOR_SEED").map_or(all.collect(), |seed| vec![seed.parse().unwrap()]);
     in_parallel(&seeds, |seed| run_randomly(*seed));

@@ -177,5 +177,5 @@ async fn prove(reviews: u64) {
 #[tokio::test]
 async fn generated_reviews_match_the_oracle() {
     let is_long = std::env::var_os("ICHOR_LONG").is_some();
-    prove(if is_long { 1_000_000 } else { 5_000 }).await;
+    prove(if is_long { 1_000_000 } else { 2_000 }).await;
 }

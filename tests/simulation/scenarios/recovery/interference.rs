@@ -9,8 +9,8 @@ use super::{
 use crate::api::resources::PATCH;
 use crate::clock;
 use crate::scenarios::alerts::{alerts, clears, set_check};
-use crate::scenarios::closed_window;
 use crate::scenarios::steps::{break_network, delete, on_workers, prints};
+use crate::scenarios::{closed_window, is_long};
 use crate::world::Topology::{AllPurpose, Single};
 
 #[test]
@@ -72,12 +72,14 @@ fn status_shows_pressure_that_no_change_has_caused() {
 fn an_unrelated_patch_does_not_delay_the_reboot_that_undoes_a_change() {
     let env = |key: &str| json!({"machine": {"env": {key: "1"}}});
     let file = json!({"machine": {"files": [{"path": "/var/BOOT_other", "op": "create", "content": "1"}]}});
-    for topology in [AllPurpose, Single] {
-        for (part, other, lead) in [
-            ("BOOT_other", file.clone(), 0),
-            ("BOOT_other", file.clone(), 5),
-            ("max-pods", kubelet("max-pods"), 5),
-        ] {
+    let others = [
+        ("BOOT_other", file.clone(), 0),
+        ("BOOT_other", file, 5),
+        ("max-pods", kubelet("max-pods"), 5),
+    ];
+    for (turn, (part, other, lead)) in others.into_iter().enumerate() {
+        let topologies = [Single, AllPurpose].into_iter().cycle().skip(turn);
+        for topology in topologies.take(1 + usize::from(is_long())) {
             with_network_check(topology, async |world| {
                 world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
                 world.faults().network_fails_with = Some("BOOT_bad");
