@@ -24,7 +24,7 @@ static BED: SharedBed = SharedBed::own(|| {
     let times = [
         "--retry=4s",
         // A blocked drain yields the lock to every waiter after four retries.
-        "--drain-retry=15s",
+        "--drain-retry=10s",
         "--settle-after=60s",
         "--quorum-lost-after=15s",
         "--hold-after=2h",
@@ -254,7 +254,9 @@ impl Play<'_> {
             return self.talosctl(words).await;
         }
         let answers = match command.split(' ').collect::<Vec<_>>()[..] {
-            ["kubectl", "ichor", "remove" | "replace", name, ..] => format!("{name}\n"),
+            ["kubectl", "ichor", "remove", name, ..] => format!("{name}\n"),
+            // The second prompt is for the fingerprint.
+            ["kubectl", "ichor", "replace", name, ..] => format!("{name}\ny\n"),
             _ => "y\n".to_owned(),
         };
         let ran = self.env.types(command, &answers, editor).await;

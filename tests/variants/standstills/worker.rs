@@ -206,6 +206,7 @@ async fn credentials(play: &Play<'_>) {
 /// Two objects for one machine, and one without a cluster.
 async fn owners(play: &Play<'_>) {
     let (env, name) = (play.env, "worker-1");
+    env.stands(name, "DrainFailed").await;
     env.delete("worker-2").await;
     let waits = Why::Removal(Removal::ClusterLockHeld);
     play.told("worker-2", waits).await;
