@@ -66,32 +66,30 @@ impl RealTalos {
         ))
         .await?;
         // Newer CPU features, such as five-level paging and fast string copies, are slow to emulate.
-        qemu.args(
-            "-machine q35 -accel tcg,thread=multi,tb-size=1024 -cpu Westmere -smp 2 -m 3072"
-                .split(' '),
-        )
-        .args(
-            "-nographic -no-user-config -nodefaults -serial stdio -device virtio-rng-pci"
-                .split(' '),
-        )
-        .args(["-uuid", &uuid])
-        .args([
-            "-smbios",
-            &format!("type=1,manufacturer=QEMU,product=ichor,uuid={uuid}"),
-        ])
-        .args([
-            "-drive",
-            &format!("if=none,id=d,file={dir}/disk,format=raw,cache=unsafe"),
-        ])
-        .args(["-device", "virtio-blk-pci,drive=d,serial=system"])
-        .args([
-            "-netdev",
-            &format!("tap,id=n,ifname=t{node},script=no,downscript=no"),
-        ])
-        .args([
-            "-device",
-            &format!("virtio-net-pci,netdev=n,mac=02:00:00:77:00:0{node}"),
-        ]);
+        // A second emulated CPU can run stale code while Linux patches itself, which panics the kernel.
+        qemu.args("-machine q35 -accel tcg,tb-size=1024 -cpu Westmere -smp 1 -m 3072".split(' '))
+            .args(
+                "-nographic -no-user-config -nodefaults -serial stdio -device virtio-rng-pci"
+                    .split(' '),
+            )
+            .args(["-uuid", &uuid])
+            .args([
+                "-smbios",
+                &format!("type=1,manufacturer=QEMU,product=ichor,uuid={uuid}"),
+            ])
+            .args([
+                "-drive",
+                &format!("if=none,id=d,file={dir}/disk,format=raw,cache=unsafe"),
+            ])
+            .args(["-device", "virtio-blk-pci,drive=d,serial=system"])
+            .args([
+                "-netdev",
+                &format!("tap,id=n,ifname=t{node},script=no,downscript=no"),
+            ])
+            .args([
+                "-device",
+                &format!("virtio-net-pci,netdev=n,mac=02:00:00:77:00:0{node}"),
+            ]);
         let process = self.supervisor.spawn(&name, qemu)?;
         lock(&self.running).insert(node, process);
         Ok(())
