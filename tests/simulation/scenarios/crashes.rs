@@ -27,10 +27,15 @@ use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{Resumed, World};
 
-/// Each fail point of a procedure, with the pod that resumes it. The pods alternate from point to
-/// point and from `round` to `round`. A long run tries both at every point.
+/// Each fail point of a procedure, with the pod that resumes it.
 fn crashes(procedures: &[Procedure], round: usize) -> Vec<(&'static str, Resumed)> {
-    let each = points(procedures).into_iter().zip(round..);
+    with_pods(points(procedures), round)
+}
+
+/// The pods alternate from point to point and from `round` to `round`. A long run tries both at
+/// every point.
+fn with_pods(points: Vec<&'static str>, round: usize) -> Vec<(&'static str, Resumed)> {
+    let each = points.into_iter().zip(round..);
     let pairs = each.flat_map(|(point, turn)| {
         let pods = [BySamePod, ByAnotherPod].into_iter().cycle().skip(turn);
         pods.take(1 + usize::from(is_long()))
@@ -273,8 +278,10 @@ fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
 fn a_member_is_replaced_once_despite_a_crash_at_any_failpoint() {
     use super::joining::new_disk::{is_repaired, replace_disk, request};
     // The test of joins stops at all of their points.
-    let joins = sampled(crashes(&[Procedure::Join], 0), 0);
-    for (point, resumed) in joins.chain(crashes(&[Procedure::MemberReplacement], 0)) {
+    let mut all = points(&[Procedure::Join]);
+    all.retain(|point| is_long() || matches!(*point, "join-after-intent" | "join-after-call"));
+    all.extend(points(&[Procedure::MemberReplacement]));
+    for (point, resumed) in with_pods(all, 0) {
         on_machine(Role::ControlPlane, async |world, name| {
             replace_disk(world, name).await;
             clock::minutes(5).await;
