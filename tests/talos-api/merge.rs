@@ -220,7 +220,7 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
     ]
 }
 
-/// Compares `stacks` stacks that Talos can merge. Every accepted field is the focus of some stack.
+/// Compares `stacks` stacks that Talos can merge.
 async fn compare_with_talos(seed: u64, stacks: usize) {
     let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
     let mut configs: Vec<String> = generated.into_values().flatten().collect();
