@@ -10,6 +10,7 @@ use ichor_talos::{
     ClientOptions, Network, Partitions, ResetRequest, Stream, TalosClient, TalosConfig,
 };
 use kubectl_ichor::cli::{self, Cli, Timeout};
+use kubectl_ichor::error::Error;
 use kubectl_ichor::io::{Env, Io};
 use kubectl_ichor::session::Session;
 use serde_json::{Value, json};
@@ -52,6 +53,11 @@ impl World {
     }
 
     pub async fn run_quietly(&self, line: &str) -> Output {
+        self.run_for(line, None).await
+    }
+
+    /// Interrupts the plugin after `limit`, as a user ends a watch.
+    pub async fn run_for(&self, line: &str, limit: Option<Duration>) -> Output {
         let words = shlex::split(&self.with_spare(line)).unwrap();
         let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
         let context = words.iter().position(|word| *word == "--context");
@@ -60,7 +66,7 @@ impl World {
         });
         let result = match words.as_slice() {
             ["kubectl", "ichor", arguments @ ..] => {
-                return Box::pin(self.plugin(user, arguments, &["--yes"])).await;
+                return Box::pin(self.plugin(user, arguments, &["--yes"], limit)).await;
             }
             ["kubectl", "get" | "describe" | "logs", ..] => Some(Ok(())),
             ["kubectl", arguments @ ..] => self.kubectl(user, arguments).await,
@@ -97,7 +103,7 @@ impl World {
 
     /// Runs the plugin as a script would: without a terminal, and without adding `--yes`.
     pub async fn run_unconfirmed(&self, arguments: &[&str]) -> Output {
-        Box::pin(self.plugin(User::Admin, arguments, &[])).await
+        Box::pin(self.plugin(User::Admin, arguments, &[], None)).await
     }
 
     /// The recorded Talos calls, from Ichor and from talosctl, in order of arrival.
@@ -106,7 +112,13 @@ impl World {
     }
 
     /// Adds `flags` if the command accepts them.
-    async fn plugin(&self, user: User, arguments: &[&str], flags: &[&str]) -> Output {
+    async fn plugin(
+        &self,
+        user: User,
+        arguments: &[&str],
+        flags: &[&str],
+        limit: Option<Duration>,
+    ) -> Output {
         let parse = |extra: &[&str]| {
             let words = ["kubectl-ichor"].iter().chain(arguments).chain(extra);
             cli::parsed(Cli::command(), words.map(Into::into).collect())
@@ -135,7 +147,15 @@ impl World {
         let env = Env {
             vars: [("ICHOR_FACTORY".to_owned(), "none".to_owned())].into(),
         };
-        let ended = kubectl_ichor::dispatch(&cli, session, &env, &mut io).await;
+        let ended = {
+            let command = Box::pin(kubectl_ichor::dispatch(&cli, session, &env, &mut io));
+            match limit {
+                Some(limit) => tokio::time::timeout(limit, command)
+                    .await
+                    .unwrap_or(Err(Error::Interrupted)),
+                None => command.await,
+            }
+        };
         let code = ended.unwrap_or_else(|error| {
             io.note(&error.render());
             error.exit_code()

@@ -142,6 +142,32 @@ fn new_data_is_not_stale_if_the_member_joins_during_a_probe() {
 }
 
 #[test]
+fn the_advised_watch_shows_a_viewer_the_end_of_the_join() {
+    without_workers(async |world| {
+        let machine = world.machine("cp-3");
+        replace_disk(world, "cp-3").await;
+        machine.etcd_stop();
+        request(world, "cp-3", "cp-3");
+        let gone = ["Joined", "False", "MemberGone"];
+        condition(world, MACHINE, "cp-3", gone, "").await;
+        clock::seconds(30).await;
+        let why = world.run_command("kubectl ichor why").await.text();
+        let (_, advice) = why.split_once("To watch the join:\n").expect(&why);
+        let command = format!("{} --context viewer", advice.lines().next().unwrap());
+        let join = async {
+            clock::seconds(10).await;
+            machine.etcd_start();
+            is_repaired(world, "cp-3").await;
+        };
+        let watch = world.run_for(&command, Some(Duration::from_mins(5)));
+        let (output, ()) = tokio::join!(watch, join);
+        assert_eq!(output.code, 130, "{output:?}");
+        assert_mentions(&output.stdout, &["cp-3 is joining etcd"]);
+        assert!(output.stdout.ends_with("cp-3 is healthy.\n"), "{output:?}");
+    });
+}
+
+#[test]
 fn a_lost_response_removes_the_member_once() {
     without_workers(async |world| {
         replace_disk(world, "cp-3").await;
