@@ -217,16 +217,22 @@ impl Operate<'_> {
             dry_run: self.args.dry_run != DryRun::None,
             ..PostParams::default()
         };
-        match session.bounded(request, api.create(&params, &operation)).await {
-            Err(error) if error.is_unknown_outcome() && !params.dry_run => {
-                self.existing().await.ok().flatten().ok_or_else(|| Error::Failed {
+        match session
+            .bounded(request, api.create(&params, &operation))
+            .await
+        {
+            Err(error) if error.is_unknown_outcome() && !params.dry_run => self
+                .existing()
+                .await
+                .ok()
+                .flatten()
+                .ok_or_else(|| Error::Failed {
                     what: error.to_string(),
                     next: format!(
                         "The {verb} may have been queued anyway. To check:\n  kubectl get talosoperations{}",
                         session.given.at(&session.namespace)
                     ),
-                })
-            }
+                }),
             result => result,
         }
     }

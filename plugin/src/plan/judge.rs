@@ -175,7 +175,8 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
                     PlanCheck::own(
                         REMOVAL,
                         Verdict::Proceed,
-                        "another TalosMachine manages this machine, so only this TalosMachine is deleted and the machine is not changed".to_owned(),
+                        "another TalosMachine manages this machine, so only this TalosMachine is deleted and the machine is not changed"
+                            .to_owned(),
                     ),
                 ];
             }
@@ -258,12 +259,20 @@ fn safeguards(
             (Safeguard::MemberOwners, Some(_)) => continue,
             (Safeguard::Away, Some(why)) => PlanCheck::own(check.rule, Verdict::Wait, why),
             (Safeguard::LiveEtcd, _) => live_etcd(check, seen, facts),
-            (Safeguard::Peers, _) if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) => {
-                PlanCheck::own(CONTROL_PLANE, Verdict::Wait, format!("control plane {}", peer.message))
+            (Safeguard::Peers, _)
+                if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) =>
+            {
+                PlanCheck::own(
+                    CONTROL_PLANE,
+                    Verdict::Wait,
+                    format!("control plane {}", peer.message),
+                )
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
             (Safeguard::LastWorker, _) if facts.may_override && !is_waived => PlanCheck {
-                message: format!("{name} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override"),
+                message: format!(
+                    "{name} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override"
+                ),
                 ..check
             },
             _ => check,

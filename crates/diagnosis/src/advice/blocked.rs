@@ -68,11 +68,17 @@ impl Advisor<'_> {
             Reason::Rejoining => Advice::note(format!(
                 "No action is needed. After {name} rejoins etcd, the agent removes its member again."
             )),
-            Reason::LeaveFailed => Advice::run("The agent retries every 30 seconds. To see why etcd refuses:", talosctl(&machine.spec.address, "logs etcd"), ""),
-            Reason::ResetFailed => Advice::run("The agent retries every 30 seconds. To see why Talos refuses:", talosctl(&machine.spec.address, "logs machined"), ""),
-            Reason::ReadsTooSlow => {
-                Advice::note("The agent retries every 30 seconds.")
-            }
+            Reason::LeaveFailed => Advice::run(
+                "The agent retries every 30 seconds. To see why etcd refuses:",
+                talosctl(&machine.spec.address, "logs etcd"),
+                "",
+            ),
+            Reason::ResetFailed => Advice::run(
+                "The agent retries every 30 seconds. To see why Talos refuses:",
+                talosctl(&machine.spec.address, "logs machined"),
+                "",
+            ),
+            Reason::ReadsTooSlow => Advice::note("The agent retries every 30 seconds."),
             Reason::OutcomeUnknown if let Some(advice) = self.stop_sender(machine) => advice,
             Reason::OutcomeUnknown => {
                 Advice::note("No action is needed. Within a few minutes, the agent finds out whether Talos acted on its last request.")

@@ -108,16 +108,21 @@ impl Advisor<'_> {
             .members
             .iter()
             .all(|member| member.healthy != (member.machine.as_deref() == Some(name)));
-        (is_alone && self.has_member(machine) && ready_reason(machine)? == Ready::EtcdUnhealthy ).then(|| {
-            let (fix, command) = if is_from_git(machine) {
-("wipe the machine, which requires the RBAC verb override, and then approve it again", "reset")
-} else {
-("wipe and reinstall the machine", "replace")
-};
-let log = talosctl(address, "logs etcd");
-let text = format!("{name} runs, but its etcd is unhealthy. Read the log ({log}). If the data is damaged, {fix}:");
-self.run(text, ichor(command, name).words("--queue"))
-        })
+        (is_alone && self.has_member(machine) && ready_reason(machine)? == Ready::EtcdUnhealthy)
+            .then(|| {
+                let (fix, command) = if is_from_git(machine) {
+                    (
+                        "wipe the machine, which requires the RBAC verb override, and then approve it again",
+                        "reset",
+                    )
+                } else {
+                    ("wipe and reinstall the machine", "replace")
+                };
+                let log = talosctl(address, "logs etcd");
+                let text =
+                    format!("{name} runs, but its etcd is unhealthy. Read the log ({log}). If the data is damaged, {fix}:");
+                self.run(text, ichor(command, name).words("--queue"))
+            })
     }
 
     fn etcd_status(&self) -> Option<&EtcdStatus> {

@@ -37,8 +37,20 @@ impl Advisor<'_> {
         let kubelet_log = talosctl(address, "logs kubelet");
         match ready_reason(machine) {
             _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),
-            _ if is_cut_off(machine) || machine.found_at().is_some() => reachability::advice(machine, &self.here),
-            _ if self.group.machines.iter().any(|other| machine.is_displaced_by(other)) => self.run(format!("Find the new address of {name}, then correct spec.address:"), edit),
+            _ if is_cut_off(machine) || machine.found_at().is_some() => {
+                reachability::advice(machine, &self.here)
+            }
+            _ if self
+                .group
+                .machines
+                .iter()
+                .any(|other| machine.is_displaced_by(other)) =>
+            {
+                self.run(
+                    format!("Find the new address of {name}, then correct spec.address:"),
+                    edit,
+                )
+            }
             Some(Ready::NodeNotReady) if is_patched => Advice::run(
                 format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
                 kubelet_log,
@@ -70,13 +82,20 @@ impl Advisor<'_> {
                 Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
             }
             Some(Ready::Maintenance) => self.maintenance(machine),
-            Some(Ready::DuplicateAddress) => self.run("Correct spec.address or spec.nodeName:", edit),
-            Some(Ready::IdentityMismatch) => {
-                self.run(format!("If the mainboard or firmware of {name} has changed, set the annotation {} to the new UUID. Otherwise, correct spec.address or spec.nodeName:", names::ACCEPT_HARDWARE), edit)
+            Some(Ready::DuplicateAddress) => {
+                self.run("Correct spec.address or spec.nodeName:", edit)
             }
-            Some(Ready::DuplicateMachine | Ready::RoleMismatch) => {
-                self.delete_object("Delete this TalosMachine and leave the machine unchanged:", machine)
-            }
+            Some(Ready::IdentityMismatch) => self.run(
+                format!(
+                    "If the mainboard or firmware of {name} has changed, set the annotation {} to the new UUID. Otherwise, correct spec.address or spec.nodeName:",
+                    names::ACCEPT_HARDWARE
+                ),
+                edit,
+            ),
+            Some(Ready::DuplicateMachine | Ready::RoleMismatch) => self.delete_object(
+                "Delete this TalosMachine and leave the machine unchanged:",
+                machine,
+            ),
             Some(Ready::CredentialsInvalid) if self.group.cluster.is_some_and(is_ready) => self
                 .run(
                     "Other machines accept the talosconfig. Check that spec.address is correct and is listed in this machine's certificate:",
@@ -219,7 +238,13 @@ impl Advisor<'_> {
             operation.upgrade_request().is_some() && operation.phase() == OperationPhase::Running
         });
         match ConfigurationReason::parse(reason) {
-            Some(ConfigurationReason::RebootPending) if self.group.operations.iter().any(|o| o.spec.reboot.is_some() && !o.phase().is_over()) => {
+            Some(ConfigurationReason::RebootPending)
+                if self
+                    .group
+                    .operations
+                    .iter()
+                    .any(|o| o.spec.reboot.is_some() && !o.phase().is_over()) =>
+            {
                 Advice::note("A rolling reboot is under way. Any machine that still needs a reboot is reported when it ends.")
             }
             Some(ConfigurationReason::RebootPending) if is_upgrading => {
@@ -234,18 +259,27 @@ impl Advisor<'_> {
                 Command::new("kubectl ichor config diff"),
             ),
             Some(ConfigurationReason::Reverted) => self.reverted(machine, &[]),
-            Some(ConfigurationReason::Refused) if let Some(patch) = failed_patch(machine) => self.run(
-                format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
-                ichor("resume", &format!("tcp/{patch}")),
-            ),
-            Some(ConfigurationReason::Refused) if machine.status.iter().flat_map(|s| &s.held_changes).any(|held| held.map == "ExtensionServiceConfig" && held.value.is_none()) => {
+            Some(ConfigurationReason::Refused) if let Some(patch) = failed_patch(machine) => self
+                .run(
+                    format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
+                    ichor("resume", &format!("tcp/{patch}")),
+                ),
+            Some(ConfigurationReason::Refused)
+                if machine
+                    .status
+                    .iter()
+                    .flat_map(|s| &s.held_changes)
+                    .any(|held| held.map == "ExtensionServiceConfig" && held.value.is_none()) =>
+            {
                 Advice::note("The machine keeps the ExtensionServiceConfig until you remove its extension.")
             }
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
             ),
-            Some(ConfigurationReason::Waiting) => Advice::note("The agent applies the change when this wait ends."),
+            Some(ConfigurationReason::Waiting) => {
+                Advice::note("The agent applies the change when this wait ends.")
+            }
             None => self.configuration_gate(machine, reason),
             _ => Advice::note(AUTOMATIC),
         }

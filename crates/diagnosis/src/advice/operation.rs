@@ -67,14 +67,19 @@ impl Advisor<'_> {
         if let Some(protected) = protected.filter(|_| operation.planned_for().is_some()) {
             return self.run(
                 format!("To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime in Git or, without Git, run:"),
-                Command::new("kubectl patch tcl").arg(self.group.name).merge_patch(&json!({"spec": {"rollout": {"allowDowntime": true}}})),
+                Command::new("kubectl patch tcl")
+                    .arg(self.group.name)
+                    .merge_patch(&json!({"spec": {"rollout": {"allowDowntime": true}}})),
             );
         }
         if let Some(protected) = protected
             && operation.current().is_some_and(|node| !node.is_override())
         {
             if operation.is_automatic() {
-                return self.run(format!("An automatic {action} of the {protected} requires spec.rollout.allowDowntime. To {action} it now:"), ichor("reboot", machine).words("--override"));
+                return self.run(
+                    format!("An automatic {action} of the {protected} requires spec.rollout.allowDowntime. To {action} it now:"),
+                    ichor("reboot", machine).words("--override"),
+                );
             }
             let text = format!(
                 "A {action} of the {protected} requires a new request with --override. To cancel this one"
@@ -89,9 +94,11 @@ impl Advisor<'_> {
             name_of(&m.metadata) == machine
                 && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
         };
-        let fix = self.group.machines.iter().find(awaits_services).map(|_| Advice::note(format!(
- "{machine} finishes its boot when its extension services have started. If a service waits for its configuration, add a patch with its ExtensionServiceConfig, which the machine receives while it boots."
-)));
+        let fix = self.group.machines.iter().find(awaits_services).map(|_| {
+            Advice::note(format!(
+                "{machine} finishes its boot when its extension services have started. If a service waits for its configuration, add a patch with its ExtensionServiceConfig, which the machine receives while it boots."
+            ))
+        });
         let fix = fix.or_else(|| self.remedy(remedy?, operation, matter));
         match (operation.phase(), fix) {
             (OperationPhase::Complete, _) => {

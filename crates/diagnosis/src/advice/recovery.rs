@@ -52,12 +52,30 @@ impl Advisor<'_> {
                 ichor("rollback", name),
             )
         });
-        let boot = machine.pending_installation().filter(|next| next.state != InstallationState::Installing).map(|next| {
-            self.run(format!("{name} cannot install another image before it has booted {}. To boot it, even if that causes downtime, which requires the RBAC verb override:", next.image), ichor("reboot", name).words("--override"))
+        let boot = machine
+            .pending_installation()
+            .filter(|next| next.state != InstallationState::Installing)
+            .map(|next| {
+                self.run(
+                    format!(
+                        "{name} cannot install another image before it has booted {}. To boot it, even if that causes downtime, which requires the RBAC verb override:",
+                        next.image
+                    ),
+                    ichor("reboot", name).words("--override"),
+                )
+            });
+        let release = record.kubernetes_target.as_ref().map(|version| {
+            Advice::note(format!(
+                "If Kubernetes {version} is the cause, upgrade to a patch release that fixes it. The loss does not block that upgrade."
+            ))
         });
-        let release = record.kubernetes_target.as_ref().map(|version| Advice::note(format!("If Kubernetes {version} is the cause, upgrade to a patch release that fixes it. The loss does not block that upgrade.")));
         Advice {
-            steps: rollback.or(boot).into_iter().chain(release).chain(self.revert(machine)).collect(),
+            steps: rollback
+                .or(boot)
+                .into_iter()
+                .chain(release)
+                .chain(self.revert(machine))
+                .collect(),
             ..self.run(
                 "If you fix the cause, the agent continues. To accept the loss and risk it on the next machine, which requires the RBAC verb override:",
                 Command::new("kubectl annotate tm")

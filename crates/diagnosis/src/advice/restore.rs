@@ -98,10 +98,14 @@ impl Advisor<'_> {
         let mut machines = self.group.machines.iter();
         let is_past_return = machines.any(|m| name_of(&m.metadata) == name && m.is_past_return());
         match work.kind {
-            HeldWorkKind::Removal if is_past_return || self.group.cluster.is_some_and(TalosCluster::is_torn_down) => self.run(
-                format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"),
-                ichor("status", name),
-            ),
+            HeldWorkKind::Removal
+                if is_past_return || self.group.cluster.is_some_and(TalosCluster::is_torn_down) =>
+            {
+                self.run(
+                    format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"),
+                    ichor("status", name),
+                )
+            }
             HeldWorkKind::Removal => self.run(
                 format!("The removal of {name} is held, and wipes the machine if you resume it. To cancel it:"),
                 ichor("remove", name).words("--cancel"),

@@ -36,7 +36,9 @@ pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
 /// Machines that were left with an installed image, which any reboot activates.
 pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Finding<'a>> {
     group.machines.iter().filter_map(|machine| {
-        let installation = machine.pending_installation().filter(|_| !machine.is_being_deleted() && of_an_operation(machine, group).is_none())?;
+        let installation = machine
+            .pending_installation()
+            .filter(|_| !machine.is_being_deleted() && of_an_operation(machine, group).is_none())?;
         let name = name_of(&machine.metadata);
         Some(Finding {
             on: Activity {
@@ -45,7 +47,10 @@ pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Finding<'a>> {
                 reason: InstallReason::UpgradePending.to_string(),
                 moving: false,
                 since: None,
-                message: format!("an unfinished upgrade ran the installer, so the next boot of {name} may run {}", installation.image),
+                message: format!(
+                    "an unfinished upgrade ran the installer, so the next boot of {name} may run {}",
+                    installation.image
+                ),
             },
             subject: Subject::Unbooted(machine),
         })
