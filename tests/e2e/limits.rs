@@ -147,11 +147,15 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
             .await;
         let pid = cap_memory(env).await;
         for (name, text, limit) in &inputs {
-            let refusal = denied(
-                patches(env)
-                    .create(&PostParams::default(), &patch(name, "worker", text))
-                    .await,
+            let created = patches(env)
+                .create(&PostParams::default(), &patch(name, "worker", text))
+                .await;
+            assert!(
+                created.is_err(),
+                "{name} was admitted. The webhook may have crashed or timed out: {:?}",
+                agents.status().await
             );
+            let refusal = denied(created);
             assert!(refusal.contains(&limit.to_string()), "{name}: {refusal}");
         }
         assert_peak_memory(pid);
