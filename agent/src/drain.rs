@@ -5,6 +5,7 @@
 //! except the agent's own ([`delete_agent_pod`]).
 
 mod calls;
+mod concurrency;
 mod conditions;
 mod cordon;
 mod event;
@@ -85,6 +86,11 @@ pub struct DrainLimits {
     /// every half second. Serial evictions are slowest, because each conflicts with the disruption
     /// controller's write, and unlimited concurrency is also slow.
     pub per_budget: usize,
+    /// Concurrent evictions per PodDisruptionBudget at the start of a pass.
+    pub initial_per_budget: usize,
+    /// An eviction is slow if it takes this much longer than the fastest one under the same
+    /// PodDisruptionBudget. Slow evictions lower the concurrency, and the others raise it.
+    pub slow_eviction: Duration,
     /// The delay between starting two evictions under one PodDisruptionBudget. Pacing cuts
     /// conflicts by a third without slowing the drain.
     pub pace: Duration,
@@ -114,6 +120,8 @@ impl Default for DrainLimits {
     fn default() -> Self {
         Self {
             per_budget: 24,
+            initial_per_budget: 2,
+            slow_eviction: Duration::from_secs(2),
             pace: Duration::from_millis(20),
             unbudgeted: 64,
             in_flight: 128,

@@ -268,6 +268,10 @@ pub(super) async fn run(
             .must_go
             .iter()
             .all(|(pod, _)| is_late(pod, &status, cordoned_at));
+    // Pods that wait behind failing evictions are no progress either.
+    let has_failure = sent.values().any(Sent::is_failure);
+    let moves =
+        |l: &Left<'_>| l.moves && l.reason != "Agent" && !(has_failure && l.reason == "Waiting");
     let mut outcome = if left.is_empty() {
         DrainOutcome::Drained
     } else if is_cleared {
@@ -276,7 +280,7 @@ pub(super) async fn run(
         }
     } else if scene.refuses() {
         DrainOutcome::Refused { message: message() }
-    } else if !is_futile && (went || left.iter().any(|l| l.moves && l.reason != "Agent")) {
+    } else if !is_futile && (went || left.iter().any(moves)) {
         DrainOutcome::Progressing
     } else {
         DrainOutcome::Blocked { message: message() }

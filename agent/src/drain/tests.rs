@@ -1,5 +1,6 @@
 //! Tests the drain against a fake API server.
 
+mod concurrency;
 mod cordoning;
 mod fake;
 mod passes;

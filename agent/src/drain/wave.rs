@@ -1,8 +1,8 @@
 //! Evicts pods concurrently.
 //!
 //! Evictions under one PodDisruptionBudget conflict on its status, so each has its own concurrency
-//! limit. Every pod is tried in every pass, unless its PodDisruptionBudget has just refused another
-//! pod because it allows no disruptions.
+//! limit. A pass tries every pod that it has time for, unless the pod's PodDisruptionBudget has just
+//! refused another pod because it allows no disruptions.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::DrainLimits;
 use super::Held;
+use super::concurrency::run_adaptively;
 use super::evict::{Answer, evict};
 
 /// The result for one pod in a wave of evictions.
@@ -34,6 +35,16 @@ pub(super) enum Sent {
     NotYet,
     /// Not sent: the pod is the last Ready one of its ReplicaSet.
     LastReplica,
+}
+
+impl Sent {
+    /// Whether the eviction failed for a cause other than a PodDisruptionBudget.
+    pub(super) fn is_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::Answered(Answer::Failed(_) | Answer::Throttled(_) | Answer::Denied(_))
+        )
+    }
 }
 
 /// The namespace and name of a PodDisruptionBudget.
@@ -163,6 +174,10 @@ impl<'p> Group<'p> {
                 }
                 (index, Sent::Answered(answer))
             });
+        }
+        if shared {
+            let succeeded = |(_, sent): &(usize, Sent)| *sent == Sent::Answered(Answer::Admitted);
+            return run_adaptively(evictions, succeeded, self.limit, wave.limits).await;
         }
         stream::iter(evictions)
             .buffer_unordered(self.limit)

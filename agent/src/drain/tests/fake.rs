@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use http::{Method, Request, Response, StatusCode};
 use kube::Client;
@@ -37,6 +38,11 @@ pub(super) struct World {
     pub(super) conflicts: usize,
     /// Pods per page of a list.
     pub(super) page: Option<usize>,
+    /// How long an eviction takes to write the status of a PodDisruptionBudget that all pods share.
+    pub(super) status_write: Option<Duration>,
+    status_version: u64,
+    /// How long an admission webhook delays each eviction.
+    pub(super) admission: Option<Duration>,
     pub(super) calls: Vec<Call>,
     version: u64,
     in_flight: usize,
@@ -133,7 +139,15 @@ impl Fake {
                         reply.send_response(fake.watch(call));
                         return;
                     }
-                    let (code, value) = fake.answer_to(&call);
+                    let admission = fake.world().admission;
+                    if let Some(delay) = admission.filter(|_| call.path.ends_with("/eviction")) {
+                        tokio::time::sleep(delay).await;
+                    }
+                    let (code, value) = if fake.write_status(&call).await {
+                        fake.answer_to(&call)
+                    } else {
+                        status(409, "Conflict", "the object has been modified", json!([]))
+                    };
                     fake.leave();
                     if fake.is_silent(&call) {
                         std::future::pending::<()>().await;
@@ -148,6 +162,24 @@ impl Fake {
             }
         });
         Client::new(service, "default")
+    }
+
+    /// Like the API server, tries an eviction's write 20 times. Returns false if all conflict.
+    async fn write_status(&self, call: &Call) -> bool {
+        for _ in 0..20 {
+            let time = self.world().status_write;
+            let Some(time) = time.filter(|_| call.path.ends_with("/eviction")) else {
+                return true;
+            };
+            let read = self.world().status_version;
+            tokio::time::sleep(time).await;
+            if self.world().status_version == read {
+                self.world().status_version += 1;
+                return true;
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        false
     }
 
     fn enter(&self) {

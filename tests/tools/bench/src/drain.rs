@@ -35,6 +35,12 @@ pub struct Options {
     /// Concurrent evictions per PodDisruptionBudget. Defaults to the agent's limit.
     #[arg(long)]
     per_budget: Option<usize>,
+    /// Initial concurrent evictions per PodDisruptionBudget. Defaults to the agent's limit.
+    #[arg(long)]
+    initial_per_budget: Option<usize>,
+    /// Extra seconds after which an eviction counts as slow. Defaults to the agent's threshold.
+    #[arg(long)]
+    slow_eviction: Option<u64>,
     /// Milliseconds between evictions per PodDisruptionBudget. Defaults to the agent's interval.
     #[arg(long)]
     pace: Option<u64>,
@@ -66,6 +72,8 @@ impl Default for Options {
             pods: 200,
             budgets: vec![1, 10, 0],
             per_budget: None,
+            initial_per_budget: None,
+            slow_eviction: None,
             pace: None,
             unbudgeted: None,
             no_peer: false,
@@ -276,6 +284,12 @@ async fn ichor(bed: &Bed, node: &str, url: &str, options: &Options) -> Result<()
     let mut limits = DrainLimits::default();
     if let Some(number) = options.per_budget {
         limits.per_budget = number;
+    }
+    if let Some(number) = options.initial_per_budget {
+        limits.initial_per_budget = number;
+    }
+    if let Some(number) = options.slow_eviction {
+        limits.slow_eviction = Duration::from_secs(number);
     }
     if let Some(number) = options.pace {
         limits.pace = Duration::from_millis(number);
