@@ -157,7 +157,9 @@ impl World {
             }
         };
         let code = ended.unwrap_or_else(|error| {
-            io.note(&error.render());
+            if !matches!(error, Error::Interrupted) {
+                io.note(&error.render());
+            }
             error.exit_code()
         });
         drop(io);
