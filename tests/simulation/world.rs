@@ -14,6 +14,7 @@ mod person;
 mod predictions;
 mod safety;
 mod saved;
+mod spread;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -84,8 +85,10 @@ pub struct Faults {
     pub network_fails_with: Option<&'static str>,
     /// The Talos version on which Nodes report `DiskPressure`.
     pub pressure_on: Option<&'static str>,
-    /// Nobody accepts the losses of the three faults above, so each may reach only one machine.
-    pub must_not_spread: bool,
+    /// The three faults above affect only workers.
+    pub spares_control_planes: bool,
+    /// The kubelet rejects the broken pods of DaemonSets, and their controller delays the replacement.
+    pub rejects_pods: bool,
     /// The kubelets create no mirror pods, so only Talos reports on the static pods.
     pub lacks_mirror_pods: bool,
     /// The API servers whose image has this tag respond with an error, although their pods are Ready.

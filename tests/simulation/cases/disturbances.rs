@@ -195,7 +195,6 @@ impl Disturbance {
 
     /// Makes the release or the patch harmful that the user is about to request.
     async fn harm(self, world: &World) {
-        world.faults().must_not_spread = true;
         if self == Self::DiskPressure {
             world.faults().pressure_on = Some("v1.14.2");
             return;

@@ -375,7 +375,6 @@ fn a_bad_kubelet_stays_on_one_machine_until_the_next_release() {
             json!({"rollout": {"healthChecks": null}, "kubernetes": {"version": "v1.36.4"}}),
         );
         world.faults().network_fails_with = Some("kubelet:v1.36.4");
-        world.faults().must_not_spread = true;
         alerts(world, "NotRecovered").await;
         world.edit_cluster(json!({"kubernetes": {"version": "v1.36.5"}}));
         clears(world).await;

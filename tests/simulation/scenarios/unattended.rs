@@ -47,7 +47,6 @@ fn follow_flux_example(world: &World) {
 
 /// Lets a harmful change reach its first machine, and closes the window before anyone notices.
 async fn damage_one_machine(world: &World) {
-    world.faults().must_not_spread = true;
     clock::skip_to_next(WEEK, OPEN_AFTER);
     world
         .until(45, "the alert fires", || world.is_alert_firing())

@@ -19,6 +19,8 @@ const NODE_GRACE: Duration = Duration::from_secs(40);
 const TOLERATION: Duration = Duration::from_mins(5);
 /// How long the pods of a running kubelet outlive its deleted Node.
 const QUARANTINE: Duration = Duration::from_secs(40);
+/// The reason of a pod that the kubelet has refused to start.
+const REJECTED: &str = "TopologyAffinityError";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The last report of each machine's kubelet, by the name of its Node.
@@ -178,7 +180,8 @@ impl World {
         let Some(node) = node else { return };
         kubelet.had_node_at = clock::elapsed();
         let pressure_on = self.faults().pressure_on;
-        let is_full = pressure_on.is_some_and(|version| machine.system().version == version);
+        let is_full = !self.is_spared(machine)
+            && pressure_on.is_some_and(|version| machine.system().version == version);
         if has_restarted || !node.is_ready() || is_full != has_pressure(&node) {
             let pressure = condition("DiskPressure", if is_full { "True" } else { "False" });
             let status = json!({
@@ -216,11 +219,13 @@ impl World {
         pods
     }
 
-    /// The pods of a controller that are neither terminating nor failed.
+    /// The pods that their controller does not replace yet.
     fn active_pods(&self, owner: &Stored) -> Vec<Stored> {
         let mut pods = self.api.list(POD);
         pods.retain(|pod| {
-            selects(owner, pod) && !pod.is_deleted() && pod["status"]["phase"] != "Failed"
+            selects(owner, pod)
+                && !pod.is_deleted()
+                && (pod["status"]["phase"] != "Failed" || pod["status"]["reason"] == REJECTED)
         });
         pods
     }
@@ -325,7 +330,15 @@ impl World {
             return;
         };
         let is_done = pod.is_deleted() || pod["status"]["phase"] == "Failed";
-        if kubelet.is_running && is_done {
+        let is_exposed = pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet"
+            && !self.is_spared(machine);
+        let rejects = self.faults().rejects_pods;
+        if kubelet.is_running && rejects && is_exposed && self.is_harmed(machine) {
+            if pod["status"]["reason"] != REJECTED {
+                let status = json!({"phase": "Failed", "reason": REJECTED, "conditions": [condition("Ready", "False")]});
+                self.api.patch(POD, pod, &json!({"status": status}));
+            }
+        } else if kubelet.is_running && is_done {
             let ends = pod["metadata"]["annotations"]["never-ends"].is_null();
             if ends && !self.agents.is_running(pod.uid()) {
                 self.api.delete(POD, pod, true);
@@ -336,9 +349,8 @@ impl World {
             } else {
                 let broken_on = pod["metadata"]["annotations"]["broken-on"].as_str();
                 let network = self.faults().network_fails_on.clone();
-                let is_daemon = pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet";
-                let network = network.filter(|_| is_daemon);
-                let setting = self.faults().network_fails_with.filter(|_| is_daemon);
+                let network = network.filter(|_| is_exposed);
+                let setting = self.faults().network_fails_with.filter(|_| is_exposed);
                 broken_on
                     .or(network.as_deref())
                     .is_none_or(|version| machine.system().version != version)

@@ -1,8 +1,9 @@
 //! Compares `kubectl ichor plan` with the agent in the states in which a cluster comes to rest.
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::names::PAUSE;
 use ichor_api::reason::is_obstacle;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Invariant, World};
 use crate::api::resources::{MACHINE, OPERATION};
@@ -18,8 +19,27 @@ impl World {
     }
 
     /// Checks that `plan` allows no reboot that the agent is blocking now.
-    pub(super) async fn check_blocked_plans(&self) {
+    pub async fn check_blocked_plans(&self) {
         let mut operations = self.unfinished_operations();
+        for operation in operations
+            .iter()
+            .filter(|o| o["status"]["phase"] == "Pending")
+        {
+            let reason = operation.reason("Progressing");
+            let entries = items(&operation["status"]["machines"]).iter();
+            let waiting: Vec<_> = entries
+                .filter(|m| m["phase"] == "Pending")
+                .map(|m| text(&m["name"]))
+                .collect();
+            // With one name, the plan is that of a single reboot, which passes these gates.
+            if waiting.len() > 1
+                && ["NotRecovered", "HealthCheckFailed", "MaxUnavailable"].contains(&reason)
+                && self.plan_allows("reboot", &waiting.join(" ")).await
+            {
+                self.violate(Invariant::PlanAgrees, reason);
+            }
+        }
+
         operations.retain(|o| o["spec"]["upgrade"]["kubernetes"].is_null());
         for entry in operations
             .iter()
@@ -36,8 +56,33 @@ impl World {
         }
     }
 
+    /// Checks that `plan reboot SELECTION` has the order in which the agent would reboot `target`.
+    pub async fn check_planned_order(&self, selection: &str, target: Value) {
+        let names = |list: &Value, key: &str| -> Vec<Value> {
+            items(list).iter().map(|m| m[key].clone()).collect()
+        };
+        let plan = self
+            .run_quietly(&format!("kubectl ichor plan reboot {selection} -o json"))
+            .await;
+        let plan: Value = serde_json::from_str(&plan.stdout).unwrap();
+        let paused = json!({
+            "metadata": {"generateName": "ordered-", "annotations": {PAUSE: "true"}},
+            "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": target}},
+        });
+        let paused = self.api.create(OPERATION, "default", paused);
+        let stored = || self.object(OPERATION, paused.name()).unwrap();
+        let order = || names(&stored()["status"]["machines"], "name");
+        self.within(3, || !order().is_empty()).await;
+        if order() != names(&plan["machines"], "machine") {
+            self.violate(Invariant::PlanAgrees, format!("the order of {selection}"));
+        }
+        self.api.delete(OPERATION, &stored(), false);
+    }
+
     /// Requests a reboot in a cluster without work, and checks that `plan` has predicted the result.
     pub async fn check_idle_plan(&self) {
+        let all = json!({"selector": {"matchExpressions": [{"key": "none", "operator": "DoesNotExist"}]}});
+        self.check_planned_order("--all", all).await;
         let mut machines = self.api.list(MACHINE);
         machines.retain(|machine| machine.is_ready());
         // The choice differs from case to case.

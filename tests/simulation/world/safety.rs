@@ -33,6 +33,7 @@ pub struct Monitor {
     /// When a machine was last changed, or a user last ran a command.
     pub progressed_at: Duration,
     pub calls: Vec<Call>,
+    pub spread: super::spread::Spread,
     pub alert: super::alert::Alert,
     /// The reasons of the states that the user has chosen and intends to end.
     pub intentions: Vec<&'static str>,
@@ -193,32 +194,6 @@ impl World {
                     .boots
                     .insert(machine.name.clone(), (boot_id, machine.active_config()));
             }
-        }
-    }
-
-    /// Whether the machine runs a release or a setting that a fault makes harmful.
-    pub fn is_harmed(&self, machine: &Node) -> bool {
-        let faults = self.faults();
-        let mut releases = faults
-            .network_fails_on
-            .as_deref()
-            .into_iter()
-            .chain(faults.pressure_on);
-        releases.any(|release| machine.system().version == release)
-            || faults
-                .network_fails_with
-                .is_some_and(|part| machine.active_config().contains(part))
-    }
-
-    pub(super) fn check_spread(&self) {
-        let is_limited = self.faults().must_not_spread;
-        let mut harmed = self
-            .sim
-            .nodes()
-            .iter()
-            .filter(|machine| self.is_harmed(machine));
-        if is_limited && let Some(second) = harmed.nth(1) {
-            self.violate(Invariant::DamageDoesNotSpread, &second.name);
         }
     }
 

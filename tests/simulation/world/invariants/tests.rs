@@ -128,9 +128,13 @@ async fn provoke(world: &World, invariant: Invariant) {
             world.converge().await;
         }
         Invariant::DamageDoesNotSpread => {
-            world.faults().pressure_on = Some("v1.14.1");
-            world.faults().must_not_spread = true;
-            clock::seconds(5).await;
+            world.faults().pressure_on = Some("v1.14.2");
+            for name in ["worker-1", "worker-2"] {
+                let machine = world.machine(name);
+                machine.edit_system(|system| "v1.14.2".clone_into(&mut system.version));
+                machine.power_cycle().await;
+                clock::minutes(1).await;
+            }
         }
         Invariant::PlanAgrees => world.check_idle_plan().await,
         Invariant::AdviceResolves => {
