@@ -27,7 +27,7 @@ if [ ! -d "$result" ]; then
   mkdir "$work/source" "$work/result"
   "${git[@]}" archive "$name" | tar -x -C "$work/source"
   # The whole workspace enables the agent's fail points, which the tests need.
-  (cd "$work/source" && CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 "${CARGO:-cargo}" build \
+  (cd "$work/source" && CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_INCREMENTAL=0 "${CARGO:-cargo}" build \
     --config 'profile.dev.package."*".opt-level=0' --workspace --locked --bin ichor-agent --bin kubectl-ichor --target-dir "$work/target" >&2)
   mv "$work/source/deploy" "$work/target/debug/"{ichor-agent,kubectl-ichor} "$work/result"
   mv "$work/result" "$result"

@@ -91,3 +91,8 @@ fn a_restore_of_2a6af6d_finishes() {
 fn a_restore_of_e004a3ce_finishes() {
     a_restore_finishes("e004a3ce");
 }
+
+#[test]
+fn a_restore_of_12f40bf1_finishes() {
+    a_restore_finishes("12f40bf1");
+}

@@ -19,7 +19,7 @@ use crate::clock::simulate;
 use crate::world::{SavedWorld, World};
 
 /// The releases that have such files. `ICHOR_CAPTURE` writes the missing files of the last one.
-const RELEASES: [&str; 1] = ["e004a3ce"];
+const RELEASES: [&str; 2] = ["e004a3ce", "12f40bf1"];
 
 #[derive(Serialize, Deserialize)]
 struct Fixture {
@@ -35,12 +35,12 @@ struct Calls {
     after_the_command: Vec<String>,
 }
 
-fn check(situation: Situation, name: &str) {
-    let path = |release| -> PathBuf {
+fn check(situation: Situation, name: &str, releases: &[&str]) {
+    let path = |release: &&str| -> PathBuf {
         ichor_bed::assets::workspace_root()
             .join(format!("tests/releases/{release}/clusters/{name}.json"))
     };
-    let [.., newest] = RELEASES.map(path);
+    let newest = path(releases.last().unwrap());
     if std::env::var_os("ICHOR_CAPTURE").is_some() && !newest.exists() {
         let cluster = capture(situation);
         let fixture = json!(Fixture {
@@ -57,7 +57,7 @@ fn check(situation: Situation, name: &str) {
         )
         .unwrap();
     }
-    for file in RELEASES.map(path) {
+    for file in releases.iter().map(path) {
         let fixture: Fixture = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         assert_eq!(replay(situation, &fixture.cluster), fixture.calls);
     }

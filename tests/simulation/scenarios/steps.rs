@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::configuration::fixture::on_cluster;
 use crate::api::resources::{
-    BUDGET, CLAIM, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, PATCH, POD, Resource, SECRET, VOLUME,
+    BUDGET, CEPH_CLUSTER, CLAIM, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, PATCH, POD, Resource,
+    SECRET, VOLUME,
 };
 use crate::api::{RequestFault, Stored, items, merge, text};
 use crate::cases::procedures::remove;
@@ -423,4 +424,20 @@ pub fn bind_local_volume(world: &World, node: &str) {
         world,
         json!({"local": {"path": "/var/mnt/db"}, "nodeAffinity": affinity}),
     );
+}
+
+/// Creates a healthy CephCluster with the pod `osd`, whose Node was deleted without Ichor.
+pub fn orphan_osd(world: &World) {
+    bind_volume(
+        world,
+        json!({"csi": {"driver": "rook-ceph.rbd.csi.ceph.com", "volumeHandle": "stored"}}),
+    );
+    let spec = json!({"healthCheck": {"daemonHealth": {"status": {"interval": "24h"}}}});
+    let status = json!({"ceph": {"health": "HEALTH_OK", "lastChecked": (clock::now() + std::time::Duration::from_mins(2)).to_string()}});
+    store(world, CEPH_CLUSTER, spec, status);
+    let pod = json!({
+        "metadata": {"name": "osd", "labels": {"app": "rook-ceph-osd"}},
+        "spec": {"nodeSelector": {"kubernetes.io/hostname": "gone"}, "containers": [{"name": "osd"}]},
+    });
+    world.api.create(POD, "default", pod);
 }

@@ -106,3 +106,8 @@ fn a_backup_of_2a6af6d_is_listed_and_restores() {
 fn a_backup_of_e004a3ce_is_listed_and_restores() {
     a_backup_is_listed_and_restores("e004a3ce");
 }
+
+#[test]
+fn a_backup_of_12f40bf1_is_listed_and_restores() {
+    a_backup_is_listed_and_restores("12f40bf1");
+}

@@ -163,8 +163,12 @@ fn released_alerts_still_exist() {
 #[test]
 fn released_chart_values_are_still_accepted_and_used() {
     let (values, schema) = (read("chart/values.yaml"), read("chart/values.schema.json"));
-    let templates = std::fs::read_to_string(deploy().join("chart/templates/_helpers.tpl")).unwrap()
-        + &std::fs::read_to_string(deploy().join("chart/templates/ichor.yaml")).unwrap();
+    let templates = ["_helpers.tpl", "ichor.yaml", "monitoring.yaml"]
+        .map(|name| std::fs::read_to_string(deploy().join("chart/templates").join(name)).unwrap())
+        .concat();
+    let picked = templates
+        .lines()
+        .find(|line| line.contains("pick .Values "));
     for value in released("chart-values") {
         assert!(values.get(&value).is_some(), "{value} has no default");
         assert!(
@@ -172,7 +176,10 @@ fn released_chart_values_are_still_accepted_and_used() {
             "{value} is rejected"
         );
         assert!(
-            templates.contains(&format!(".Values.{value} ")),
+            [' ', '.']
+                .iter()
+                .any(|end| templates.contains(&format!(".Values.{value}{end}")))
+                || picked.is_some_and(|line| line.contains(&format!("{value:?}"))),
             "{value} is unused"
         );
     }

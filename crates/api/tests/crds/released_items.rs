@@ -1,5 +1,5 @@
-//! The public items of `ichor-api` in every release. If one disappears, this module
-//! fails to compile. Add the items of each new release, and never delete a line.
+//! The public items of `ichor-api` up to e004a3ce. If one disappears, this module fails to compile.
+//! Never delete a line. The `client.rs` of each later release lists its own items.
 //!
 //! b68d1e0 dropped `conditions::PAUSED` and `MachineReadyReason::Removing`, which no agent set.
 

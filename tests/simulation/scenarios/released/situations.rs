@@ -1,14 +1,15 @@
 //! The pauses, waits and blocks that are recorded for a release.
 
-use crate::api::resources::{BUDGET, LONGHORN_VOLUME, MACHINE, NODE, OPERATION, PATCH};
+use super::RELEASES;
+use crate::api::resources::{BUDGET, LONGHORN_VOLUME, MACHINE, NODE, OPERATION, PATCH, POD};
 use crate::api::text;
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
 use crate::scenarios::closed_window;
 use crate::scenarios::operations::{cancel, next_operation, reboot_all};
 use crate::scenarios::steps::{
-    bind_local_volume, bind_volume, blocked, break_network, delete, free, protect, remove_blocked,
-    store,
+    bind_local_volume, bind_volume, blocked, break_network, delete, free, orphan_osd, protect,
+    remove_blocked, store,
 };
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{BucketFault, Topology, World};
@@ -19,49 +20,62 @@ use ichor_bed::sim::installer::ImageFault;
 use serde_json::{Value, json};
 
 macro_rules! situations {
-    ($($file:ident: $name:ident,)+) => {
+    ($($releases:expr => { $($file:ident: $name:ident,)+ })+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Situation {
-            $($name,)+
+            $($($name,)+)+
         }
 
-        $(#[test]
+        $($(#[test]
         fn $file() {
-            super::check(Situation::$name, stringify!($file));
-        })+
+            super::check(Situation::$name, stringify!($file), &RELEASES[$releases]);
+        })+)+
     };
 }
 
+// Each group names the releases in which its situations make work wait.
 situations! {
-    blocked_removal: BlockedRemoval,
-    broken_daemon_set: BrokenDaemonSet,
-    canceled_automatic_reboot: CanceledAutomaticReboot,
-    canceled_upgrade: CanceledUpgrade,
-    outside_window:  ClosedWindow,
-    degraded_storage: DegradedStorage,
-    downtime_not_allowed: DowntimeNotAllowed,
-    drain_timeout: DrainTimeout,
-    failed_automatic_reboot: FailedAutomaticReboot,
-    failed_installation: FailedInstallation,
-    failed_trial: FailedTrial,
-    failing_health_check: FailingHealthCheck,
-    fallback_boot: FallbackBoot,
-    gated_patch_deletion: GatedPatchDeletion,
-    local_data: LocalData,
-    machine_not_back: MachineNotBack,
-    missing_installer: MissingInstaller,
-    observe_mode: ObserveMode,
-    patch_at_booting: PatchAtBooting,
-    paused_cluster: PausedCluster,
-    paused_kubernetes_upgrade: PausedKubernetesUpgrade,
-    paused_operation: PausedOperation,
-    pending_reboot: PendingReboot,
-    queued_rollback: QueuedRollback,
-    reboot_behind_peer: RebootBehindPeer,
-    restore_hold: RestoreHold,
-    unknown_patch_release: UnknownPatchRelease,
-    upgrade_behind_blocked_reboot: UpgradeBehindBlockedReboot,
-    upgrade_without_backup: UpgradeWithoutBackup,
+    .. => {
+        blocked_removal: BlockedRemoval,
+        broken_daemon_set: BrokenDaemonSet,
+        canceled_automatic_reboot: CanceledAutomaticReboot,
+        canceled_upgrade: CanceledUpgrade,
+        outside_window: ClosedWindow,
+        degraded_storage: DegradedStorage,
+        downtime_not_allowed: DowntimeNotAllowed,
+        drain_timeout: DrainTimeout,
+        failed_installation: FailedInstallation,
+        failed_trial: FailedTrial,
+        failing_health_check: FailingHealthCheck,
+        fallback_boot: FallbackBoot,
+        local_data: LocalData,
+        machine_not_back: MachineNotBack,
+        missing_installer: MissingInstaller,
+        observe_mode: ObserveMode,
+        patch_at_booting: PatchAtBooting,
+        paused_cluster: PausedCluster,
+        paused_kubernetes_upgrade: PausedKubernetesUpgrade,
+        paused_operation: PausedOperation,
+        pending_reboot: PendingReboot,
+        reboot_behind_peer: RebootBehindPeer,
+        restore_hold: RestoreHold,
+        upgrade_without_backup: UpgradeWithoutBackup,
+    }
+    ..1 => {
+        failed_automatic_reboot: FailedAutomaticReboot,
+        gated_patch_deletion: GatedPatchDeletion,
+        queued_rollback: QueuedRollback,
+        unknown_patch_release: UnknownPatchRelease,
+        upgrade_behind_blocked_reboot: UpgradeBehindBlockedReboot,
+    }
+    1.. => {
+        damaged_by_live_patch: DamagedByLivePatch,
+        damaged_by_trial: DamagedByTrial,
+        orphaned_osd: OrphanedOsd,
+        rollback_behind_loss: RollbackBehindLoss,
+        rollback_behind_upgrade: RollbackBehindUpgrade,
+        unproven_upgrade: UnprovenUpgrade,
+    }
 }
 
 const TALOS: &str = "v1.14.2";
@@ -93,6 +107,17 @@ impl Situation {
             Self::FailedInstallation => image(ImageFault::InstallerFailsLate),
             Self::FallbackBoot => image(ImageFault::FallsBack),
             Self::MissingInstaller | Self::CanceledUpgrade => image(ImageFault::Missing),
+            Self::DamagedByLivePatch | Self::DamagedByTrial => {
+                world.faults().network_fails_with = is_on.then_some("max-pods");
+            }
+            Self::RollbackBehindLoss => {
+                world.faults().spares_control_planes = true;
+                world.faults().pressure_on = is_on.then_some(TALOS);
+            }
+            Self::RollbackBehindUpgrade => {
+                world.faults().spares_control_planes = true;
+                break_network(world, is_on.then_some(TALOS));
+            }
             Self::BrokenDaemonSet | Self::QueuedRollback => {
                 break_network(world, is_on.then_some(TALOS));
             }
@@ -151,6 +176,31 @@ impl Situation {
             world.edit_cluster(json!({"rollout": {"healthChecks": [check]}}));
         };
         match self {
+            Self::UnprovenUpgrade => {
+                world.edit_cluster(json!({"talos": {"version": TALOS}}));
+                world.reach("after-Reboot", "worker-1").await;
+                world.edit_cluster(json!({"rollout": {"paused": true}}));
+            }
+            Self::DamagedByLivePatch | Self::DamagedByTrial => {
+                let patch = if self == Self::DamagedByTrial {
+                    json!({"kubelet": {"extraArgs": {"max-pods": "99"}}})
+                } else {
+                    json!({"sysctls": {"user.max-pods": "99"}})
+                };
+                world.create_patch("patch", "worker", &json!({"machine": patch}));
+                clock::minutes(8).await;
+            }
+            Self::RollbackBehindLoss | Self::RollbackBehindUpgrade => {
+                world.edit_cluster(json!({"talos": {"version": TALOS}}));
+                world.reach("after-Reboot", "worker-1").await;
+                clock::minutes(5).await;
+                world.types("kubectl ichor rollback cp-1").await;
+            }
+            Self::OrphanedOsd => {
+                orphan_osd(world);
+                kubelet_patch("max-pods");
+                config("Waiting").await;
+            }
             Self::PausedOperation => {
                 reboot_all(world, "roll", &WORKERS);
                 world.reach("after-Reboot", "worker-1").await;
@@ -342,6 +392,9 @@ impl Situation {
                 "stored",
                 json!({"status": {"robustness": "healthy"}}),
             ),
+            Self::OrphanedOsd => world
+                .api
+                .delete(POD, &world.object(POD, "osd").unwrap(), true),
             Self::MachineNotBack => world.restore_power("worker-1").await,
             _ => {}
         }
@@ -352,6 +405,7 @@ impl Situation {
         let edit = |spec: Value| format!("kubectl patch tcl demo -p '{}'", json!({"spec": spec}));
         let line = match self {
             Self::PausedCluster
+            | Self::UnprovenUpgrade
             | Self::CanceledUpgrade
             | Self::CanceledAutomaticReboot
             | Self::RestoreHold => "kubectl ichor resume tcl/demo".to_owned(),
