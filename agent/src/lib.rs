@@ -20,7 +20,6 @@ mod upgrade;
 mod status;
 
 pub use procedures::remove;
-pub use rollout::schedule;
 pub use run::leading::lead;
 pub use runtime::instance::Instance;
 pub use runtime::replica::Replica;

@@ -6,6 +6,7 @@ pub mod components;
 pub mod control_plane;
 pub mod etcd;
 pub mod facts;
+pub mod health;
 pub mod installation;
 pub mod machines;
 pub mod node;

@@ -1,4 +1,4 @@
-//! Selects and orders machines, and tracks the progress of operations.
+//! Gathers the facts for `ichor_rollout`, acts on its decisions, and tracks the progress of operations.
 
 mod admission;
 mod boot_changes;
@@ -9,15 +9,14 @@ mod ledger;
 mod member;
 mod obstacle;
 pub mod operation;
-mod order;
 mod paused_drain;
 pub mod progress;
 pub mod recovery;
 pub mod requests;
-mod restarts;
+pub mod restarts;
 mod rules_version;
 mod runner;
-pub mod schedule;
+pub mod skips;
 pub mod stages;
 pub mod state;
 mod supersede;
@@ -25,7 +24,7 @@ pub mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
-mod waiver;
 
+pub use admission::next_to_boot;
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

@@ -1,5 +1,6 @@
 //! Checks that each layer imports only lower layers, and that procedures do not import each other.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Above all layers. No layer can import them.
@@ -89,4 +90,42 @@ fn upward_and_sideways_imports_are_detected() {
         let found = violations(&["procedures", "join", "send"], source);
         assert_eq!(found.len(), expected, "{source}");
     }
+}
+
+#[test]
+fn the_rollout_modules_have_no_import_cycle() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/rollout");
+    let mut imports = BTreeMap::<String, Vec<String>>::new();
+    for path in root
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_file())
+    {
+        let source = std::fs::read_to_string(&path)
+            .unwrap()
+            .replace("crate::rollout::", "super::");
+        let names = source.split("super::").skip(1).flat_map(|rest| {
+            let group = rest
+                .strip_prefix('{')
+                .and_then(|rest| rest.split(';').next());
+            let words = group
+                .unwrap_or(rest)
+                .split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.take(group.map_or(1, str::len)).map(str::to_owned)
+        });
+        imports.insert(
+            path.file_stem().unwrap().display().to_string(),
+            names.collect(),
+        );
+    }
+    assert!(imports["runner"].contains(&"admission".to_owned()));
+    // Removing each module that imports no remaining one leaves only the cycles and their users.
+    while let Some((leaf, _)) = imports
+        .iter()
+        .find(|(_, used)| used.iter().all(|name| !imports.contains_key(name)))
+    {
+        imports.remove(&leaf.clone());
+    }
+    assert!(imports.is_empty(), "a cycle is among {:?}", imports.keys());
 }

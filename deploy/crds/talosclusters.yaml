@@ -1096,6 +1096,9 @@ spec:
                     items:
                       description: A health check that did not pass.
                       properties:
+                        digest:
+                          description: Identifies the check in the `status.recovery` of a TalosMachine.
+                          type: string
                         message:
                           description: Names the check and the cause.
                           type: string
@@ -1747,7 +1750,8 @@ spec:
                   rulesVersion:
                     description: >-
                       The version of the rules by which upgrades were last planned. An upgrade that
-                      only newer rules allow is held.
+                      only newer rules allow is held. Patches use this version too, so it rises only
+                      when none is waiting.
                     format: int32
                     nullable: true
                     type: integer

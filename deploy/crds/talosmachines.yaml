@@ -1145,6 +1145,18 @@ spec:
                     description: Set if the change upgrades the kubelet. The new Kubernetes version.
                     nullable: true
                     type: string
+                  laterEntries:
+                    additionalProperties:
+                      description: >-
+                        Time is a wrapper around time.Time which supports correct marshaling to YAML
+                        and JSON.  Wrappers are provided for many of the factory methods that the time
+                        package offers.
+                      format: date-time
+                      type: string
+                    description: >-
+                      The entries that changed while the machine was already damaged, and when. Each
+                      is also in `entries`, unless all losses began earlier.
+                    type: object
                   losses:
                     description: The differences from that state.
                     items:
@@ -1190,6 +1202,13 @@ spec:
                   nodeName:
                     description: The name of the Node before the change.
                     type: string
+                  recoveredChecks:
+                    description: >-
+                      Those of `healthChecks` that have passed again since the machine returned. A
+                      corrected release waits for them.
+                    items:
+                      type: string
+                    type: array
                   shared:
                     description: >-
                       The other machines that had the damaging values when a user first edited these

@@ -50,6 +50,15 @@ impl From<crate::probe::components::ComponentError> for Blocked {
     }
 }
 
+impl From<&crate::probe::health::Failed> for Blocked {
+    fn from(check: &crate::probe::health::Failed) -> Self {
+        Self::new(
+            check.reason,
+            format!("waiting for {}", check.stored.message),
+        )
+    }
+}
+
 impl From<ichor_upgrade::Blocker> for Blocked {
     fn from(blocker: ichor_upgrade::Blocker) -> Self {
         Self::new(blocker.reason, blocker.message)

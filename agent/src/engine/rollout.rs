@@ -3,6 +3,8 @@
 use ichor_api::operation::{NodeOperation, OperationPhase};
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rollout::Hold;
+use ichor_rules::availability::Symptoms;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::pull::Pull;
@@ -108,7 +110,7 @@ pub struct Orders {
     pub priority: Priority,
     /// Whether the machine is in flight. `None` for an operation on a single machine.
     pub in_flight: Option<bool>,
-    pub pause: Option<Pause>,
+    pub pause: Option<Hold>,
     /// Why the operation continues without the machine.
     pub skip: Option<String>,
     /// Why a drained machine has to wait before it sends its call.
@@ -120,11 +122,12 @@ pub struct Orders {
     pub awaits_recovery: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
-    /// By a user. A machine that is already unavailable still reboots.
-    Requested,
-    AfterFailure,
+impl Orders {
+    /// Whether the pause keeps a machine with such a Node from starting.
+    pub fn holds(&self, node_ready: Option<bool>) -> bool {
+        let is_repair = Symptoms::of_node(node_ready).repair().is_some();
+        self.pause.is_some_and(|hold| hold.stops(is_repair))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

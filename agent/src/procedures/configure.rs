@@ -1,7 +1,7 @@
 //! Applies TalosConfigPatches to a machine, verifies its health, and reverts changes that break it.
 
+mod admit;
 mod assess;
-mod baseline;
 mod contract;
 mod decide;
 mod execute;
@@ -9,6 +9,7 @@ mod health;
 mod node;
 mod observe;
 mod planning;
+mod queue;
 mod record;
 mod report;
 mod send;
@@ -22,6 +23,7 @@ use tokio::sync::Semaphore;
 
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
+pub use self::queue::ahead;
 pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks, outstanding};
 pub use self::report::{
     command, held_changes, held_reason, refusal, report, reported_reason, reports_held_change,

@@ -1,221 +1,222 @@
-//! Asks the scheduler and the gates whether a machine of a rollout may start.
+//! Reads what the gates need, asks `ichor_rollout` whether a machine may start, and words its waits.
 
-use ichor_api::conditions::{BlockedReason, NODE_READY};
-use ichor_api::operation::OperationMachine;
-use ichor_api::{TalosCluster, TalosOperation};
+use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rollout::{Fleet, Gate, Purpose, Wait, standing};
 use kube::{Client, ResourceExt as _};
 
-use super::gates;
-use super::progress::{entries, is_active, skip_advice};
-use super::schedule::{Health, Schedule, Start, Wait};
+use super::progress::{self, entries, is_active, skip_advice};
 use super::stages::Stages;
-use super::survey::{Reads, Survey, may_repair};
-use super::waiver::{Waiver, is_undo};
+use super::survey::{Reads, Survey, unreadable};
+use super::{gates, requests};
 use crate::engine::Blocked;
+use crate::probe::{health, recovery};
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::waiters::{Priority, Ticket};
-use crate::status::is_true;
-use ichor_api::reason::Reason;
 
 /// The live facts on which machines are started.
 pub struct Admission<'a> {
     pub survey: Survey,
     /// The client of the managed cluster.
     pub managed: Client,
+    ctx: &'a Context,
     reads: Reads,
     cluster: &'a TalosCluster,
+    /// `None` for a patch.
+    operation: Option<&'a TalosOperation>,
 }
 
 impl<'a> Admission<'a> {
     pub async fn read(
-        ctx: &Context,
+        ctx: &'a Context,
         cluster: &'a TalosCluster,
-        operation: &TalosOperation,
+        operation: Option<&'a TalosOperation>,
         reads: Reads,
     ) -> Result<Self, Blocked> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let mut survey = Survey::watched(ctx, &namespace, &name);
-        survey.expect_reboots(operation);
+        if let Some(operation) = operation {
+            survey.expect_reboots(operation);
+        }
         let managed = survey.read_nodes(ctx, cluster, reads).await?;
         Ok(Self {
             survey,
             managed,
+            ctx,
             reads,
             cluster,
+            operation,
         })
     }
 
-    pub fn schedule(&self, operation: &TalosOperation) -> Schedule {
-        self.survey.schedule(operation, Some(self.cluster))
+    pub fn fleet(&self, operation: &TalosOperation) -> Fleet {
+        self.survey.fleet(operation, Some(self.cluster))
     }
 
     /// Whether the machine at index `at` may start now.
     pub async fn check(
         &mut self,
-        ctx: &Context,
         stages: &dyn Stages,
         operation: &TalosOperation,
         at: usize,
-    ) -> Result<Start, Blocked> {
-        let mut schedule = self.schedule(operation);
-        let machine = schedule.machines[at].clone();
+    ) -> Result<Purpose, Blocked> {
+        let (ctx, cluster, mut fleet) = (self.ctx, self.cluster, self.fleet(operation));
+        if self.reads == Reads::Cached && matches!(fleet.admit(at), Err(Wait::LastNode(_))) {
+            self.survey.read_nodes(ctx, cluster, Reads::Direct).await?;
+            fleet = self.fleet(operation);
+        }
         let ticket = Ticket {
-            operation: &super::operation::lock_operation(operation),
-            cluster: &self.cluster.name_any(),
-            priority: match machine.health {
-                Health::Unavailable => Priority::Repair,
-                _ => super::requests::priority(operation),
+            operation: &requests::lock_operation(operation),
+            cluster: &cluster.name_any(),
+            priority: match fleet.purpose(at) {
+                Purpose::Repair => Priority::Repair,
+                _ => requests::priority(operation),
             },
             now: ctx.clock.now(),
         };
-        let start = self.check_gates(ctx, operation, at).await;
+        let start = self.admit(&mut fleet, at).await;
         // A machine that waits only for the lock needs a place in the queue, so that a blocked
         // drain can yield to it. It keeps the place until it starts under the lock.
-        let place = format!("start/{}", machine.name);
+        let name = &fleet.machines[at].name;
         {
-            let mut waiters = ctx.waiters();
-            schedule.rival = waiters.ahead(ticket);
-            if start.is_err() || (schedule.rival.is_none() && self.reads == Reads::Direct) {
+            let (mut waiters, place) = (ctx.waiters(), format!("start/{name}"));
+            fleet.rival = waiters.ahead(ticket);
+            if start.is_err() || (fleet.rival.is_none() && self.reads == Reads::Direct) {
                 waiters.leave(ticket.operation, &place);
-            } else if schedule.rival.is_some() {
+            } else if fleet.rival.is_some() {
                 waiters.join(ticket, &place);
             }
         }
-        let start = start?;
-        schedule
-            .may_start(at)
-            .map_err(|wait| refusal(operation, &wait))?;
+        let purpose = start.and(fleet.may_start(at).map_err(|wait| self.refusal(&wait)))?;
         // A new minor version is irreversible on a broken control plane too.
-        if start == Start::Gated || machine.control_plane {
+        if purpose != Purpose::Repair || fleet.machines[at].control_plane {
             stages
-                .before_machine(ctx, operation, self.cluster, &machine.name, self.reads)
+                .before_machine(ctx, operation, cluster, name, self.reads)
                 .await?;
         }
-        Ok(start)
+        Ok(purpose)
     }
 
-    /// Checks the scheduler and the gates, regardless of the maintenance windows.
-    pub async fn pass_gates(
+    /// Checks everything except the queue for the lock and the backup.
+    pub async fn admit(&mut self, fleet: &mut Fleet, at: usize) -> Result<Purpose, Blocked> {
+        // Most waits, and all repairs, need no further read.
+        match fleet.check_time(at).and_then(|()| fleet.may_start(at)) {
+            Ok(Purpose::Repair) => fleet.admit(at).map_err(|wait| self.refusal(&wait)),
+            Ok(_) => self.decide(fleet, at, |fleet| fleet.admit(at)).await,
+            Err(wait) => Err(self.refusal(&wait)),
+        }
+    }
+
+    /// Adds the current losses, health checks and storage to `fleet`, and then calls `decision`.
+    pub async fn decide(
         &mut self,
-        ctx: &Context,
-        operation: &TalosOperation,
+        fleet: &mut Fleet,
         at: usize,
-    ) -> Result<Start, Blocked> {
-        let may_start = |this: &Self| {
-            this.schedule(operation)
-                .may_start(at)
-                .map_err(|wait| refusal(operation, &wait))
-        };
-        may_start(self)?;
-        let waiver = Waiver::of_operation(&self.survey, self.cluster, operation, at);
-        self.survey
-            .pass_gates(ctx, &self.managed, self.cluster, Some(operation), waiver)
-            .await?;
-        self.keep_last_node(ctx, operation, &entries(operation)[at].name)
-            .await?;
-        // Only now is it known which machines restart alone.
-        may_start(self)
+        decision: impl FnOnce(&mut Fleet) -> Result<Purpose, Wait>,
+    ) -> Result<Purpose, Blocked> {
+        let (managed, cluster) = (&self.managed, self.cluster);
+        let node = self.survey.node_of(&fleet.machines[at].name);
+        let checks = fleet
+            .applies(Gate::HealthChecks, at)
+            .then(|| Box::pin(health::failures(managed, cluster)));
+        let storage = gates::Storage::read(managed, cluster, self.operation, node.as_deref());
+        let (losses, failed, storage, agents) = tokio::join!(
+            Box::pin(self.read_losses(fleet, at)),
+            futures::future::OptionFuture::from(checks),
+            Box::pin(storage),
+            Box::pin(gates::agent_nodes(self.ctx, cluster)),
+        );
+        let agents = losses.and(agents.map_err(|e| unreadable(&e)))?;
+        for machine in &mut fleet.machines {
+            let node = self.survey.node_of(&machine.name);
+            if node.is_some_and(|node| agents.contains(&node) || storage.holds_data(&node)) {
+                machine.alone = true;
+                self.survey.alone.insert(machine.name.clone());
+            }
+        }
+        let failed = failed.unwrap_or_default();
+        fleet.failing_checks = failed.iter().map(|c| c.stored.digest.clone()).collect();
+        fleet.storage = storage.state;
+        decision(fleet).map_err(|wait| match (&wait, storage.closed) {
+            (Wait::HealthCheck(index), _) => Blocked::from(&failed[*index]),
+            (Wait::Storage, Some(closed)) => closed,
+            _ => self.refusal(&wait),
+        })
     }
 
-    /// Keeps automatic work from draining the last control plane that accepts pods. The procedure
-    /// itself protects the last worker and a sole control plane.
-    async fn keep_last_node(
-        &mut self,
-        ctx: &Context,
-        operation: &TalosOperation,
-        name: &str,
-    ) -> Result<(), Blocked> {
-        let is_protected = operation.is_automatic()
-            && operation.kubernetes_target().is_none()
-            && !self.cluster.rollout().allow_downtime
-            && self.cluster.spec.control_plane.count > 1
-            && self
-                .survey
-                .machine(name)
-                .is_some_and(|m| m.is_control_plane() && !is_undo(operation, m));
-        if is_protected && self.reads == Reads::Cached && self.survey.is_last_node(name) {
-            self.survey
-                .read_nodes(ctx, self.cluster, Reads::Direct)
-                .await?;
-        }
-        if is_protected && self.survey.is_last_node(name) {
-            let message = format!(
-                "waiting to drain {name}, because no other Node accepts pods. To list the Nodes: kubectl get nodes"
-            );
-            return Err(Blocked::new(Reason::LastWorker, message));
+    /// The status of a machine can be a minute old, which matters most for the last one that changed.
+    async fn read_losses(&self, fleet: &mut Fleet, at: usize) -> Result<(), Blocked> {
+        for (age, other) in fleet.heeded(at).into_iter().enumerate() {
+            let facts = &mut fleet.machines[other];
+            if let Some((machine, record)) =
+                self.survey.machine(&facts.name).zip(facts.record.as_mut())
+                && (age == 0 || record.healthy_since.is_none())
+                && let Some(name) = machine.identity().node_name
+                && let node = recovery::read(self.ctx, &self.managed, machine, &name).await
+                && let Some(node) = node.map_err(|e| unreadable(&e))?
+            {
+                standing::compare(record, &node, &recovery::timing(self.ctx));
+                if !record.losses.is_empty() && machine.damage().is_none() {
+                    self.ctx.wake(machine);
+                }
+            }
         }
         Ok(())
     }
 
-    /// Checks everything except the queue for the lock and the backup.
-    async fn check_gates(
-        &mut self,
-        ctx: &Context,
-        operation: &TalosOperation,
-        at: usize,
-    ) -> Result<Start, Blocked> {
-        let start = self.schedule(operation).may_start(at);
-        if start == Ok(Start::Repair) {
-            return Ok(Start::Repair);
-        }
-        let name = &entries(operation)[at].name;
-        let is_undo = self
-            .survey
-            .machine(name)
-            .is_some_and(|m| is_undo(operation, m));
-        if super::requests::obeys_schedule(operation) && !is_undo {
-            gates::schedule(self.cluster, time::now())
-                .map_err(|closed| missed_windows(operation, closed))?;
-        }
-        self.pass_gates(ctx, operation, at).await
+    fn refusal(&self, wait: &Wait) -> Blocked {
+        refusal(self.cluster, self.operation, wait)
     }
 }
 
-/// Refuses without any request while the schedule blocks all machines of the rollout.
-pub fn check_schedule(
+/// Refuses without any request while a pause or the window blocks all machines of the rollout.
+pub fn check_time(
     ctx: &Context,
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
 ) -> Result<(), Blocked> {
-    let may_proceed = |entry: &OperationMachine| {
-        let machine = survey.machine(&entry.name);
-        let is_ready = machine.is_some_and(|machine| is_true(machine, NODE_READY));
-        let is_repair =
-            (!is_ready && may_repair(operation)) || machine.is_some_and(|m| is_undo(operation, m));
-        is_active(entry) || (!entry.phase.is_over() && is_repair)
-    };
-    if !super::requests::obeys_schedule(operation) || entries(operation).iter().any(may_proceed) {
+    let fleet = survey.fleet(operation, Some(cluster));
+    let mut all = entries(operation).iter().enumerate();
+    if all.any(|(at, m)| is_active(m) || (!m.phase.is_over() && fleet.check_time(at).is_ok())) {
         return Ok(());
     }
-    gates::schedule(cluster, time::now()).map_err(|closed| {
-        ctx.waiters().forget(&operation.uid().unwrap_or_default());
-        missed_windows(operation, closed)
-    })
+    ctx.waiters().forget(&operation.uid().unwrap_or_default());
+    Err(refusal(cluster, Some(operation), &Wait::Closed))
 }
 
-fn refusal(operation: &TalosOperation, wait: &Wait) -> Blocked {
-    let reason = match wait {
-        Wait::Held(_) => Reason::RolloutPaused,
-        Wait::Yielded(_) => Reason::Yielded,
-        Wait::Delay(_) => Reason::Delay,
-        Wait::Full(_) if !entries(operation).iter().any(is_active) => Reason::Queued,
-        Wait::ZeroLimit | Wait::Full(_) | Wait::Unavailable(_) => Reason::MaxUnavailable,
+/// The reason and message for a wait of `operation`, or else of a patch.
+pub fn refusal(cluster: &TalosCluster, operation: Option<&TalosOperation>, wait: &Wait) -> Blocked {
+    let reason = match (wait, operation) {
+        (Wait::Closed, _) if let Err(closed) = gates::schedule(cluster, time::now()) => {
+            return missed_windows(operation, closed);
+        }
+        (Wait::Loss { .. }, _) => Reason::NotRecovered,
+        (Wait::LastNode(_), _) => Reason::LastWorker,
+        (Wait::ZeroLimit | Wait::Unavailable(_), _) => Reason::MaxUnavailable,
+        (_, None) => Reason::Waiting,
+        (Wait::Held(_), _) => Reason::RolloutPaused,
+        (Wait::Yielded(_), _) => Reason::Yielded,
+        (Wait::Delay(_), _) => Reason::Delay,
+        (Wait::Full(_), Some(own)) if entries(own).iter().any(is_active) => Reason::MaxUnavailable,
         _ => Reason::Queued,
     };
-    let message = match wait {
-        Wait::Unavailable(names) if let Some(first) = names.first() => {
-            format!("{wait}. {}", skip_advice(operation, first))
+    let advice = match (wait, operation) {
+        (Wait::Unavailable(all), Some(own)) if let [first, ..] = &all[..] => {
+            &skip_advice(own, first)
         }
-        _ => wait.to_string(),
+        (Wait::Unavailable(_), None) => "Repair or remove them, or raise the limit",
+        (Wait::LastNode(_), _) => "To list the Nodes: kubectl get nodes",
+        _ => return Blocked::new(reason, wait.to_string()),
     };
-    Blocked::new(reason, message)
+    Blocked::new(reason, format!("{wait}. {advice}"))
 }
 
 /// A drain that was still blocked at the end of two windows needs a person.
-fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
-    let mut entries = entries(operation).iter();
+fn missed_windows(operation: Option<&TalosOperation>, closed: Blocked) -> Blocked {
+    let mut entries = operation.into_iter().flat_map(entries);
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
         Some(machine) if closed.reason == Reason::WindowClosed => Blocked::new(
             BlockedReason::DrainFailed,
@@ -226,4 +227,22 @@ fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
         ),
         _ => closed,
     }
+}
+
+/// The waiting machine that an upgrade still boots in `Observe` mode, because its installer has run.
+pub fn next_to_boot<'o, 'm>(
+    operation: &'o TalosOperation,
+    cluster: &TalosCluster,
+    machine: impl Fn(&str) -> Option<&'m TalosMachine>,
+) -> Option<&'o str> {
+    let is_held = cluster.is_at_rest()
+        || operation.phase().is_over()
+        || operation.is_being_deleted()
+        || requests::pause(operation, Some(cluster)).is_some()
+        || (requests::obeys_schedule(operation) && gates::schedule(cluster, time::now()).is_err());
+    let mut entries = progress::entries(operation).iter();
+    let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
+    let installation = machine(&next.name)?.pending_installation()?;
+    let is_own = operation.metadata.uid.as_ref() == Some(&installation.operation_uid);
+    (is_own && !is_held).then_some(next.name.as_str())
 }

@@ -2,25 +2,25 @@
 //! requests.
 
 use ichor_api::cluster::Reboots as Policy;
-use ichor_api::conditions::{ConfigurationReason as Reason, READY};
+use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::{
     MachineReference, NodeAction, NodeOperation, OperationAdmission, OperationPhase,
     RebootOperation, TalosOperationSpec,
 };
-use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::{self, Hold, Reboots};
-use ichor_machine_config::disruption::undoes_at_boot;
 use ichor_machine_config::on_record;
+use ichor_rollout::{Change, Kind};
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
 use super::progress::entries;
-use super::requests::applies_configuration;
-use super::{cancel, supersede};
+use super::requests::{AUTOMATIC, applies_configuration, is_for_configuration};
+use super::supersede::{self, awaits_undo, is_unreachable};
+use super::{cancel, targets};
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
 use crate::error::PassError;
@@ -32,17 +32,10 @@ use crate::runtime::timers::Timers;
 use crate::status::activity::operations;
 use crate::status::write;
 
-/// The name prefix of automatic reboots.
-const AUTOMATIC: &str = "configuration-";
 /// The name prefix of reboots that revert a change.
 const REVERT: &str = "revert-";
 /// The most machines that one TalosOperation can name.
 const MACHINE_LIMIT: usize = 256;
-
-/// Whether the agent requested the reboot for boot-time changes. Earlier releases set no mark.
-pub fn is_for_configuration(operation: &TalosOperation) -> bool {
-    operation.metadata.generate_name.as_deref() == Some(AUTOMATIC)
-}
 
 /// Whether `spec.rollout.allowDowntime` covers the operation.
 pub fn allows_downtime(subject: Subject<'_>) -> bool {
@@ -343,8 +336,6 @@ pub async fn reboot_pending(
             || ((roles.contains(&m.spec.role) || may_go_down(m))
                 && reported_reason(m) == Some(Reason::RebootPending))
     });
-    waiting.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
-    waiting.sort_by_key(|m| (m.is_control_plane(), !is_staged(m)));
     if waiting.is_empty() {
         return Ok(());
     }
@@ -372,6 +363,8 @@ pub async fn reboot_pending(
     if operations(ctx, &namespace, &name).await?.iter().any(blocks) {
         return Ok(());
     }
+    let pods = Box::pin(targets::primaries(ctx, cluster)).await;
+    Change::new(Kind::PendingReboot, true).sort(&mut waiting, None, &pods);
     // An operation that was canceled since `cluster` was read stored its hold before it disappeared.
     let latest: Option<TalosCluster> = ctx.reader.get(&namespace, &name).await?;
     if latest.is_none_or(|latest| cancel::hold_of(&latest).is_some()) {
@@ -399,18 +392,6 @@ pub async fn reboot_pending(
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
     api.create(&PostParams::default(), &operation).await?;
     Ok(())
-}
-
-/// Whether a reboot of the machine would undo the change that has damaged it.
-pub fn awaits_undo(machine: &TalosMachine) -> bool {
-    undoes_at_boot(machine) && !is_unreachable(machine) && !machine.is_being_deleted()
-}
-
-/// A reboot of such a machine could only be skipped, and would then be requested again.
-fn is_unreachable(machine: &TalosMachine) -> bool {
-    let unreachable = ichor_api::reason::Reason::NodeUnreachable.as_str();
-    let ready = machine.condition(READY);
-    ready.is_some_and(|ready| ready.reason == unreachable)
 }
 
 /// An empty operation. `generateName` marks it for deletion some days after it ends.

@@ -11,8 +11,8 @@ use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
-use super::boot_changes::is_for_configuration;
 use super::progress::{self, entries};
+use super::requests::is_for_configuration;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time::hold_token;

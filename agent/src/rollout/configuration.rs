@@ -3,12 +3,11 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, READY};
 use ichor_api::machine::ConfigurationEntry;
-use ichor_api::reason::Reason;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::{only_undo, precedes_boot};
+use ichor_machine_config::disruption::only_undo;
 use ichor_machine_config::{
     Change, ParsedPatch, PlanError, changes, due, is_newer, on_record, wanted,
 };
@@ -16,13 +15,12 @@ use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 use tokio::sync::Semaphore;
 
-use super::order::CanaryFirst;
+use super::restarts::{CanaryFirst, is_managed};
 use crate::engine::Pool;
 use crate::engine::state::{EngineState, MachineStates, Slot};
 use crate::error::PassError;
 use crate::procedures::configure::{
-    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason,
-    waits_for,
+    self, ahead, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason, waits_for,
 };
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
@@ -197,7 +195,7 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
     }
     if !changes.is_empty() {
         return match (
-            CanaryFirst.ahead(machine, &changes, &patches, &others),
+            ahead(machine, &changes, &patches, &others),
             ctx.locks.live(&lock_of(machine)),
         ) {
             (Some(first), _) => Due::Later(waits_for(first)),
@@ -296,55 +294,6 @@ pub(crate) fn has_pending_work(
             || pending.any(|group| boot::hold(group, machine, all, &Reboots::default()).is_none())
             || boot::is_reverting(machine)
             || overwritten(machine).is_some())
-}
-
-/// The changes without a reboot that `machine` is about to receive. Empty if they are blocked.
-pub(crate) fn imminent_changes(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    all: &[&TalosMachine],
-) -> Vec<Change> {
-    use ConfigurationReason::{Conflict, NotWell, Refused};
-    let is_stopped = |m: &TalosMachine| {
-        m.damage().is_some()
-            || !is_true(m, READY)
-            || m.is_being_deleted()
-            || (matches!(reported_reason(m), Some(Conflict | NotWell | Refused))
-                && !configure::reports_held_change(m))
-    };
-    // The record of a closed window or a pause stays until the machine's next pass.
-    let has_ended = |reason: &str| {
-        [Reason::WindowClosed, Reason::RolloutPaused]
-            .map(Reason::as_str)
-            .contains(&reason)
-            && super::gates::schedule(cluster, crate::runtime::time::now()).is_ok()
-    };
-    let is_blocked = is_stopped(machine)
-        || machine
-            .configuration_obstacle()
-            .is_some_and(|stored| !has_ended(&stored.reason))
-        || machine
-            .installer_facts()
-            .is_some_and(|facts| facts.staged_configuration && !machine.waits_for_boot());
-    let Some(patches) = ctx.patches().filter(|_| is_managed(machine) && !is_blocked) else {
-        return Vec::new();
-    };
-    let mut changes = outstanding(&due(&patches, machine, all), on_record(machine), machine);
-    changes.retain(|change| precedes_boot(change, machine));
-    if CanaryFirst
-        .ahead(machine, &changes, &patches, all)
-        .is_some_and(is_stopped)
-    {
-        changes.clear();
-    }
-    changes
-}
-
-/// Whether the machine has been adopted and has joined.
-fn is_managed(machine: &TalosMachine) -> bool {
-    let is_joined = machine.identity().node_id.is_some() && machine.condition(JOINING).is_none();
-    machine.has_finalizer() && is_joined
 }
 
 /// Every tenth reconcile of a machine also checks for drift.

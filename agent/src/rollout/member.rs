@@ -6,21 +6,20 @@ use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rollout::{Fleet, Health, Hold, Machine, Purpose, State, Storage, Wait};
 
 use super::admission::Admission;
 use super::progress::{self, entries, entry};
-use super::schedule::{Health, Start, State, Wait};
 use super::state::OperationState;
 use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
-use super::{boot_changes, gates, ledger, paused_drain, requests, waiver};
+use super::{boot_changes, gates, ledger, paused_drain, requests, skips};
 use crate::engine::Blocked;
 use crate::engine::pull::Pull;
 use crate::engine::rollout::Staging;
-use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
+use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Progress, Rollout, Subject};
 use crate::engine::state::Slot;
 use crate::error::PassError;
-use crate::probe::recovery::digest;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
@@ -53,7 +52,7 @@ impl Rollout for OperationState {
                 request: operation.spec.node.clone()?,
                 priority: requests::priority(operation),
                 in_flight: None,
-                pause: is_paused.then_some(Pause::AfterFailure),
+                pause: is_paused.then_some(Hold::Failed),
                 skip: None,
                 call_waits: None,
                 awaits_recovery: false,
@@ -89,12 +88,12 @@ impl Rollout for OperationState {
             priority: requests::priority(operation),
             in_flight: Some(own.phase == Running),
             pause: requests::pause(operation, cluster),
-            skip: requests::skip(subject),
+            skip: skips::skip(subject),
             call_waits: sending.map(|other| Wait::Call(other.name.clone()).to_string()),
             blocked_since: own.blocked_since.clone(),
             is_undo: subject
                 .machine
-                .is_some_and(|m| waiver::is_undo(operation, m)),
+                .is_some_and(|m| requests::change(operation, None).undoes(&Machine::reported(m))),
             awaits_recovery: progress::awaits_recovery(operation, own),
         })
     }
@@ -134,15 +133,16 @@ impl Rollout for OperationState {
             None => (Reason::Drain, "draining the Node"),
         };
         let checked = async {
-            let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
-            let start = admission.check(ctx, &*self.stages, operation, at).await?;
+            let mut admission =
+                Admission::read(ctx, cluster, Some(operation), Reads::Direct).await?;
+            let start = admission.check(&*self.stages, operation, at).await?;
             let is_ungated = &self.targets.get(subject.name).is_ungated;
-            is_ungated.store(start == Start::Repair, Ordering::Relaxed);
+            is_ungated.store(start == Purpose::Repair, Ordering::Relaxed);
             *self.targets.get(name).gated_at.lock().await = Some(time::stamp());
             let workloads = match admission
                 .survey
                 .node_of(name)
-                .filter(|_| start == Start::Gated && reason == Reason::Drain)
+                .filter(|_| start != Purpose::Repair && reason == Reason::Drain)
             {
                 Some(node) => gates::workloads_on(&admission.managed, &node)
                     .await
@@ -156,7 +156,7 @@ impl Rollout for OperationState {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let is_valid = |latest: &TalosOperation| {
-            is_unchanged(subject, latest) && admission.schedule(latest).may_start(at).is_ok()
+            is_unchanged(subject, latest) && admission.fleet(latest).may_start(at).is_ok()
         };
         ledger::update(ctx, self, operation, is_valid, |status| {
             let new = Progress::new(name, Running, reason, message);
@@ -185,9 +185,10 @@ impl Rollout for OperationState {
         let node = subject
             .machine
             .and_then(|machine| machine.identity().node_name);
-        super::gates::Storage::read(managed, cluster, Some(operation), node.as_deref())
-            .await
-            .recovered()
+        let storage =
+            gates::Storage::read(managed, cluster, Some(operation), node.as_deref()).await;
+        let is_degraded = storage.state == Storage::Degraded;
+        storage.closed.filter(|_| is_degraded).map_or(Ok(()), Err)
     }
 
     async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
@@ -208,19 +209,18 @@ impl Rollout for OperationState {
         {
             return Ok(());
         }
-        let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
-        let mut waiver = waiver::Waiver::of_operation(&admission.survey, cluster, operation, at);
-        // The drain itself stops the Node's storage daemons, and can fail a health check every time.
-        waiver.storage = admission.survey.node_of(subject.name);
-        if target.has_given_up_drain.load(Ordering::Relaxed) {
-            waiver
-                .checks
-                .extend(cluster.rollout().health_checks.iter().map(digest));
-        }
-        let mut verdict = admission
-            .survey
-            .pass_gates(ctx, &admission.managed, cluster, Some(operation), waiver)
-            .await;
+        let mut admission = Admission::read(ctx, cluster, Some(operation), Reads::Direct).await?;
+        let decision = |fleet: &mut Fleet| {
+            // The drain itself can fail a health check every time.
+            if target.has_given_up_drain.load(Ordering::Relaxed) {
+                fleet.failing_checks.clear();
+            }
+            fleet.check_health(at)
+        };
+        let mut fleet = admission.fleet(operation);
+        // A Node that fails during its drain does not make the reboot a repair.
+        fleet.machines[at].health = Health::Available;
+        let mut verdict = admission.decide(&mut fleet, at, decision).await.map(drop);
         if verdict.is_ok() {
             verdict = self
                 .stages
@@ -248,46 +248,37 @@ impl Rollout for OperationState {
             .get(subject.name)
             .is_ungated
             .load(Ordering::Relaxed);
-        if at == Checkpoint::BlockedDrain
-            && requests::obeys_schedule(subject.operation)
-            && !is_ungated
-            && !subject
-                .machine
-                .is_some_and(|m| waiver::is_undo(subject.operation, m))
-            && let Err(closed) = gates::schedule(subject.cluster?, time::now())
-        {
-            return Some(format!(
-                "the blocked drain was given up; {}",
-                closed.message
-            ));
-        }
         let reads = if at == Checkpoint::Call {
             Reads::Direct
         } else {
             Reads::Cached
         };
-        let admission = match Admission::read(ctx, subject.cluster?, subject.operation, reads).await
-        {
-            Ok(admission) => admission,
-            Err(refusal) => return Some(refusal.message),
-        };
-        let mut schedule = admission.schedule(subject.operation);
-        if is_ungated && schedule.machines[own].health == Health::Available {
+        let admission =
+            match Admission::read(ctx, subject.cluster?, Some(subject.operation), reads).await {
+                Ok(admission) => admission,
+                Err(refusal) => return Some(refusal.message),
+            };
+        let mut fleet = admission.fleet(subject.operation);
+        if is_ungated && fleet.machines[own].health == Health::Available {
             return Some("the Node is Ready again, so the machine waits for its turn".to_owned());
         }
         let verdict = match at {
             Checkpoint::Call => {
                 // Any machine in flight may have sent a call that is not recorded yet.
-                for machine in schedule
-                    .machines
-                    .iter_mut()
-                    .filter(|m| m.state.is_in_flight())
-                {
-                    machine.state = State::Leaving;
+                for machine in &mut fleet.machines {
+                    if matches!(machine.state, State::Draining | State::Sending) {
+                        machine.state = State::Leaving;
+                    }
                 }
-                schedule.may_send(own)
+                fleet.may_send(own)
             }
-            Checkpoint::Drain | Checkpoint::BlockedDrain => schedule.may_drain(own),
+            Checkpoint::BlockedDrain if fleet.check_time(own).is_err() => {
+                let closed = gates::schedule(subject.cluster?, time::now())
+                    .err()?
+                    .message;
+                return Some(format!("the blocked drain was given up; {closed}"));
+            }
+            Checkpoint::Drain | Checkpoint::BlockedDrain => fleet.may_drain(own),
         };
         verdict.err().map(|wait| wait.to_string())
     }
@@ -315,14 +306,18 @@ impl Rollout for OperationState {
         {
             ctx.observed.clusters.get(&uid).note_ready(&node).await;
         }
-        ledger::update(
-            ctx,
-            self,
-            operation,
-            |latest| is_unchanged(subject, latest),
-            |status| apply(status, subject, new),
-        )
-        .await
+        let is_valid = |latest: &TalosOperation| is_unchanged(subject, latest);
+        let stored =
+            ledger::update(ctx, self, operation, is_valid, |s| apply(s, subject, new)).await?;
+        // The machine's record has to show which health checks pass after its return.
+        if let Some(machine) = subject.machine.filter(|_| new.phase.is_over())
+            && machine
+                .recovery()
+                .is_some_and(|r| !r.health_checks.is_empty())
+        {
+            ctx.wake(machine);
+        }
+        Ok(stored)
     }
 }
 

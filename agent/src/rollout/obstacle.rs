@@ -53,9 +53,11 @@ async fn recheck(
     operation: &TalosOperation,
     cluster: &TalosCluster,
 ) -> Result<(), Blocked> {
-    let mut admission = Admission::read(ctx, cluster, operation, Reads::Cached).await?;
-    match admission.schedule(operation).candidates().last() {
-        Some(&at) => admission.pass_gates(ctx, operation, at).await.map(drop),
+    let mut admission = Admission::read(ctx, cluster, Some(operation), Reads::Cached).await?;
+    let mut fleet = admission.fleet(operation);
+    fleet.closed = None;
+    match fleet.candidates().last() {
+        Some(&at) => admission.admit(&mut fleet, at).await.map(drop),
         None => Ok(()),
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_lock::Operation;
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::mode;
 
+use super::admission::next_to_boot;
+use super::requests::lock_operation;
 use super::state::OperationState;
-
 use super::{gates, progress, requests, runner, targets};
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
@@ -73,24 +73,6 @@ pub async fn run(
     }
 }
 
-/// The waiting machine that an upgrade still boots in `Observe` mode, because its installer has run.
-pub fn next_to_boot<'o, 'm>(
-    operation: &'o TalosOperation,
-    cluster: &TalosCluster,
-    machine: impl Fn(&str) -> Option<&'m TalosMachine>,
-) -> Option<&'o str> {
-    let is_held = cluster.is_at_rest()
-        || operation.phase().is_over()
-        || operation.is_being_deleted()
-        || requests::pause(operation, Some(cluster)).is_some()
-        || (requests::obeys_schedule(operation) && gates::schedule(cluster, time::now()).is_err());
-    let mut entries = progress::entries(operation).iter();
-    let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
-    let installation = machine(&next.name)?.pending_installation()?;
-    let is_own = operation.metadata.uid.as_ref() == Some(&installation.operation_uid);
-    (is_own && !is_held).then_some(next.name.as_str())
-}
-
 /// Why a user's request fails in `Observe` mode, once none of its machines is in flight. Automatic
 /// work waits instead, because the objects that cause it are still there.
 pub async fn refusal(
@@ -150,15 +132,4 @@ async fn end(
         ctx.wake_cluster_now(namespace, &operation.spec.cluster_ref.name);
     }
     Ok(Outcome::Done)
-}
-
-pub(super) fn lock_operation(operation: &TalosOperation) -> Operation {
-    let meta = &operation.metadata;
-    Operation {
-        kind: "TalosOperation".into(),
-        namespace: meta.namespace.clone().unwrap_or_default(),
-        name: meta.name.clone().unwrap_or_default(),
-        uid: meta.uid.clone().unwrap_or_default(),
-        purpose: operation.spec.operation().unwrap_or("none").to_lowercase(),
-    }
 }

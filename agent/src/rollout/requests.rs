@@ -1,23 +1,45 @@
-//! Interprets a user's requests to pause, resume and skip. No I/O.
+//! Decodes the change that a TalosOperation requests, and its pauses. No I/O.
 
-use std::time::Duration;
-
-use ichor_api::installation::InstallReason;
-use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
-use ichor_api::operation::{OperationMachine, TalosOperationStatus};
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::target::MachineTarget;
+use ichor_api::upgrade::{Component, UpgradeRequest};
+use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_lock::Operation;
 use ichor_machine_config::boot;
+use ichor_rollout::{Change, Hold, Kind, Rules};
 
-use super::{progress, supersede};
-use crate::engine::rollout::{Pause, Progress, Subject};
-use crate::procedures::reboot::has_work;
-use crate::runtime::time::deadline;
 use crate::runtime::waiters::Priority;
-use crate::status::is_true;
-use ichor_api::conditions::READY;
-use ichor_api::reason::Reason;
-use ichor_api::rules_version::{CORRECTIONS, CURRENT};
-use ichor_api::upgrade::Component;
+
+/// The name prefix of automatic reboots.
+pub const AUTOMATIC: &str = "configuration-";
+
+pub fn change(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Change {
+    let talos = || cluster.map(|c| c.target_id(Component::Talos));
+    Change {
+        kind: match operation.upgrade_request() {
+            Some(UpgradeRequest::Rollback) => Kind::Rollback,
+            Some(UpgradeRequest::Kubernetes(version)) => Kind::Kubernetes(version.to_owned()),
+            Some(_) => Kind::Talos(talos().unwrap_or_default()),
+            None if applies_configuration(operation) => Kind::PendingReboot,
+            None => Kind::Reboot,
+        },
+        automatic: obeys_schedule(operation),
+        named: !operation.is_automatic() && target(operation).is_some_and(|t| t.machines.is_some()),
+        rules: Rules::of(operation.status.as_ref().and_then(|s| s.rules_version)),
+    }
+}
+
+pub fn target(operation: &TalosOperation) -> Option<&MachineTarget> {
+    match (&operation.spec.reboot, &operation.spec.rollback) {
+        (Some(reboot), _) => Some(&reboot.target),
+        (_, Some(rollback)) => Some(&rollback.target),
+        _ => operation.spec.upgrade.as_ref()?.target.as_ref(),
+    }
+}
+
+/// Whether the agent requested the reboot for boot-time changes. Earlier releases set no mark.
+pub fn is_for_configuration(operation: &TalosOperation) -> bool {
+    operation.metadata.generate_name.as_deref() == Some(AUTOMATIC)
+}
 
 /// The token of the failure that paused the operation.
 pub fn hold(operation: &TalosOperation) -> Option<&str> {
@@ -34,107 +56,16 @@ pub fn is_pause_requested(operation: &TalosOperation) -> bool {
 
 /// Whether windows and `spec.rollout.paused` apply. Unlike a privilege, this needs no mark.
 pub fn obeys_schedule(operation: &TalosOperation) -> bool {
-    operation.is_automatic() || super::boot_changes::is_for_configuration(operation)
+    operation.is_automatic() || is_for_configuration(operation)
 }
 
 /// Why a rollout is paused. A resume takes effect once [`apply`] has stored it.
-pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Pause> {
+pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Hold> {
     if hold(operation).is_some() {
-        return Some(Pause::AfterFailure);
+        return Some(Hold::Failed);
     }
     let by_cluster = obeys_schedule(operation) && cluster.is_some_and(|c| c.rollout().paused);
-    (by_cluster || is_pause_requested(operation)).then_some(Pause::Requested)
-}
-
-pub fn skipped_by_user(machine: &str) -> String {
-    format!("a user skipped {machine}")
-}
-
-/// Why the rollout continues without a machine, if it does.
-pub fn skip(subject: Subject<'_>) -> Option<String> {
-    let Subject {
-        operation, name, ..
-    } = subject;
-    let entry = progress::entry(operation, name)?;
-    let is_unsent = entry.boot_id.is_none();
-    let is_superseded = subject
-        .cluster
-        .is_some_and(|cluster| is_superseded(operation, cluster));
-    let cause = match subject.machine {
-        _ if operation.skips(name) => return Some(skipped_by_user(name)),
-        None => "its TalosMachine does not exist in this cluster",
-        Some(machine) if machine.is_being_deleted() => "it is being removed",
-        Some(machine) if is_superseded && !is_committed(operation, entry, machine) => {
-            "the upgrade is held or its target has changed"
-        }
-        Some(_)
-            if let Some(cause) = subject
-                .cluster
-                .and_then(|c| supersede::skip(operation, c, entry)) =>
-        {
-            cause
-        }
-        Some(machine)
-            if applies_configuration(operation) && is_unsent && !machine.waits_for_boot() =>
-        {
-            "it no longer needs a reboot"
-        }
-        Some(machine) if is_upgraded_otherwise(subject, entry, machine) => {
-            "it already runs the target"
-        }
-        Some(_) => return None,
-    };
-    Some(format!("{name} was skipped, because {cause}"))
-}
-
-/// Whether a machine whose installation paused an automatic upgrade is now healthy on the target.
-fn is_upgraded_otherwise(
-    subject: Subject<'_>,
-    entry: &OperationMachine,
-    machine: &TalosMachine,
-) -> bool {
-    let operation = subject.operation;
-    progress::resumes_itself(operation)
-        && has_failed_installation(entry)
-        && is_true(machine, READY)
-        && subject
-            .cluster
-            .is_some_and(|cluster| !has_work(operation, cluster, machine))
-}
-
-fn has_failed_installation(entry: &OperationMachine) -> bool {
-    use InstallReason::{FallbackBoot, InstallFailed, InstallUnconfirmed};
-    entry.phase == Paused
-        && matches!(
-            InstallReason::parse(&entry.reason),
-            Some(InstallFailed | InstallUnconfirmed | FallbackBoot)
-        )
-}
-
-/// Whether an automatic upgrade gives way to a hold or to a new target. A user's pause and a failed
-/// installation outlast a new target until a resume, unless the target is the running version again.
-pub fn is_superseded(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
-    let is_stopped = is_pause_requested(operation)
-        || progress::entries(operation)
-            .iter()
-            .any(has_failed_installation);
-    let is_reverted = operation.upgrade_request().is_some_and(|request| {
-        let lowest = cluster
-            .upgrade_status()
-            .and_then(|status| match request.component() {
-                Component::Talos => status.talos_version.as_deref(),
-                Component::Kubernetes => status.kubernetes_version.as_deref(),
-            });
-        let [lowest, own, target] = [
-            lowest,
-            request.to(),
-            cluster.target_version(request.component()),
-        ]
-        .map(|v| v.map(|v| v.trim_start_matches('v')));
-        target != own && target.is_none_or(|_| target == lowest)
-    });
-    operation.is_superseded(cluster)
-        && (!is_stopped || is_reverted || cluster.upgrade_hold().is_some())
+    (by_cluster || is_pause_requested(operation)).then_some(Hold::Paused)
 }
 
 /// Whether the operation reboots machines only to apply their configuration.
@@ -154,90 +85,13 @@ pub fn priority(operation: &TalosOperation) -> Priority {
     }
 }
 
-/// Whether the operation has begun a change on the machine that it must finish.
-fn is_committed(
-    operation: &TalosOperation,
-    entry: &OperationMachine,
-    machine: &TalosMachine,
-) -> bool {
-    if operation.kubernetes_target().is_some() {
-        return entry.phase == Running;
+pub(super) fn lock_operation(operation: &TalosOperation) -> Operation {
+    let meta = &operation.metadata;
+    Operation {
+        kind: "TalosOperation".into(),
+        namespace: meta.namespace.clone().unwrap_or_default(),
+        name: meta.name.clone().unwrap_or_default(),
+        uid: meta.uid.clone().unwrap_or_default(),
+        purpose: operation.spec.operation().unwrap_or("none").to_lowercase(),
     }
-    let pending = machine.pending_installation();
-    let is_rolled_back = machine.installation().is_some_and(|record| {
-        record.rollback && Some(&record.operation_uid) != operation.metadata.uid.as_ref()
-    });
-    // The machine's own record keeps its losses for the next operation.
-    let is_damaged = operation.has_rules(CORRECTIONS)
-        && entry.reason == Reason::DaemonSetNotReady.as_str()
-        && machine.is_damaged_by_installation();
-    (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back && !is_damaged)
-        || pending
-            .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
-}
-
-pub(super) fn has_fallen_back(entry: &OperationMachine) -> bool {
-    entry.reason == InstallReason::FallbackBoot.as_str()
-}
-
-/// Stores a resume and the skips of failed machines, and returns the names of those machines.
-pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> Vec<String> {
-    // Earlier releases stored no reasons, and one time for the whole operation.
-    if status.machines.iter().all(|m| m.reason.is_empty())
-        && let Some(current) = status.machines.iter_mut().find(|m| !m.phase.is_over())
-    {
-        current.blocked_since.clone_from(&status.blocked_since);
-    }
-    let skipped = progress::names(&status.machines, |m| {
-        matches!(m.phase, Paused | Failed) && operation.skips(&m.name)
-    });
-    for machine in &skipped {
-        let message = &skipped_by_user(machine);
-        let new = Progress {
-            machine,
-            phase: Complete,
-            reason: Reason::Skipped,
-            message,
-            ended_boot: None,
-            daemon_sets: Some(&[]),
-            blocking_pod: None,
-        };
-        progress::record(status, operation, new);
-    }
-    if is_resumed(operation) && !operation.is_being_deleted() {
-        status.rules_version = Some(CURRENT);
-        resume(status, operation);
-    }
-    skipped
-}
-
-/// Ends the pause, and retries the machines that caused it.
-pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
-    status.hold = None;
-    for machine in &mut status.machines {
-        match (machine.phase, &machine.boot_id) {
-            (Paused, Some(_)) if !has_fallen_back(machine) => {
-                machine.phase = Running;
-                machine.recovered_at = machine
-                    .recovered_at
-                    .take()
-                    .map(|_| deadline(Duration::ZERO));
-                machine.reason_since = Some(deadline(Duration::ZERO));
-                Reason::ComingBack.as_str().clone_into(&mut machine.reason);
-                "resumed; waiting for the machine".clone_into(&mut machine.message);
-            }
-            // An earlier release has already continued past its failures.
-            (Failed, _) if machine.reason.is_empty() => {}
-            (Paused, _) | (Failed, Some(_)) => {
-                *machine = OperationMachine {
-                    retried: machine.retried || machine.boot_id.is_some(),
-                    workloads: std::mem::take(&mut machine.workloads),
-                    ..progress::pending(machine.name.clone())
-                };
-            }
-            (Pending | Running, _) => machine.blocked_since = None,
-            _ => {}
-        }
-    }
-    progress::summarize(status, operation, None);
 }

@@ -1,73 +1,82 @@
-//! Applies the scheduler and the gates to configuration changes that restart something.
+//! Connects the configuration of one machine to the rollout's rules.
 
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::reason::{Reason, is_obstacle};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::disruption::{is_restarting, precedes_boot, restarts_api_server};
+use ichor_machine_config::{Change, due, on_record};
+use ichor_rollout::{Fleet, Gate, Health, Kind, Rules, State, Work};
 use kube::ResourceExt as _;
 
-use super::configuration::imminent_changes;
-use super::gates;
-use super::schedule::{Health, Machine, Schedule, State, Wait};
-use super::survey::{Survey, is_delaying};
-use super::waiver::Waiver;
+use super::admission::{Admission, refusal};
+use super::survey::{Reads, Survey, is_delaying};
 use crate::engine::Blocked;
-use crate::procedures::configure::{is_in_progress, reported_reason};
+use crate::error::PassError;
+use crate::procedures::configure::{
+    Order, ahead, is_in_progress, outstanding, reported_reason, reports_held_change,
+};
 use crate::runtime::context::Context;
-use crate::runtime::time;
 use crate::runtime::time::elapsed;
-use ichor_machine_config::disruption::{is_restarting, restarts_api_server};
+use crate::status::is_true;
 
-/// Checks that the healthy `machine` may receive such a change now. `all` must be a direct read.
-pub async fn check(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    all: &[&TalosMachine],
-    is_undo: bool,
-) -> Result<(), Blocked> {
-    let gated = pass_gates(ctx, cluster, machine, all, is_undo);
-    let Some(closed) = gates::schedule(cluster, time::now())
-        .err()
-        .filter(|_| !is_undo)
-    else {
-        return gated.await;
-    };
-    // A closed window must not hide the check that kept the change from starting while it was open.
-    if closed.reason == Reason::WindowClosed
-        && machine
-            .configuration_obstacle()
-            .is_some_and(|stored| is_obstacle(&stored.reason))
-        && let Err(blocked) = gated.await
-        && blocked.reason.remedy().is_some()
-    {
-        return Err(blocked);
+pub(super) struct CanaryFirst;
+
+#[async_trait::async_trait]
+impl Order for CanaryFirst {
+    /// `all` must be a direct read.
+    async fn admit(
+        &self,
+        ctx: &Context,
+        cluster: &TalosCluster,
+        machine: &TalosMachine,
+        all: &[&TalosMachine],
+        entries: &[String],
+    ) -> Result<(), Blocked> {
+        let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let facts = |survey: &Survey| fleet(survey, cluster, machine, all, entries);
+        let mut unread = facts(&Survey::watched(ctx, &namespace, &name));
+        // A status can be a minute old, so only the Nodes themselves make a machine wait.
+        for other in &mut unread.machines {
+            (other.health, other.work) = (Health::Available, Work::Idle);
+        }
+        let refuse = |wait| refusal(cluster, None, &wait);
+        let gated = Box::pin(async {
+            // Most queued machines stop here, without further reads.
+            unread.may_start(0).map_err(refuse)?;
+            let mut admission = Admission::read(ctx, cluster, None, Reads::Direct).await?;
+            let mut fleet = facts(&admission.survey);
+            fleet.closed = None;
+            admission.admit(&mut fleet, 0).await?;
+            holder_goes_last(ctx, cluster, machine, all).await
+        });
+        let Err(closed) = unread.check_time(0) else {
+            return gated.await;
+        };
+        // A closed window must not hide the check that kept the change from starting while it was open.
+        let stored = machine.configuration_obstacle();
+        if unread.closed == Some(Gate::Window)
+            && stored.is_some_and(|stored| is_obstacle(&stored.reason))
+            && let Err(blocked) = gated.await
+            && blocked.reason.remedy().is_some()
+        {
+            return Err(blocked);
+        }
+        Err(refuse(closed))
     }
-    Err(closed)
-}
 
-async fn pass_gates(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    all: &[&TalosMachine],
-    is_undo: bool,
-) -> Result<(), Blocked> {
-    let mut survey = Survey::watched(
-        ctx,
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
-    // Most queued machines stop here, without further reads.
-    may_start(&survey, cluster, machine, all)?;
-    let managed = survey
-        .read_nodes(ctx, cluster, super::survey::Reads::Direct)
-        .await?;
-    let waiver = Waiver::of_change(&survey, cluster, &machine.name_any(), is_undo);
-    survey
-        .pass_gates(ctx, &managed, cluster, None, waiver)
-        .await?;
-    may_start(&survey, cluster, machine, all)?;
-    holder_goes_last(ctx, cluster, machine, all).await
+    fn stages_first(&self, ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> bool {
+        super::boot_changes::awaits_staging(ctx, machine)
+            && super::gates::schedule(cluster, crate::runtime::time::now()).is_err()
+    }
+
+    async fn request_revert(
+        &self,
+        ctx: &Context,
+        machine: &TalosMachine,
+        boot_id: &str,
+    ) -> Result<(), PassError> {
+        super::boot_changes::request_revert(ctx, machine, boot_id).await
+    }
 }
 
 /// The virtual IP then moves only once, and to an API server that is healthy with the change.
@@ -113,49 +122,29 @@ async fn holder_goes_last(
     Ok(())
 }
 
-fn may_start(
+/// The facts for a change of `entries` on the healthy `machine`, which has the index 0.
+fn fleet(
     survey: &Survey,
     cluster: &TalosCluster,
     machine: &TalosMachine,
     all: &[&TalosMachine],
-) -> Result<(), Blocked> {
-    let name = machine.name_any();
-    let mut machines = vec![Machine {
-        health: Health::Available,
-        ..survey.facts(&name, State::Waiting)
-    }];
-    for other in all
+    entries: &[String],
+) -> Fleet {
+    let mut change = ichor_rollout::Change::new(Kind::Patch, true);
+    change.rules = Rules::of(cluster.upgrade_status().and_then(|s| s.rules_version));
+    let others = all
         .iter()
-        .filter(|m| m.name_any() != name && !m.is_being_deleted())
-    {
-        let mut facts = survey.facts(&other.name_any(), state(other, cluster));
-        if facts.health == Health::Unknown {
-            // The Nodes have not been read yet.
-            facts.health = Health::Available;
-        }
-        machines.push(facts);
+        .filter(|m| m.metadata.name != machine.metadata.name && !m.is_being_deleted());
+    let states = others.map(|m| (m.name_any(), state(m, cluster)));
+    let states = std::iter::once((machine.name_any(), State::Waiting)).chain(states);
+    let mut fleet = survey.fleet_of(change, Some(cluster), None, states);
+    for other in fleet.machines.iter_mut().filter(|m| m.node_ready.is_none()) {
+        other.health = Health::Available;
     }
-    let schedule = Schedule {
-        machines,
-        limit: survey.limit(cluster),
-        named: false,
-        hold: None,
-        rival: None,
-    };
-    schedule.may_start(0).map(drop).map_err(|wait| {
-        Blocked::new(
-            match wait {
-                Wait::Unavailable(_) | Wait::ZeroLimit => Reason::MaxUnavailable,
-                _ => Reason::Waiting,
-            },
-            match wait {
-                Wait::Unavailable(_) => {
-                    format!("{wait}. Repair or remove them, or raise the limit")
-                }
-                _ => wait.to_string(),
-            },
-        )
-    })
+    let own = &mut fleet.machines[0];
+    (own.health, own.entries) = (Health::Available, entries.to_vec());
+    own.record = machine.recovery().cloned().map(Box::new);
+    fleet
 }
 
 fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
@@ -179,6 +168,52 @@ fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
             is_delaying(elapsed(&c.last_transition_time), cluster.rollout().delay())
         }),
     }
+}
+
+/// The changes without a reboot that `machine` is about to receive. Empty if they are blocked.
+pub(crate) fn imminent_changes(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+) -> Vec<Change> {
+    use ConfigurationReason::{Conflict, NotWell, Refused};
+    let is_stopped = |m: &TalosMachine| {
+        m.damage().is_some()
+            || !is_true(m, READY)
+            || m.is_being_deleted()
+            || (matches!(reported_reason(m), Some(Conflict | NotWell | Refused))
+                && !reports_held_change(m))
+    };
+    // The record of a closed window or a pause stays until the machine's next pass.
+    let has_ended = |reason: &str| {
+        [Reason::WindowClosed, Reason::RolloutPaused]
+            .map(Reason::as_str)
+            .contains(&reason)
+            && super::gates::schedule(cluster, crate::runtime::time::now()).is_ok()
+    };
+    let is_blocked = is_stopped(machine)
+        || machine
+            .configuration_obstacle()
+            .is_some_and(|stored| !has_ended(&stored.reason))
+        || machine
+            .installer_facts()
+            .is_some_and(|facts| facts.staged_configuration && !machine.waits_for_boot());
+    let Some(patches) = ctx.patches().filter(|_| is_managed(machine) && !is_blocked) else {
+        return Vec::new();
+    };
+    let mut changes = outstanding(&due(&patches, machine, all), on_record(machine), machine);
+    changes.retain(|change| precedes_boot(change, machine));
+    if ahead(machine, &changes, &patches, all).is_some_and(is_stopped) {
+        changes.clear();
+    }
+    changes
+}
+
+/// Whether the machine has been adopted and has joined.
+pub fn is_managed(machine: &TalosMachine) -> bool {
+    let is_joined = machine.identity().node_id.is_some() && machine.condition(JOINING).is_none();
+    machine.has_finalizer() && is_joined
 }
 
 #[cfg(test)]

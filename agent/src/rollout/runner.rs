@@ -11,16 +11,16 @@ use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_lock::Operation;
+use ichor_rollout::{Fleet, Gate, Hold, State, gates::Rule};
 use kube::{Client, ResourceExt as _};
 use tokio::task::{Id, JoinError, JoinSet};
 
-use super::admission::{Admission, check_schedule};
+use super::admission::{Admission, check_time, next_to_boot};
 use super::gates::{self, Replacements};
 use super::progress::{self, entries, entry, is_active};
-use super::schedule::{Hold, Schedule, Start, State};
 use super::state::OperationState;
 use super::survey::{Reads, Survey, delay_left};
-use super::{cancel, ledger, obstacle, paused_drain, requests};
+use super::{cancel, ledger, obstacle, paused_drain, requests, skips};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
@@ -217,19 +217,19 @@ impl<'c> Runner<'c> {
         if let Some(cluster) = &cluster
             && Box::pin(paused_drain::is_due(ctx, &operation, cluster, &survey)).await
         {
-            write(&ctx.client, &operation, |s| requests::resume(s, &operation)).await?;
+            write(&ctx.client, &operation, |s| skips::resume(s, &operation)).await?;
             return Ok(Outcome::Again);
         }
-        let schedule = survey.schedule(&operation, cluster.as_ref());
-        self.update_lock(&operation, &schedule).await;
+        let fleet = survey.fleet(&operation, cluster.as_ref());
+        self.update_lock(&operation, &fleet).await;
 
-        let requests = (operation.annotations().clone(), schedule.hold);
+        let requests = (operation.annotations().clone(), fleet.hold);
         if self.requests != requests {
             self.requests = requests;
             self.due.clear();
         }
         let mut wanted = Vec::new();
-        for (entry, machine) in entries(&operation).iter().zip(&schedule.machines) {
+        for (entry, machine) in entries(&operation).iter().zip(&fleet.machines) {
             if is_active(entry)
                 || machine.state.is_in_flight()
                 || progress::awaits_recovery(&operation, entry)
@@ -283,11 +283,11 @@ impl<'c> Runner<'c> {
     }
 
     /// Holds the lock exactly while the schedule needs it, whatever a single machine does with its share.
-    async fn update_lock(&mut self, operation: &TalosOperation, schedule: &Schedule) {
-        if !schedule.keeps_lock() {
+    async fn update_lock(&mut self, operation: &TalosOperation, fleet: &Fleet) {
+        if !fleet.keeps_lock() {
             self.run.release(self.ctx).await;
         } else if !self.run.lock.is_held() {
-            let is_sent = schedule
+            let is_sent = fleet
                 .machines
                 .iter()
                 .any(|m| matches!(m.state, State::Sending | State::Leaving | State::Booting));
@@ -433,7 +433,7 @@ impl<'c> Runner<'c> {
 async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Result<TalosOperation> {
     let mut skipped = Vec::new();
     let stored = write(&ctx.client, operation, |status| {
-        skipped = requests::apply(status, operation);
+        skipped = skips::apply(status, operation);
     })
     .await?;
     for machine in skipped {
@@ -442,7 +442,7 @@ async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Resu
             operation,
             &machine,
             Reason::Skipped,
-            &requests::skipped_by_user(&machine),
+            &skips::skipped_by_user(&machine),
         )
         .await;
     }
@@ -468,8 +468,7 @@ async fn propose(
             cluster,
         };
         // Without a cluster, each machine's procedure fails with the cause.
-        if proposal.machines.len() < BATCH
-            && (cluster.is_none() || requests::skip(subject).is_some())
+        if proposal.machines.len() < BATCH && (cluster.is_none() || skips::skip(subject).is_some())
         {
             proposal.machines.push(name.clone());
         }
@@ -479,7 +478,7 @@ async fn propose(
     let Some(cluster) = cluster.filter(|_| may_start) else {
         return proposal;
     };
-    let to_boot = super::operation::next_to_boot(operation, cluster, |name| survey.machine(name));
+    let to_boot = next_to_boot(operation, cluster, |name| survey.machine(name));
     let admission = async {
         if cluster.is_observed() && to_boot.is_none() {
             return Err(Blocked::observed(cluster));
@@ -488,8 +487,8 @@ async fn propose(
             .stages
             .preflight(ctx, state, operation, cluster, survey)
             .await?;
-        check_schedule(ctx, operation, cluster, survey)?;
-        Admission::read(ctx, cluster, operation, Reads::Cached).await
+        check_time(ctx, operation, cluster, survey)?;
+        Admission::read(ctx, cluster, Some(operation), Reads::Cached).await
     };
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,
@@ -500,11 +499,11 @@ async fn propose(
             };
         }
     };
-    let mut candidates = admission.schedule(operation).candidates();
+    let mut candidates = admission.fleet(operation).candidates();
     candidates.retain(|&at| !cluster.is_observed() || to_boot == Some(all[at].name.as_str()));
     for at in candidates {
-        let verdict = match admission.check(ctx, &*state.stages, operation, at).await {
-            Ok(Start::Gated) => {
+        let verdict = match admission.check(&*state.stages, operation, at).await {
+            Ok(purpose) if Gate::Workloads.rule(purpose) == Rule::Waits => {
                 await_workloads(ctx, &admission.managed, operation, &mut proposal.recovered).await
             }
             verdict => verdict.map(drop),

@@ -1,13 +1,15 @@
 //! Ends automatic reboots whose policy or configuration has changed.
 
 use ichor_api::cluster::Reboots;
+use ichor_api::conditions::READY;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::boot::is_reverting;
+use ichor_rollout::stored::undoes_at_boot;
 use kube::ResourceExt as _;
 
-use super::boot_changes::{awaits_undo, is_for_configuration};
+use super::requests::is_for_configuration;
 use super::{cancel, progress, requests};
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
@@ -86,4 +88,16 @@ fn is_corrected(operation: &TalosOperation, machines: &[TalosMachine]) -> bool {
         && !undone.is_empty()
         && !entries.is_empty()
         && next.is_none_or(|e| e.phase != OperationPhase::Running && !undone.contains(&e.name))
+}
+
+/// Whether a reboot of the machine would undo the change that has damaged it.
+pub fn awaits_undo(machine: &TalosMachine) -> bool {
+    undoes_at_boot(machine) && !is_unreachable(machine) && !machine.is_being_deleted()
+}
+
+/// A reboot of such a machine could only be skipped, and would then be requested again.
+pub fn is_unreachable(machine: &TalosMachine) -> bool {
+    let unreachable = ichor_api::reason::Reason::NodeUnreachable.as_str();
+    let ready = machine.condition(READY);
+    ready.is_some_and(|ready| ready.reason == unreachable)
 }

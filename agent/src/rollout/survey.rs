@@ -1,4 +1,4 @@
-//! Builds the scheduler's facts from an operation's status, the watched machines and the live Nodes.
+//! Builds a [`Fleet`] from an operation's status, the watched machines and the live Nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -8,19 +8,17 @@ use ichor_api::conditions::{BlockedReason, RolloutReason, SchedulableReason};
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
+use ichor_rollout::{Change, Fleet, Gate, Health, Hold, Machine, State};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
-use super::schedule::{Health, Hold, Machine, Schedule, State};
-use super::waiver::Waiver;
-use super::{gates, progress, recovery, requests};
+use super::{gates, progress, requests};
 use crate::engine::Blocked;
-use crate::engine::rollout::Pause;
 use crate::probe::node::{is_ready, schedulable};
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::observations::{ListedNode, Nodes};
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{elapsed, now};
 use crate::status::is_true;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;
@@ -44,12 +42,9 @@ pub struct Survey {
     machines: HashMap<String, Arc<TalosMachine>>,
     /// The health and zone of each Node, once they have been read.
     nodes: Option<Nodes>,
-    /// The machines that recover from a disruption for which nobody holds the lock.
-    disrupted: BTreeSet<String>,
-    /// The machines whose DaemonSets have paused a rollout. They count towards the worker limit.
-    degraded: BTreeSet<String>,
-    /// The Nodes that restart alone.
-    alone: BTreeSet<String>,
+    operations: Vec<Arc<TalosOperation>>,
+    /// The machines that restart alone.
+    pub(super) alone: BTreeSet<String>,
     /// The machines that the rollout is rebooting. No decision depends on their Nodes' health.
     rebooting: BTreeSet<String>,
 }
@@ -65,25 +60,11 @@ pub fn unreadable(error: &dyn std::error::Error) -> Blocked {
 }
 
 impl Survey {
-    /// The cache supplies only roles and Node names. Health is unknown until [`Self::read_nodes`].
+    /// Reads only the caches.
     pub fn watched(ctx: &Context, namespace: &str, cluster: &str) -> Self {
-        let (machines, operations) = (
-            ctx.watched_of(namespace, cluster),
-            ctx.watched_operations(namespace, cluster),
-        );
-        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
-        let disrupted = disrupted(machines.iter().map(AsRef::as_ref), &operations);
-        let unfinished = operations.iter().filter(|o| !o.phase().is_over());
-        let degraded = unfinished
-            .flat_map(|o| progress::entries(o))
-            .filter(|entry| {
-                entry.phase == OperationPhase::Paused
-                    && entry.recovered_at.is_some()
-                    && !requests::has_fallen_back(entry)
-            });
+        let machines = ctx.watched_of(namespace, cluster);
         Self {
-            degraded: degraded.map(|entry| entry.name.clone()).collect(),
-            disrupted: disrupted.iter().map(|m| m.name_any()).collect(),
+            operations: ctx.watched_operations(namespace, cluster),
             machines: machines.into_iter().map(|m| (m.name_any(), m)).collect(),
             ..Self::default()
         }
@@ -168,49 +149,11 @@ impl Survey {
         false
     }
 
-    /// Checks the cluster's health and storage, and finds the Nodes that restart alone.
-    pub async fn pass_gates(
-        &mut self,
-        ctx: &Context,
-        managed: &Client,
-        cluster: &TalosCluster,
-        operation: Option<&TalosOperation>,
-        waiver: Waiver,
-    ) -> Result<(), Blocked> {
-        let (recovered, healthy, storage, agents) = tokio::join!(
-            Box::pin(recovery::gate(
-                ctx,
-                managed,
-                cluster,
-                operation,
-                &waiver.machines
-            )),
-            Box::pin(gates::health_checks(managed, cluster, &waiver.checks)),
-            Box::pin(gates::Storage::read(
-                managed,
-                cluster,
-                operation,
-                waiver.storage.as_deref()
-            )),
-            Box::pin(gates::agent_nodes(ctx, cluster)),
-        );
-        recovered?;
-        healthy?;
-        storage.recovered()?;
-        self.alone = agents.map_err(|e| unreadable(&e))?;
-        self.alone.extend(waiver.alone);
-        let nodes = self.nodes.iter().flat_map(HashMap::keys);
-        self.alone
-            .extend(nodes.filter(|node| storage.holds_data(node)).cloned());
-        Ok(())
-    }
-
-    /// Whether the machine has the only Ready Node that accepts pods.
-    pub fn is_last_node(&self, name: &str) -> bool {
+    /// Whether `own` is the only Ready Node that accepts pods.
+    fn is_last_node(&self, own: &String) -> bool {
         let nodes = self.nodes.iter().flatten();
         let open = nodes.filter(|(_, node)| node.is_ready && node.accepts_pods);
-        self.node_of(name)
-            .is_some_and(|own| open.map(|(name, _)| name).eq([&own]))
+        open.map(|(name, _)| name).eq([own])
     }
 
     pub fn machine(&self, name: &str) -> Option<&TalosMachine> {
@@ -225,48 +168,69 @@ impl Survey {
         self.machine(name)?.identity().node_name
     }
 
-    /// The scheduler's view of one machine.
-    pub fn facts(&self, name: &str, state: State) -> Machine {
-        let node = self.node_of(name);
-        let listed = self
-            .nodes
-            .as_ref()
-            .zip(node.as_ref())
-            .map(|(nodes, node)| nodes.get(node));
-        let is_ready = listed.map(|node| node.is_some_and(|node| node.is_ready));
-        let zone = listed.flatten().and_then(|node| node.zone.clone());
-        Machine {
-            name: name.to_owned(),
-            // The stricter role, for a machine that the cache lacks.
-            control_plane: self
-                .machine(name)
-                .is_none_or(TalosMachine::is_control_plane),
-            state,
-            health: match self.machine(name) {
-                Some(_) if is_ready.is_some() && self.disrupted.contains(name) => Health::Disrupted,
-                Some(m)
-                    if is_ready == Some(true) && is_member(m) && self.degraded.contains(name) =>
-                {
-                    Health::Unknown
+    /// The facts about `change`, and about the named machines in their states. `own` is newer than its
+    /// copy in the cache. Until the Nodes are read, each machine's status stands in for its Node.
+    pub fn fleet_of(
+        &self,
+        change: Change,
+        cluster: Option<&TalosCluster>,
+        own: Option<&TalosOperation>,
+        states: impl Iterator<Item = (String, State)>,
+    ) -> Fleet {
+        let is_own = |o: &TalosOperation| own.is_some_and(|own| own.metadata.uid == o.metadata.uid);
+        let cached = self.operations.iter().map(AsRef::as_ref);
+        let operations: Vec<_> = cached.filter(|o| !is_own(o)).chain(own).collect();
+        // The procedure itself protects the last worker and a sole control plane.
+        let keeps_node =
+            cluster.is_some_and(|c| !c.rollout().allow_downtime && c.spec.control_plane.count > 1);
+        let facts = |(name, state): (String, State)| {
+            let Some(machine) = self.machine(&name) else {
+                // The stricter role, for a machine that the cache lacks.
+                return Machine {
+                    name,
+                    state,
+                    control_plane: true,
+                    ..Machine::default()
+                };
+            };
+            let node = machine.identity().node_name;
+            let listed = self.nodes.iter().find_map(|all| all.get(node.as_ref()?));
+            let is_ready = match self.nodes {
+                Some(_) => node.as_ref().map(|_| listed.is_some_and(|n| n.is_ready)),
+                None => Some(is_true(machine, NODE_READY)),
+            };
+            let mut facts = Machine::of(machine, is_ready, operations.iter().copied());
+            if !disrupted([machine], &[]).is_empty() {
+                facts.health = Health::Disrupted;
+            }
+            (facts.state, facts.zone) = (state, listed.and_then(|node| node.zone.clone()));
+            facts.alone = self.alone.contains(&name);
+            facts.is_last_node =
+                keeps_node && facts.control_plane && node.is_some_and(|n| self.is_last_node(&n));
+            facts
+        };
+        let workers = self
+            .machines()
+            .filter(|m| is_member(m) && !m.is_control_plane());
+        let closed = cluster.filter(|c| gates::schedule(c, now()).is_err());
+        Fleet {
+            change,
+            machines: states.map(facts).collect(),
+            limit: cluster.map_or(1, |c| c.max_unavailable(workers.count())),
+            closed: closed.map(|c| {
+                if c.rollout().paused {
+                    Gate::Pause
+                } else {
+                    Gate::Window
                 }
-                Some(machine) => Health::of(machine, is_ready),
-                None => Health::Available,
-            },
-            zone,
-            alone: node.is_some_and(|node| self.alone.contains(&node)),
+            }),
+            now: now(),
+            ..Fleet::default()
         }
     }
 
-    pub fn limit(&self, cluster: &TalosCluster) -> usize {
-        cluster.max_unavailable(
-            self.machines()
-                .filter(|m| is_member(m) && !m.is_control_plane())
-                .count(),
-        )
-    }
-
-    /// The schedule of a rollout. Its first machines are those of `status.machines`, in that order.
-    pub fn schedule(&self, operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Schedule {
+    /// The facts about a rollout. Its first machines are those of `status.machines`, in that order.
+    pub fn fleet(&self, operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Fleet {
         let entries = progress::entries(operation);
         let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
         let last_skip = entries
@@ -301,40 +265,19 @@ impl Survey {
             OperationPhase::Pending => State::Waiting,
         };
         let mut outside: BTreeSet<&String> = self.machines.keys().collect();
-        let mut machines = Vec::new();
         for entry in entries {
             outside.remove(&entry.name);
-            machines.push(self.facts(&entry.name, state(entry)));
         }
-        for name in outside {
-            machines.push(self.facts(
-                name,
-                if operation.skips(name) {
-                    State::Skipped
-                } else {
-                    State::Outside
-                },
-            ));
-        }
-        if !may_repair(operation) {
-            for machine in machines
-                .iter_mut()
-                .filter(|m| m.health == Health::Unavailable)
-            {
-                machine.health = Health::Unknown;
-            }
-        }
-        Schedule {
-            machines,
-            limit: cluster.map_or(1, |cluster| self.limit(cluster)),
-            named: super::targets::is_named(operation),
-            hold: match requests::pause(operation, cluster) {
-                _ if operation.is_being_deleted() => Some(Hold::Canceled),
-                Some(Pause::AfterFailure) => Some(Hold::Failed),
-                Some(Pause::Requested) => Some(Hold::Paused),
-                None => None,
-            },
-            rival: None,
+        let outside = outside.into_iter().map(|name| match name {
+            _ if operation.skips(name) => (name.clone(), State::Skipped),
+            _ => (name.clone(), State::Outside),
+        });
+        let states = entries.iter().map(|m| (m.name.clone(), state(m)));
+        let change = requests::change(operation, cluster);
+        let canceled = operation.is_being_deleted().then_some(Hold::Canceled);
+        Fleet {
+            hold: canceled.or(requests::pause(operation, cluster)),
+            ..self.fleet_of(change, cluster, Some(operation), states.chain(outside))
         }
     }
 
@@ -344,12 +287,6 @@ impl Survey {
             .zip(operation.uid())
             .is_some_and(|(intent, uid)| intent.operation.ends_with(&uid))
     }
-}
-
-/// Whether an unavailable machine starts as a repair. A new version is no repair: it must not bypass
-/// the order, the window or the backup.
-pub fn may_repair(operation: &TalosOperation) -> bool {
-    operation.spec.upgrade.is_none() || super::targets::is_named(operation)
 }
 
 /// Whether the machine's call got no response, and its outcome is still unknown.

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rollout::Hold;
+use ichor_rollout::State;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::progress::{self, entries};
-use super::schedule::State;
 use super::state::OperationState;
 use super::survey::Survey;
-use super::{cancel, requests};
+use super::{cancel, requests, skips};
 use crate::engine::Blocked;
 use crate::engine::rollout::Rollout as _;
-use crate::engine::rollout::{Pause, Progress, Subject};
+use crate::engine::rollout::{Progress, Subject};
 use crate::runtime::settings::Settings;
 use ichor_api::reason::Reason;
 
@@ -49,7 +50,7 @@ fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, 
 fn annotate(operation: &mut TalosOperation, key: &str, value: &str) {
     operation.annotations_mut().insert(key.into(), value.into());
     let before = operation.clone();
-    requests::apply(operation.status.as_mut().unwrap(), &before);
+    skips::apply(operation.status.as_mut().unwrap(), &before);
 }
 
 fn token(operation: &TalosOperation) -> String {
@@ -57,7 +58,7 @@ fn token(operation: &TalosOperation) -> String {
 }
 
 fn states(operation: &TalosOperation) -> Vec<State> {
-    let schedule = Survey::default().schedule(operation, None);
+    let schedule = Survey::default().fleet(operation, None);
     schedule.machines.iter().map(|m| m.state).collect()
 }
 
@@ -155,9 +156,9 @@ fn paused_holds_automatic_operations_and_allow_downtime_needs_the_mark() {
     let mut operation = rollout();
     assert_eq!(orders(&operation), (None, false));
     operation.metadata.generate_name = Some("configuration-".into());
-    assert_eq!(orders(&operation), (Some(Pause::Requested), false));
+    assert_eq!(orders(&operation), (Some(Hold::Paused), false));
     annotate(&mut operation, names::AUTOMATIC, "configuration");
-    assert_eq!(orders(&operation), (Some(Pause::Requested), true));
+    assert_eq!(orders(&operation), (Some(Hold::Paused), true));
 }
 
 #[test]

@@ -12,7 +12,6 @@ pub use self::manifests::AppliedManifests;
 use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
 use ichor_api::operation::TalosOperationStatus;
-use ichor_api::rollout::natural_order;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::reader::ReadError;
 use ichor_rules::membership::{Membership, may_be_member, membership};
@@ -28,7 +27,7 @@ use crate::engine::steps::next_probe;
 use crate::error::PassError;
 use crate::procedures::kubernetes::components;
 use crate::rollout::progress::{self, describe, entry};
-use crate::rollout::{gates, requests};
+use crate::rollout::{gates, requests, skips};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time;
@@ -86,7 +85,7 @@ pub async fn advance(
             "the TalosCluster does not exist or is being deleted".to_owned(),
         ),
         (_, Err(error)) => (Failed, error.to_string()),
-        (Some(cluster), _) if requests::is_superseded(operation, cluster) => (
+        (Some(cluster), _) if skips::is_superseded(operation, cluster) => (
             Complete,
             "the upgrade ended early, because it is held or its target has changed".to_owned(),
         ),
@@ -219,12 +218,7 @@ impl Upgrade<'_> {
         );
         let all = self.ctx.reader.machines_of(&namespace, &name).await?;
         self.machines = all.iter().filter(|m| may_be_member(m)).cloned().collect();
-        self.machines.sort_by(|a, b| {
-            b.is_control_plane()
-                .cmp(&a.is_control_plane())
-                .then_with(|| b.damage().is_some().cmp(&a.damage().is_some()))
-                .then_with(|| natural_order(&a.name_any(), &b.name_any()))
-        });
+        requests::change(&self.operation, None).sort(&mut self.machines, None, &[]);
         self.removed = all
             .iter()
             .filter(|m| m.is_being_deleted())
@@ -253,15 +247,7 @@ impl Upgrade<'_> {
             .machines
             .iter()
             .filter(|m| !components(step, m.is_control_plane()).is_empty());
-        let mut changed: Vec<_> = changed.collect();
-        if step == KubernetesStep::ApiServer {
-            // The address then moves only once, and to a server that has been upgraded.
-            changed.sort_by_key(|m| m.holds_virtual_ip() && m.damage().is_none());
-        }
-        changed
-            .into_iter()
-            .map(kube::ResourceExt::name_any)
-            .collect()
+        changed.map(TalosMachine::name_any).collect()
     }
 
     /// The machines that no user has skipped.

@@ -8,7 +8,7 @@ use ichor_api::{TalosCluster, TalosOperation};
 use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
-use crate::rollout::configuration::imminent_changes;
+use crate::rollout::restarts::imminent_changes;
 use crate::runtime::context::Context;
 
 /// Since when the upgrade has waited for each machine's patches.

@@ -29,6 +29,9 @@ pub struct HealthCheckStatus {
 pub struct HealthCheckFailure {
     /// Names the check and the cause.
     pub message: String,
+    /// Identifies the check in the `status.recovery` of a TalosMachine.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub digest: String,
     /// Whether the check cannot pass until someone corrects it or the agent's permissions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_correction: bool,

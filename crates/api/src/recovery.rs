@@ -1,5 +1,7 @@
 //! The record of whether a machine can run the same workloads as before its last change.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,9 @@ pub struct Recovery {
     /// The configuration entries that the change sets or removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<String>,
+    /// The entries that changed while the machine was already damaged, and when. Each is also in `entries`, unless all losses began earlier.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub later_entries: BTreeMap<String, Time>,
     /// The other machines that had the damaging values when a user first edited these entries. Further edits reach only those machines while a health check fails.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<SharedChange>,
@@ -40,6 +45,9 @@ pub struct Recovery {
     /// Digests of the health checks that passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub health_checks: Vec<String>,
+    /// Those of `healthChecks` that have passed again since the machine returned. A corrected release waits for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovered_checks: Vec<String>,
     /// The differences from that state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
@@ -118,11 +126,13 @@ impl Recovery {
             talos_target: None,
             kubernetes_target: None,
             entries: Vec::new(),
+            later_entries: BTreeMap::new(),
             shared: Vec::new(),
             node_name,
             node_conditions: Vec::new(),
             daemon_sets: Vec::new(),
             health_checks: Vec::new(),
+            recovered_checks: Vec::new(),
             losses: Vec::new(),
             healthy_since: None,
             skipped: false,

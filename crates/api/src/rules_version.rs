@@ -11,8 +11,10 @@ pub const MANUAL_RESUME: i32 = 0;
 pub const AUTOMATIC_RESUME: i32 = 1;
 /// A corrected spec supersedes a failed rollout, and patch releases need no compatibility data.
 pub const CORRECTIONS: i32 = 2;
+/// A change does not block its own undo.
+pub const UNDO: i32 = 3;
 /// The version of new work.
-pub const CURRENT: i32 = CORRECTIONS;
+pub const CURRENT: i32 = UNDO;
 
 impl TalosOperation {
     /// Whether the rules that `version` introduced apply to the operation.

@@ -182,7 +182,7 @@ pub struct UpgradeStatus {
     /// Whether an upgrade is running or waits only for its turn. Meanwhile, no new configuration is staged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub due: bool,
-    /// The version of the rules by which upgrades were last planned. An upgrade that only newer rules allow is held.
+    /// The version of the rules by which upgrades were last planned. An upgrade that only newer rules allow is held. Patches use this version too, so it rises only when none is waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_version: Option<i32>,
     /// The TalosOperation that is running, or whose failure stops the upgrade.

@@ -1,12 +1,16 @@
 //! Which machines a configuration change is disrupting.
 
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason::NotWell};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rollout::stored::{staged, undoes};
+use ichor_rollout::{Machine, Work};
+use ichor_rules::membership::is_member;
 
 use crate::record::{Record, read_record};
 use crate::risk::{covers, table};
 use crate::wanted::{current, withhold};
-use crate::{Change, Effect, Entry, Wanted, boot, changes, is_held, on_record, risk::risk, title};
+use crate::{Change, Effect, Entry, Wanted, boot, changes, is_held, is_of, on_record, risk::risk};
 
 /// Whether the entry is on trial or is restarting a service. A staged entry is neither.
 pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
@@ -31,11 +35,10 @@ pub fn disrupted<'m>(
     operations: &[&TalosOperation],
 ) -> Vec<&'m TalosMachine> {
     let is_disrupted = |machine: &&TalosMachine| {
-        ichor_rules::disruption::is_disrupted(
-            machine,
-            is_restarting(machine),
-            operations.iter().copied(),
-        )
+        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason.as_str());
+        let work = || Machine::of(machine, None, operations.iter().copied()).work;
+        let restarts = is_restarting(machine) && reason != Some(NotWell.as_str());
+        is_member(machine) && (restarts || (!operations.is_empty() && work() == Work::AwaitsPods))
     };
     machines.into_iter().filter(is_disrupted).collect()
 }
@@ -125,34 +128,11 @@ fn authors<'a>(entry: &Entry, wanted: &'a Wanted, recorded: &'a Record<'_>) -> V
         .collect()
 }
 
-/// Whether a change of the entries with these `titles` touches nothing but the entries whose last
-/// change has damaged `machine`.
-pub fn undoes(machine: &TalosMachine, titles: impl IntoIterator<Item = String>) -> bool {
-    let mut titles = titles.into_iter().peekable();
-    machine.damage().is_some_and(|record| {
-        titles.peek().is_some() && titles.all(|title| record.entries.contains(&title))
-    })
-}
-
-/// Whether the changes that wait for the machine's next boot are such an undo.
-pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
-    let staged = staged(machine).map(|own| title(&own.map, &own.key));
-    let pending = machine.pending_boot_changes().iter();
-    undoes(
-        machine,
-        staged.chain(pending.map(|own| title(&own.map, &own.key))),
-    )
-}
-
-/// The entries that are staged for the machine's next boot.
-fn staged(machine: &TalosMachine) -> impl Iterator<Item = &ConfigurationEntry> {
-    // Just after a reboot, the record still shows the changes of that reboot as staged.
-    let ended = machine
-        .recovery()
-        .and_then(|record| record.boot_id.as_ref());
-    on_record(machine)
-        .iter()
-        .filter(move |own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
+/// Whether patches have given both machines the same value of `entry`, or none.
+pub fn has_same_value(first: &TalosMachine, second: &TalosMachine, entry: &Entry) -> bool {
+    let is_set = |own: &&ConfigurationEntry| !own.patch.is_empty() && is_of(own, entry);
+    let value = |machine| on_record(machine).iter().find(is_set).map(|own| &own.value);
+    value(first) == value(second)
 }
 
 /// Whether `change` takes effect without a reboot.

@@ -4,9 +4,9 @@
 //! A section or map is itself an entry only while a patch deletes it.
 
 use ichor_api::MachineRole;
-use ichor_api::common::one_line;
+
 use ichor_api::machine::ConfigurationEntry;
-use ichor_text::printable;
+pub use ichor_rollout::stored::title;
 
 use crate::schema::{self, LEGACY, Shape, Type};
 
@@ -239,16 +239,4 @@ pub(crate) fn moved_into(kind: &str) -> impl Iterator<Item = (&'static str, Entr
 pub(crate) fn is_within(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-}
-
-/// The name of an entry in messages: `machine.sysctls[vm.swappiness]`, `LinkConfig eth0`.
-pub fn title(map: &str, key: &str) -> String {
-    let (map, key) = (printable(map), one_line(&printable(key), 200));
-    if key.is_empty() {
-        one_line(&map, 200)
-    } else if map.contains('.') {
-        format!("{map}[{key}]")
-    } else {
-        format!("{map} {key}")
-    }
 }

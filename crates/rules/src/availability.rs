@@ -69,9 +69,10 @@ impl Symptoms {
 }
 
 /// How a machine counts towards the limits of a rollout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Health {
     /// Takes no slot.
+    #[default]
     Available,
     /// Recovering from other work. Takes a slot, and no control plane starts beside it.
     Disrupted,

@@ -3,14 +3,10 @@
 //! [`crate::evaluate`] runs them: on direct reads in the agent, and on status in `kubectl ichor plan`.
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{
-    BlockedReason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY,
-};
-use ichor_api::operation::OperationPhase;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::conditions::{BlockedReason, ClusterReason, HEALTHY};
+use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
-use crate::membership::is_member;
 use crate::{Check, Rule};
 
 /// A way to take down a machine, or a part of it.
@@ -79,28 +75,6 @@ impl Disruption {
             (Self::RepairSoleVoter, _) => &[Duplicate],
         }
     }
-}
-
-/// Whether Ichor has disrupted `machine` without holding the cluster lock, and expects it to
-/// recover: `is_restarting` holds for its configuration, or it awaits its DaemonSets after a reboot.
-pub fn is_disrupted<'a>(
-    machine: &TalosMachine,
-    is_restarting: bool,
-    operations: impl IntoIterator<Item = &'a TalosOperation>,
-) -> bool {
-    let applied = machine.condition(CONFIG_APPLIED);
-    let has_failed = applied.is_some_and(|c| c.reason == ConfigurationReason::NotWell.as_str());
-    let unfinished = operations.into_iter().filter(|o| !o.phase().is_over());
-    let mut entries = unfinished
-        .flat_map(|o| &o.status)
-        .flat_map(|status| &status.machines);
-    is_member(machine)
-        && ((is_restarting && !has_failed)
-            || entries.any(|entry| {
-                entry.phase == OperationPhase::Running
-                    && entry.recovered_at.is_some()
-                    && machine.metadata.name.as_ref() == Some(&entry.name)
-            }))
 }
 
 /// Makes `target` wait while it would exceed the limits together with the `disrupted` machines. A

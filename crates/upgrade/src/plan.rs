@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ichor_api::conditions::UpgradeReason as Reason;
-use ichor_api::rollout::natural_order;
 use ichor_api::upgrade::{Component, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rollout::{Change, Kind};
 use ichor_text::shell::Command;
 use serde::Serialize;
 
@@ -47,6 +47,17 @@ pub struct Hop {
     pub point_of_no_return: Option<String>,
     /// The machines that change, control planes first.
     pub machines: Vec<PlannedMachine>,
+}
+
+impl Hop {
+    /// The hop as the rollout's rules see it.
+    pub fn change(&self, cluster: &TalosCluster) -> Change {
+        let kind = match self.component {
+            Component::Talos => Kind::Talos(cluster.target_id(Component::Talos)),
+            Component::Kubernetes => Kind::Kubernetes(self.to.to_string()),
+        };
+        Change::new(kind, true)
+    }
 }
 
 /// One machine in a hop.
@@ -111,15 +122,7 @@ pub fn plan<'a>(
         return plan;
     }
     let mut machines: Vec<_> = machines.into_iter().filter(|m| may_be_member(m)).collect();
-    let leader = leader(cluster);
-    machines.sort_by(|a, b| natural_order(name(a), name(b)));
-    machines.sort_by_key(|m| {
-        (
-            !m.is_control_plane(),
-            !m.is_damaged_by_installation(),
-            Some(name(m)) == leader,
-        )
-    });
+    Change::new(Kind::Talos(String::new()), true).sort(&mut machines, Some(cluster), &[]);
     if !machines.iter().any(|m| m.is_control_plane()) {
         plan.blockers.push(Blocker::new(
             Reason::MachineUnknown,
@@ -187,15 +190,6 @@ pub fn plan<'a>(
     machines.sort_by_key(|m| m.is_control_plane());
     plan.staged_reboots = machines.iter().map(|m| name(m).to_owned()).collect();
     plan
-}
-
-fn leader(cluster: &TalosCluster) -> Option<&str> {
-    let etcd = cluster.status.as_ref()?.etcd.as_ref()?;
-    let leader = etcd
-        .members
-        .iter()
-        .find(|m| Some(&m.name) == etcd.leader.as_ref())?;
-    leader.machine.as_deref()
 }
 
 impl Planner<'_> {

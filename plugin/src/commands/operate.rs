@@ -63,7 +63,7 @@ pub async fn run(
     output::only(output, &output::CHANGES, &verb(action))?;
     io.lines_to_stderr = output.is_some();
     args.queue |= args.wait_for_storage;
-    let machines = selection.machines(session).await?;
+    let machines = selection.machines(session, selection.reboot()).await?;
     let spec = selection.spec(session, &machines, action, mode, args.override_)?;
     let this = Operate {
         session,
@@ -159,11 +159,23 @@ impl Operate<'_> {
     /// can wait days for its maintenance window.
     async fn existing(&self) -> Result<Option<TalosOperation>, Error> {
         let all = resources::operations(self.session, Some(&self.session.namespace)).await?;
+        // The order of the same selection changes whenever a database primary moves.
+        let target = |spec: &TalosOperationSpec| {
+            let mut target = spec.reboot.clone()?.target;
+            if let (Some(names), Selection::Matching { .. }) =
+                (&mut target.machines, self.selection)
+            {
+                names.sort();
+            }
+            Some(target)
+        };
         let found = all.into_iter().find(|other| {
             let same = match (&other.spec.node, &self.spec.node) {
                 (Some(a), Some(b)) => a.machine_ref == b.machine_ref && a.action == b.action,
-                _ => other.spec.cluster_ref == self.spec.cluster_ref
- && matches!((&other.spec.reboot, &self.spec.reboot), (Some(a), Some(b)) if a.target == b.target),
+                _ => {
+                    other.spec.cluster_ref == self.spec.cluster_ref
+                        && target(&self.spec).is_some_and(|own| Some(own) == target(&other.spec))
+                }
             };
             same && !other.is_automatic() && !other.phase().is_over() && !other.is_being_deleted()
         });

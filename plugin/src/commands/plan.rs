@@ -69,7 +69,7 @@ pub async fn run(
 }
 
 async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutPlan, Error> {
-    let machines = selection.machines(session).await?;
+    let machines = selection.machines(session, selection.reboot()).await?;
     let spec = selection.spec(session, &machines, NodeAction::Reboot, None, false)?;
     let snapshot = Snapshot::read(session, &spec.cluster_ref.name).await?;
     let plans = gather::plans_in(session, &snapshot, &machines, NodeAction::Reboot).await?;
@@ -77,6 +77,7 @@ async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutP
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");
     Ok(RolloutPlan::new(
+        ichor_rollout::Change::new(selection.reboot(), false),
         &machines,
         plans,
         &snapshot,

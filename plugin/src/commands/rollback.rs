@@ -2,8 +2,9 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
-use ichor_api::operation::{NodeAction, OperationPhase, RollbackOperation};
+use ichor_api::operation::{NodeAction, RollbackOperation};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
+use ichor_rollout::Kind;
 use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
@@ -37,7 +38,7 @@ pub async fn run(
     }
     let selection = args.selection();
     let selection = Selection::new(&selection)?;
-    let mut machines = selection.machines(session).await?;
+    let mut machines = selection.machines(session, Kind::Rollback).await?;
     machines.retain(|m| {
         args.of
             .as_ref()
@@ -47,20 +48,6 @@ pub async fn run(
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
     machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
-    if !is_named {
-        // The order of an upgrade: control planes first, with etcd's leader as the last of them.
-        let etcd = cluster
-            .status
-            .as_ref()
-            .and_then(|status| status.etcd.as_ref());
-        let leader = etcd.and_then(|etcd| etcd.leader.clone());
-        machines.sort_by_cached_key(|m| {
-            (
-                !m.is_control_plane(),
-                leader.is_some() && m.identity().etcd_member_name == leader,
-            )
-        });
-    }
     // A selector would also reach machines that are upgraded while the user reads the prompt.
     let target = if machines.len() <= MOST_NAMES {
         Selection::Names(&[])
@@ -104,7 +91,6 @@ pub async fn run(
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
     warn_of_blockers(&machines, io);
-    warn_of_upgrade(session, &cluster, io).await;
     let question = format!(
         "Drain, roll back and reboot {} in TalosCluster {}/{} ({})?",
         count(machines.len(), "machine"),
@@ -224,7 +210,7 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
         }));
     }
     lines.push(
-        "Automatic upgrades are then held until the target version changes or you resume them."
+        "A running upgrade stops. Automatic upgrades are then held until the target version changes or you resume them."
             .to_owned(),
     );
     lines
@@ -242,22 +228,5 @@ fn warn_of_blockers(machines: &[TalosMachine], io: &mut Io<'_>) {
         if found.reason == UpgradeReason::EtcdDowngrade {
             io.note("If you have already downgraded etcd, continue. The agent reads the storage version again.");
         }
-    }
-}
-
-/// A running upgrade holds the cluster lock, and continues to other machines meanwhile.
-async fn warn_of_upgrade(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) {
-    let all = resources::operations(session, Some(&session.namespace)).await;
-    let running = all.iter().flatten().find(|other| {
-        other.spec.upgrade.is_some()
-            && other.spec.cluster_ref.name == name_of(&cluster.metadata)
-            && other.phase() == OperationPhase::Running
-    });
-    if let Some(upgrade) = running {
-        let name = name_of(&upgrade.metadata);
-        io.note(&format!(
-            "Warning: the upgrade {name} is still running, and the rollback may wait for it. To pause the upgrade:\n  {}",
-            session.suggest("kubectl ichor pause", name, "")
-        ));
     }
 }

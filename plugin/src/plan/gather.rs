@@ -46,7 +46,7 @@ pub struct Snapshot {
     pub cluster: Option<TalosCluster>,
     /// All its machines.
     pub machines: FreshMachines,
-    operations: Vec<TalosOperation>,
+    pub(super) operations: Vec<TalosOperation>,
     lock: Lock,
 }
 

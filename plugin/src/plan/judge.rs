@@ -535,8 +535,8 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
     let reported = cluster.status.as_ref().and_then(|s| s.lock.as_ref());
     let uid = facts.machine.metadata.uid.as_deref().unwrap_or_default();
     let free = || PlanCheck::own(rule, Verdict::Proceed, "the cluster lock is free");
-    let held = |lock: &LockStatus, identity: &str, renewed: String| {
-        if !uid.is_empty() && identity.contains(uid) {
+    let held = |lock: &LockStatus, is_own_removal: bool, renewed: String| {
+        if is_own_removal {
             return PlanCheck::own(
                 rule,
                 Verdict::Proceed,
@@ -560,10 +560,9 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
                         " of TalosMachine {}",
                         name_of(&facts.machine.metadata)
                     ));
-                let identity = if own { uid } else { "" };
                 held(
                     lock,
-                    identity,
+                    own,
                     ", according to the TalosCluster's status".to_owned(),
                 )
             }
@@ -593,7 +592,7 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
                     since: micro(spec.and_then(|s| s.acquire_time.as_ref())),
                     until: None,
                 },
-                holder,
+                holder.starts_with("removal/") && !uid.is_empty() && holder.contains(uid),
                 renewed,
             )
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anstyle::AnsiColor;
 use ichor_api::conditions::{MachineReadyReason, READY};
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
-use ichor_machine_config::disruption::undoes_at_boot;
+use ichor_rollout::{Change, Fleet, Machine, State, Wait};
 use ichor_rules::Verdict;
 use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::is_member;
@@ -114,38 +114,79 @@ pub fn notes(
     escaped(lines)
 }
 
-/// The gate that keeps a rollout from starting `machine`, according to the agent's last report.
-fn closed_gate(
-    machine: &TalosMachine,
-    cluster: Option<&TalosCluster>,
+/// The facts for `change` according to the agent's last reports. Its machines, `names`, come first.
+pub fn fleet(
+    change: Change,
+    names: &[&str],
+    cluster: &TalosCluster,
     all: &[TalosMachine],
-) -> Option<PlanCheck> {
-    if is_unavailable(machine) || undoes_at_boot(machine) {
-        return None;
+    operations: &[TalosOperation],
+) -> Fleet {
+    let facts = |m| Machine::of(m, reported_node_ready(m), operations);
+    let mut machines: Vec<_> = all.iter().map(facts).collect();
+    machines.sort_by_cached_key(|m| names.iter().take_while(|name| **name != m.name).count());
+    for machine in machines.iter_mut().take(names.len()) {
+        machine.state = State::Waiting;
     }
-    let mut others = all
-        .iter()
-        .filter(|m| is_member(m) && m.metadata.name != machine.metadata.name);
-    if let Some((other, loss)) =
-        others.find_map(|m| Some((name_of(&m.metadata), m.blocking_loss()?)))
-    {
-        let message = format!(
-            "{other} has not recovered from its last change: {}",
-            loss.message
-        );
-        return Some(PlanCheck::own("recovery", Verdict::Wait, message));
+    let failed = cluster.failed_health_checks();
+    Fleet {
+        change,
+        machines,
+        limit: cluster.max_unavailable(workers(all).count()),
+        failing_checks: failed.iter().map(|check| check.digest.clone()).collect(),
+        now: ichor_clock::now(),
+        ..Fleet::default()
     }
-    let failure = cluster?.failed_health_checks().first()?;
-    Some(PlanCheck::own(
-        "health-checks",
-        Verdict::Wait,
-        &failure.message,
-    ))
+}
+
+/// Adds to `plan` the gates at which its machine would wait once its turn has come.
+fn add_gates(plan: &mut Plan, mut fleet: Fleet, cluster: &TalosCluster) {
+    let Some(at) = fleet.machines.iter().position(|m| m.name == plan.machine) else {
+        return;
+    };
+    for other in &mut fleet.machines {
+        if other.state == State::Waiting && other.name != plan.machine {
+            other.state = State::Skipped;
+        }
+    }
+    let full = |down: usize| {
+        let limit = count(fleet.limit, "worker");
+        (
+            "max-unavailable",
+            format!("spec.workers.maxUnavailable allows {limit}, with {down} already unavailable"),
+            "Raise spec.workers.maxUnavailable, or repair or skip the unavailable workers.",
+        )
+    };
+    let fix = "Fix the cause first. The reboot of a single machine does not wait for it.";
+    for verdict in [fleet.may_start(at), fleet.check_health(at)] {
+        let (rule, message, next) = match verdict {
+            Err(Wait::ZeroLimit) => full(0),
+            Err(Wait::Unavailable(down)) => full(down.len()),
+            Err(Wait::Loss { machine, loss }) => (
+                "recovery",
+                format!("{machine} has not recovered from its last change: {loss}"),
+                fix,
+            ),
+            Err(Wait::HealthCheck(index)) => (
+                "health-checks",
+                cluster.failed_health_checks()[index].message.clone(),
+                fix,
+            ),
+            // The machine's own plan reports the machines that are restarting.
+            _ => continue,
+        };
+        plan.checks
+            .push(PlanCheck::own(rule, Verdict::Wait, message));
+        if plan.verdict == Verdict::Proceed {
+            (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));
+        }
+    }
 }
 
 impl RolloutPlan {
     /// `machines` are the plans of the members among `selected`. `start` begins the rollout.
     pub fn new(
+        change: Change,
         selected: &[TalosMachine],
         mut machines: Vec<Plan>,
         snapshot: &Snapshot,
@@ -154,41 +195,12 @@ impl RolloutPlan {
     ) -> Self {
         let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
         let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all).count()));
-        let down = unavailable_outside(selected, all).len();
-        if let Some(limit) = max_unavailable.filter(|limit| *limit <= down && selected.len() > 1) {
-            let message = format!(
-                "spec.workers.maxUnavailable allows {}, with {down} already unavailable",
-                count(limit, "worker")
-            );
-            for (plan, machine) in machines
-                .iter_mut()
-                .zip(selected.iter().filter(|m| is_member(m)))
-            {
-                // Rebooting a worker that is not Ready is a repair, which the limit does not cover.
-                if !machine.is_control_plane() && !is_unavailable(machine) {
-                    plan.checks
-                        .push(PlanCheck::own("max-unavailable", Verdict::Wait, &message));
-                    if plan.verdict == Verdict::Proceed {
-                        plan.verdict = Verdict::Wait;
-                        plan.next = Some(Advice::note(
-                            "Raise spec.workers.maxUnavailable, or repair or skip the unavailable workers.",
-                        ));
-                    }
-                }
-            }
-        }
-        for (plan, machine) in machines
-            .iter_mut()
-            .zip(selected.iter().filter(|m| is_member(m)))
-        {
-            if let Some(gate) = closed_gate(machine, cluster, all) {
-                plan.checks.push(gate);
-                if plan.verdict == Verdict::Proceed {
-                    plan.verdict = Verdict::Wait;
-                    plan.next = Some(Advice::note(
-                        "Fix the cause first. The reboot of a single machine does not wait for it.",
-                    ));
-                }
+        // A selection of one machine becomes a single reboot.
+        if let Some(cluster) = cluster.filter(|_| selected.len() > 1) {
+            let names: Vec<_> = selected.iter().map(|m| name_of(&m.metadata)).collect();
+            let fleet = fleet(change, &names, cluster, all, &snapshot.operations);
+            for plan in &mut machines {
+                add_gates(plan, fleet.clone(), cluster);
             }
         }
         let verdict = machines

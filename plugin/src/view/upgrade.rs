@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::conditions::READY;
 use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rollout::Wait;
 use ichor_rules::drain::workloads::Interruption;
 use ichor_rules::membership::may_be_member;
 use ichor_text::shell::Command;
@@ -59,7 +60,11 @@ impl Preview {
         } else {
             (
                 holds(cluster, &members, &plan, here),
-                notes(cluster, &members, &plan),
+                [
+                    notes(cluster, &members, &plan),
+                    gates(cluster, machines, &plan.hops[0]),
+                ]
+                .concat(),
             )
         };
         Self {
@@ -298,13 +303,25 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         .iter()
         .filter(|(applies, _)| *applies)
         .map(|(_, note)| (*note).to_owned())
-        .chain(
-            cluster
-                .failed_health_checks()
-                .iter()
-                .map(|failure| format!("Warning: the upgrade would wait for {}", failure.message)),
-        )
         .collect()
+}
+
+/// Warns of the loss and the health checks that the first machine of `hop` would wait for.
+fn gates(cluster: &TalosCluster, all: &[TalosMachine], hop: &Hop) -> Vec<String> {
+    let names: Vec<_> = hop.machines.iter().map(|m| m.name.as_str()).collect();
+    let fleet = crate::plan::rollout::fleet(hop.change(cluster), &names, cluster, all, &[]);
+    let mut causes = Vec::new();
+    if let Err(Wait::Loss { machine, loss }) = fleet.check_health(0) {
+        causes.push(format!("{machine} to recover from its last change: {loss}"));
+    }
+    let failed = cluster.failed_health_checks();
+    causes.extend(
+        fleet
+            .blocking_checks(0)
+            .map(|at| failed[at].message.clone()),
+    );
+    let warn = |cause| format!("Warning: the upgrade would wait for {cause}");
+    causes.iter().map(warn).collect()
 }
 
 /// The running and the requested versions, if the spec requests any.

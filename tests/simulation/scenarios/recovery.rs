@@ -1,6 +1,9 @@
 //! A change that damages a Ready Node stops at that machine, and no gate blocks its undo.
 
+mod containment;
 mod interference;
+mod plans;
+mod rollbacks;
 
 use std::time::Duration;
 

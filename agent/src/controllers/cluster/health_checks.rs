@@ -5,7 +5,7 @@ use ichor_api::health::HealthCheckStatus;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
-use crate::rollout::gates;
+use crate::probe::health;
 use crate::runtime::context::Context;
 use crate::runtime::time::{elapsed, stamp};
 
@@ -27,7 +27,8 @@ pub async fn status(
     }
     let managed = ctx.credentials.kubernetes(cluster).await.ok()?;
     let mut status = HealthCheckStatus::default();
-    status.failures = gates::failures(&managed, cluster).await;
+    let failures = health::failures(&managed, cluster).await;
+    status.failures = failures.into_iter().map(|check| check.stored).collect();
     (status.observed_generation, status.checked_at) = (cluster.metadata.generation, Some(stamp()));
     Some(status)
 }

@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 
 use crate::error::PassError;
 use crate::probe::node::is_ready;
-use crate::rollout::operation::next_to_boot;
+use crate::rollout::next_to_boot;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::safeguards::mode;

@@ -10,7 +10,7 @@ use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
-    Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record,
+    Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record, title,
 };
 use ichor_talos::TalosClient;
 
@@ -18,6 +18,7 @@ use super::contract::Order;
 use super::decide::{Snapshot, begins_restart};
 use super::health::{Unhealthy, restarts_one};
 use super::planning::{PlanError, Planned};
+use super::queue;
 use super::record::{Record, Warning};
 use super::report::{Withheld, reported_reason, reverted, waits_for};
 use super::state::{State, Timer};
@@ -79,11 +80,22 @@ impl Observed {
         })
     }
 
+    /// The titles of the entries that restart something.
+    pub fn restarting(&self) -> Vec<String> {
+        let entries = self.snapshot.plan.iter().flat_map(|plan| &plan.entries);
+        let entries = entries.filter(|own| is_disruptive(own));
+        entries.map(|own| title(&own.map, &own.key)).collect()
+    }
+
+    pub fn is_undo(&self) -> bool {
+        ichor_rollout::stored::undoes(&self.machine, self.restarting())
+    }
+
     /// Whether the call restarts a healthy API server, and does not undo a damaging change.
     pub fn restarts_api_server(&self) -> bool {
         let mut entries = self.snapshot.plan.iter().flat_map(|plan| &plan.entries);
         self.begins_disruption()
-            && self.machine.damage().is_none()
+            && !self.is_undo()
             && entries.any(|own| is_disruptive(own) && restarts_api_server(&own.map))
     }
 
@@ -229,7 +241,7 @@ pub(super) fn assess(
             .is_some_and(|f| f.operation.is_none())
     {
         None
-    } else if let Some(first) = order.ahead(&machine, &read.changes, read.patches, read.all) {
+    } else if let Some(first) = queue::ahead(&machine, &read.changes, read.patches, read.all) {
         Some(waits_for(first))
     } else if let Some(why) = health.as_ref().err().filter(|_| !given && !repairs) {
         Some(format!(
@@ -250,7 +262,7 @@ pub(super) fn assess(
         .filter(|own| own.is_open() && own.boot_id.is_none())
         .collect();
     let is_monitored = (machine.is_control_plane() && open.iter().any(|own| restarts_one(own)))
-        || order.is_canary(&machine, &open, read.all);
+        || queue::is_canary(&machine, &open, read.all);
     let waited = state
         .timers
         .note(&Timer::Unhealthy, given && health.is_err(), now);

@@ -11,38 +11,30 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::{
-    is_disruptive, only_boot_changes, only_undo, undoes, undoes_at_boot,
-};
-use ichor_machine_config::{ParsedPatch, Wanted, on_record, title};
-use ichor_rules::peers::Peers;
+use ichor_machine_config::disruption::{only_boot_changes, only_undo};
+use ichor_machine_config::{ParsedPatch, Wanted, on_record};
+use ichor_rollout::stored::undoes_at_boot;
 use ichor_rules::taken_back::with_taken_back;
 
+use super::admit::Start;
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
-use super::baseline::before_live_change;
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::{Record, outstanding};
 use super::state::State;
-use crate::engine::Blocked;
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::probe::etcd::{self, History};
 use crate::probe::facts::{NodeFact, TargetFact};
 use crate::probe::machines::{self, related};
-use crate::probe::peers;
-use crate::probe::recovery::NodeState;
 use crate::probe::{look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal;
 use crate::runtime::time::elapsed;
-use crate::safeguards::{Checked, Safeguards};
 use crate::status::activity::operations;
 use crate::status::overwrite;
-use ichor_api::TalosCluster;
-use ichor_rules::disruption::Disruption;
 use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
@@ -255,45 +247,15 @@ pub(super) async fn observe(
     {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
     }
-    let begins_restart = is_starting && snapshot.begins_restart();
-    let (mut gate, mut titles) = (None, Vec::new());
-    if begins_restart && let Ok(plan) = &snapshot.plan {
-        let entries = plan.entries.iter().filter(|own| is_disruptive(own));
-        titles.extend(entries.map(|own| title(&own.map, &own.key)));
-        let is_undo = undoes(machine, titles.clone());
-        gate = order
-            .holds_restart(ctx, &cluster, machine, &others, is_undo)
-            .await;
-    }
-    if is_sending_restart || (begins_restart && gate.is_none()) {
-        let check = check_safeguards(ctx, key, &cluster, machine, run.reads_directly());
-        let checked = Box::pin(check).await?;
-        gate = gate.or(checked.failed().map(Blocked::from));
-        observed.checked = Some(checked);
-    }
-    if let Some(gate) = gate {
-        observed.obstacle = gate.obstacle(machine.configuration_obstacle());
-        snapshot.gate.get_or_insert(gate.message);
-    } else if !snapshot.settled {
-        // The gates were not evaluated, for example because the agent has just restarted.
-        observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
-    } else if begins_restart
-        && run.lock.is_held()
-        && let Some((client, name)) = &observed.node
-        && let Some(state) = NodeState::read(client, name).await?
-    {
-        let passed = &cluster.rollout().health_checks;
-        observed.baseline =
-            Some(state.baseline(machine, passed, titles.into_iter(), &ctx.settings));
-    } else if is_starting
-        && run.lock.is_held()
-        && let (Ok(plan), Some(node)) = (&snapshot.plan, &observed.node)
-    {
-        observed.baseline = Box::pin(before_live_change(
-            ctx, order, &cluster, machine, &others, plan, node,
-        ))
-        .await?;
-    }
+    let start = Start {
+        key,
+        cluster: &cluster,
+        all: &others,
+        reads_directly: run.reads_directly(),
+        holds_lock: run.lock.is_held(),
+    };
+    Box::pin(start.admit(ctx, &mut observed, is_starting, is_sending_restart)).await?;
+    let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);
     let intent = run.intents.observe(ctx, machine, now).await?;
@@ -339,32 +301,6 @@ fn may_begin(machine: &TalosMachine, due: &Wanted, is_settled: bool) -> bool {
         || (is_settled
             && !ichor_machine_config::changes(due, &without_waived_conflicts(machine, due))
                 .is_empty())
-}
-
-/// Checks whether the healthy `machine` may restart its components now.
-async fn check_safeguards(
-    ctx: &Context,
-    key: &Key,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    reads_directly: bool,
-) -> Result<Checked, PassError> {
-    let machines = &related(ctx, &key.namespace, &key.cluster, &key.name).await?;
-    let mut peers = Peers::default();
-    if machine.is_control_plane()
-        && let (Ok(client), Ok(config)) = (
-            ctx.credentials.kubernetes(cluster).await,
-            ctx.credentials.talos(cluster).await,
-        )
-    {
-        peers = peers::read(ctx, &client, &config, machines, &machine.name_any()).await;
-    }
-    let safeguards = Safeguards {
-        waits_for_others: true,
-        reads_directly,
-        ..Safeguards::of_restart(cluster, machine, machines, &peers)
-    };
-    safeguards.check(ctx, Disruption::Restart).await
 }
 
 /// Whether the cached patches of `machine` match the API server. A watch can stall for minutes, and

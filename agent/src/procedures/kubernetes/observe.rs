@@ -20,7 +20,7 @@ use crate::engine::Blocked;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::error::PassError;
-use crate::probe::recovery::{NodeState, passed_checks};
+use crate::probe::recovery;
 use crate::probe::{components, control_plane, machines, peers};
 use crate::runtime::context::Context;
 use crate::safeguards::{Checked, Safeguards};
@@ -185,22 +185,14 @@ async fn baseline(ctx: &Context, subject: &Objects) -> Result<Option<Box<Recover
     let (Some(machine), Some(cluster)) = (&subject.machine, &subject.cluster) else {
         return Ok(None);
     };
-    let (Ok(client), Some(node)) = (
-        ctx.credentials.kubernetes(cluster).await,
-        machine.identity().node_name,
-    ) else {
-        return Ok(None);
+    let client = ctx.credentials.kubernetes(cluster).await.ok();
+    let node = machine.identity().node_name;
+    let step = ichor_rollout::standing::Step {
+        kubernetes_target: subject.operation.kubernetes_target().map(str::to_owned),
+        checks: recovery::passed_checks(ctx, cluster),
+        ..Default::default()
     };
-    Ok(NodeState::read(&client, &node).await?.map(|state| {
-        let mut record = state.baseline(
-            machine,
-            &passed_checks(ctx, cluster),
-            std::iter::empty(),
-            &ctx.settings,
-        );
-        record.kubernetes_target = subject.operation.kubernetes_target().map(str::to_owned);
-        record
-    }))
+    recovery::baseline(ctx, machine, client.as_ref().zip(node.as_ref()), step).await
 }
 
 async fn probe(

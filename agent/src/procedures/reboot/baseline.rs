@@ -3,49 +3,33 @@
 use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
 use ichor_machine_config::{on_record, title};
+use ichor_rollout::standing::Step;
 
 use super::observe::Observed;
 use crate::error::PassError;
-use crate::probe::recovery::{NodeState, passed_checks};
+use crate::probe::recovery::{baseline, passed_checks};
 use crate::runtime::context::Context;
 
-/// The record to store with the reboot's intent, if the Node is Ready.
+/// The record to store with the reboot's intent.
 pub(super) async fn read(
     ctx: &Context,
     observed: &Observed,
 ) -> Result<Option<Box<Recovery>>, PassError> {
-    let (Some(client), Some(node), Some(machine), Some(cluster)) = (
-        &observed.kubernetes,
-        &observed.node,
-        &observed.machine,
-        &observed.cluster,
-    ) else {
+    let (Some(machine), Some(cluster)) = (&observed.machine, &observed.cluster) else {
         return Ok(None);
     };
-    let Some(state) = NodeState::read(client, node).await? else {
-        return Ok(None);
-    };
+    let (operation, mut step) = (&observed.operation, Step::default());
+    let staged = on_record(machine).iter().filter(|e| e.boot_id.is_some());
+    step.entries = staged.map(|own| title(&own.map, &own.key)).collect();
     // Only a rollout evaluates the health checks.
-    let passed = if observed.operation.is_rollout() {
-        passed_checks(ctx, cluster)
-    } else {
-        Vec::new()
-    };
-    let staged = on_record(machine)
-        .iter()
-        .filter(|own| own.boot_id.is_some());
-    let mut record = state.baseline(
-        machine,
-        &passed,
-        staged.map(|own| title(&own.map, &own.key)),
-        &ctx.settings,
-    );
-    if machine.pending_installation().is_some() {
-        let planned = observed
-            .operation
-            .planned_for()
-            .map(|(_, id)| id.to_owned());
-        record.talos_target = planned.or_else(|| Some(cluster.target_id(Component::Talos)));
+    if operation.is_rollout() {
+        step.checks = passed_checks(ctx, cluster);
     }
-    Ok(Some(record))
+    if machine.pending_installation().is_some() {
+        let planned = operation.planned_for().map(|(_, id)| id.to_owned());
+        step.talos_target = planned.or_else(|| Some(cluster.target_id(Component::Talos)));
+    }
+    let node = observed.kubernetes.as_ref().zip(observed.node.as_ref());
+    let is_ready = observed.snapshot.node_ready == Some(true);
+    baseline(ctx, machine, node.filter(|_| is_ready), step).await
 }

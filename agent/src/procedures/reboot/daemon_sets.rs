@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationMachine;
 use ichor_api::rollout::AwaitedDaemonSet;
+use ichor_rollout::standing::is_same;
 use ichor_rules::drain::pod_name;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -20,7 +21,7 @@ use crate::drain::{self, DrainError};
 use crate::engine;
 use crate::engine::drain::limits;
 use crate::engine::steps::next_probe;
-use crate::probe::recovery::{describe, is_running, is_same};
+use crate::probe::recovery::{describe, is_running};
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, minutes};

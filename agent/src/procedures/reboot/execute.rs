@@ -323,10 +323,12 @@ const OUTDATED_CRD: &str = "the reboot was not requested because the installed T
 /// Records the DaemonSets to wait for after the reboot. Only a working Node has any. Returns false
 /// if the API server dropped the record.
 async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool, PassError> {
+    if !observed.snapshot.shutdown {
+        observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
+    }
     if observed.snapshot.shutdown || observed.snapshot.node_ready != Some(true) {
         return Ok(true);
     }
-    observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
     let running = observed
         .baseline
         .as_ref()

@@ -9,6 +9,7 @@ use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
+use ichor_rollout::Hold;
 use ichor_rules::Check;
 use ichor_rules::availability::{Repair, Symptoms};
 use ichor_rules::owners::member_id_of;
@@ -24,7 +25,7 @@ use super::expiry::has_expired;
 use super::state::{State, Timer};
 use super::{daemon_sets, install};
 use crate::engine::rollout::Staging;
-use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
+use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Rollout, Subject};
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::probe::etcd::{self, History, Observation};
@@ -284,8 +285,7 @@ async fn probe(
     let config = ctx.credentials.talos(of).await;
     let kubernetes = ctx.credentials.kubernetes(of).await;
     let uid = of.metadata.uid.clone().unwrap_or_default();
-    let is_starting =
-        snapshot.left_boot.is_none() && observed.orders.pause != Some(Pause::AfterFailure);
+    let is_starting = snapshot.left_boot.is_none() && observed.orders.pause != Some(Hold::Failed);
     let ((target, talos), mut observation, mut peers) = tokio::join!(
         look(ctx, found, config.as_deref(), false),
         async {
@@ -310,9 +310,8 @@ async fn probe(
     let target = complete(target, observation.as_ref());
     let node = read_node(&kubernetes, found, &target).await;
     snapshot.node_ready = node_ready(&node, &target);
-    if is_starting && snapshot.node_ready == Some(false) {
-        // A repair ignores a requested pause.
-        snapshot.paused = false;
+    if snapshot.left_boot.is_none() {
+        snapshot.paused = observed.orders.holds(snapshot.node_ready);
     }
     let symptoms = Symptoms {
         reverts_boot: !snapshot.shutdown && is_reverting(found),

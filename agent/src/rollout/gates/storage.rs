@@ -6,9 +6,10 @@ use crate::engine::Blocked;
 use ichor_api::conditions::RolloutReason::{StorageFaulted, StorageRecovering, StorageUnknown};
 use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
 use ichor_api::obstacle::storage_waiver;
-use ichor_api::rules_version::CORRECTIONS;
+use ichor_api::rules_version::{CORRECTIONS, UNDO};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_k8s::DirectReader;
+use ichor_rollout::Storage::{Confined, Degraded, Recovered};
 use ichor_storage::{Problem, Recovery, Unrecovered};
 use kube::{Client, ResourceExt as _};
 
@@ -19,19 +20,21 @@ const WAIVED: usize = 10;
 pub struct Storage {
     /// The Nodes that hold data, or `None` if any Node may.
     nodes: Option<BTreeSet<String>>,
-    closed: Option<Blocked>,
+    pub state: ichor_rollout::Storage,
+    /// Describes the problems, unless the storage has recovered.
+    pub closed: Option<Blocked>,
 }
 
 impl Storage {
-    /// Ignores the problems that are confined to the Node `repaired`.
+    /// Reads the storage as it concerns the restart of `node`.
     pub async fn read(
         managed: &Client,
         cluster: &TalosCluster,
         operation: Option<&TalosOperation>,
-        repaired: Option<&str>,
+        node: Option<&str>,
     ) -> Self {
         let recovery = Recovery::read(&DirectReader::new(managed.clone())).await;
-        let recovery = recovery.unwrap_or_else(|error| Recovery::unknown(&error));
+        let mut recovery = recovery.unwrap_or_else(|error| Recovery::unknown(&error));
         let is_waived = cluster.consents(SKIP_STORAGE_WAIT)
             || operation.is_some_and(|o| o.annotation(SKIP_STORAGE_WAIT) == Some("true"));
         let is_known = recovery
@@ -52,24 +55,27 @@ impl Storage {
         let mut removals = cluster.status.iter().flat_map(|status| &status.removals);
         let passes_harmless = match operation {
             Some(operation) => !operation.is_rollout() || operation.has_rules(CORRECTIONS),
+            None if cluster.upgrade_status().and_then(|s| s.rules_version) >= Some(UNDO) => true,
             None => removals.any(|removal| removal.rules_version >= Some(CORRECTIONS)),
         };
-        let mut problems = recovery.beyond(repaired);
-        problems.retain(|problem| {
+        recovery.problems.retain(|problem| {
             let is_named = problem
                 .object
                 .as_deref()
                 .is_some_and(|name| ignored.contains(&name));
             !(is_waived || is_named || (problem.is_harmless && passes_harmless))
         });
+        let problems = recovery.beyond(None);
+        let state = match (problems.len(), recovery.beyond(node).len()) {
+            (0, _) => Recovered,
+            (_, 0) => Confined,
+            _ => Degraded,
+        };
         Self {
+            state,
             closed: describe(&problems, cluster, operation),
             nodes: is_known.then_some(recovery.nodes),
         }
-    }
-
-    pub fn recovered(&self) -> Result<(), Blocked> {
-        self.closed.clone().map_or(Ok(()), Err)
     }
 
     /// Whether the Node may hold replicated data. Waiving the wait does not change this.

@@ -17,9 +17,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 
-use super::TIMEOUT;
 use crate::engine::Blocked;
 
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 const LIMIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// A field selector for pods.

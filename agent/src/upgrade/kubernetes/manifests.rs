@@ -10,8 +10,9 @@ use ichor_text::count;
 use super::{Stop, Upgrade, end};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
+use crate::probe::health;
 use crate::procedures::kubernetes::connect;
-use crate::rollout::{gates, progress};
+use crate::rollout::progress;
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
@@ -96,7 +97,9 @@ impl Upgrade<'_> {
             .kubernetes(self.cluster)
             .await
             .map_err(|error| failed(error.into()))?;
-        gates::health_checks(&managed, self.cluster, &[]).await?;
+        if let Some(failed) = health::failures(&managed, self.cluster).await.first() {
+            return Err(failed.into());
+        }
         self.send(true).await
     }
 

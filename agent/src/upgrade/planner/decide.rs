@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
 use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
-use ichor_api::rules_version::CURRENT;
+use ichor_api::rules_version::{CORRECTIONS, CURRENT};
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -178,7 +179,13 @@ impl Facts<'_> {
     /// Earlier releases blocked every upgrade on a Talos version that they did not know.
     fn hold_for_new_rules(&self, status: &mut UpgradeStatus) {
         let was_planned = self.cluster.up_to_date().is_some();
-        if status.rules_version.replace(CURRENT).is_some() || !was_planned || status.hold.is_some()
+        // A patch that an earlier release left waiting keeps that release's rules.
+        let mut applied = self.members().filter_map(|m| m.condition(CONFIG_APPLIED));
+        let is_inherited = self.cluster.status.is_some()
+            && status.rules_version < Some(CURRENT)
+            && applied.any(|c| c.reason == ConfigurationReason::Waiting.as_str());
+        let version = if is_inherited { CORRECTIONS } else { CURRENT };
+        if status.rules_version.replace(version).is_some() || !was_planned || status.hold.is_some()
         {
             return;
         }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use ichor_agent::reboot::BootOutcome;
 use ichor_agent::reboot::decide::{Limits, Seen, Snapshot, Step, next};
 use ichor_agent::remove::facts::{Answer, DrainFact, IntentFacts};
-use ichor_agent::schedule::{Health, Hold, Machine, Schedule, State};
 use ichor_api::conditions::IntentStep;
 use ichor_api::operation::OperationPhase;
+use ichor_rollout::{Fleet, Health, Hold, Machine, State};
 
 use super::world::{
     Agent, Entry, Lock, Node, Power, Removal, Rollout, Safeguard, Violation, World,
@@ -17,7 +17,7 @@ const FIRST_BOOT: &str = "1";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Rollout {
-    fn schedule(&self, world: &World) -> Schedule {
+    fn schedule(&self, world: &World) -> Fleet {
         let machine = |node: &Node| Machine {
             name: String::new(),
             control_plane: node.control_plane && self.has(Safeguard::Roles),
@@ -44,8 +44,7 @@ impl Rollout {
             } else {
                 Health::Unavailable
             },
-            zone: None,
-            alone: false,
+            ..Machine::default()
         };
         let mut machines: Vec<_> = world.nodes.iter().map(machine).collect();
         if !self.has(Safeguard::Canary) {
@@ -54,12 +53,12 @@ impl Rollout {
                 ..Node::default()
             }));
         }
-        Schedule {
+        Fleet {
             machines,
             limit: self.limit + usize::from(!self.has(Safeguard::Limit)),
-            named: false,
             hold: world.hold,
             rival: self.rival(world, Safeguard::Yield),
+            ..Fleet::default()
         }
     }
 

@@ -1,6 +1,6 @@
 //! Everything that can happen during a rollout, and what must never result from it.
 
-use ichor_agent::schedule::Hold;
+use ichor_rollout::Hold;
 use stateright::{Model, Property};
 
 use super::world::{

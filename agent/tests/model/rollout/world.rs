@@ -1,6 +1,6 @@
 //! The parameters and the state of the rollout model.
 
-use ichor_agent::schedule::Hold;
+use ichor_rollout::Hold;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Rollout {

@@ -6,8 +6,8 @@ use ichor_api::installation::InstallationState;
 use ichor_api::recovery::LossKind;
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::boot::is_sole_control_plane;
-use ichor_machine_config::disruption::undoes_at_boot;
 use ichor_machine_config::{on_record, title};
+use ichor_rollout::stored::undoes_at_boot;
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -69,10 +69,17 @@ impl Advisor<'_> {
                 "If Kubernetes {version} is the cause, upgrade to a patch release that fixes it. The loss does not block that upgrade."
             ))
         });
-        Advice {
-            steps: rollback
-                .or(boot)
-                .into_iter()
+        // Such a check, for example for running backups, can fail without any change.
+        let is_late = record
+            .losses
+            .iter()
+            .all(|loss| record.recovered_checks.contains(&loss.name));
+        let inspect = (can_roll_back && is_late).then(|| {
+            self.show_checks(&format!(
+                "The check passed after {name} was upgraded, so look for another cause first."
+            ))
+        });
+        Advice { steps: inspect.into_iter().chain(rollback.or(boot))
                 .chain(release)
                 .chain(self.revert(machine))
                 .collect(),
@@ -84,6 +91,12 @@ impl Advisor<'_> {
                     .words("--overwrite"),
             )
         }
+    }
+
+    pub(super) fn show_checks(&self, text: &str) -> Advice {
+        let get = Command::new("kubectl get tcl").arg(self.group.name);
+        let get = get.flag("-o", "jsonpath={.spec.rollout.healthChecks}");
+        self.run(format!("{text} To see the checks:"), get)
     }
 
     /// Advice to revert the patches whose last change has damaged `machine`.

@@ -97,21 +97,16 @@ impl Advisor<'_> {
             m.damage()
                 .is_some_and(|record| record.losses.iter().any(|loss| !loss.blocks_others()))
         };
+        let suspects = self.group.machines.iter().filter(has_broken_check);
+        let latest = suspects.max_by_key(|m| m.damage().map(|record| &record.changed_at));
         match reason {
-            Reason::HealthCheckFailed
-                if let Some(machine) = self.group.machines.iter().find(has_broken_check) =>
-            {
-                Advice {
-                    steps: self.damaged(machine).steps,
-                    ..Advice::note("The rollout continues when the check passes.")
-                }
+            Reason::HealthCheckFailed if let Some(machine) = latest => Advice {
+                steps: self.damaged(machine).steps,
+                ..Advice::note("The rollout continues when the check passes.")
+            },
+            Reason::HealthCheckFailed => {
+                self.show_checks("The rollout continues when the check passes.")
             }
-            Reason::HealthCheckFailed => self.run(
-                "The rollout continues when the check passes. To see the checks:",
-                Command::new("kubectl get tcl")
-                    .arg(self.group.name)
-                    .flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
-            ),
             _ if self.group.cluster.is_none_or(TalosCluster::is_local) => {
                 self.doctor("To print the ClusterRole that the agent needs:")
             }

@@ -9,13 +9,14 @@ use ichor_api::conditions::READY;
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
+use ichor_rollout::stored::undoes;
+use ichor_rollout::{Machine, canary::Edit};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use super::{in_flight, is_reverting, is_superseded, last_working};
-use crate::disruption::undoes;
 use crate::record::read_record;
 use crate::wanted::withhold;
 use crate::{Entry, Wanted, on_record, title};
@@ -196,8 +197,19 @@ pub fn hold(
         return None;
     }
     let titles = group.iter().map(|change| title(&change.map, &change.key));
+    let edit = |title| Edit {
+        title,
+        ..Edit::default()
+    };
+    let edits: Vec<_> = titles.clone().map(edit).collect();
+    // The pods of a rebooted machine are lost for a moment, which must not withdraw a staged value.
+    let mut damaged = all.iter().copied().filter(|m| {
+        !is_staged
+            && m.damage().is_some()
+            && Machine::reported(m).withholds(&edits, &Machine::reported(machine))
+    });
     if !undoes(machine, titles)
-        && let Some(canary) = booted_with(group, machine, all).next()
+        && let Some(canary) = booted_with(group, machine, all).next().or(damaged.next())
     {
         return Some(Hold::Canary(canary.name_any()));
     }

@@ -9,7 +9,7 @@ use super::step::Planner;
 use crate::entry::{Entry, MOVED, is_within};
 use crate::forms::{Component, Form};
 use crate::record::codec::{self, ABSENT, KeyError};
-use crate::{checks, disruption, extension_services, risk};
+use crate::{checks, extension_services, risk};
 
 /// Why a change is held. The message follows the name of the entry.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ pub(super) fn check(
     if own.target.value.is_none()
         && let Some(extension) = extension_services::configured_by(context.machine, entry)
         && !planner.recorded.get(entry).is_some_and(|old| old.is_open())
-        && !disruption::undoes(context.machine, [entry.title()])
+        && !ichor_rollout::stored::undoes(context.machine, [entry.title()])
     {
         let metadata = &context.machine.metadata;
         let remove = Command::new("kubectl ichor extensions remove")

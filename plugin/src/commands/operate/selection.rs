@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use ichor_api::operation::{
     MachineReference, NodeAction, NodeOperation, RebootMode, RebootOperation,
 };
-use ichor_api::rollout::natural_order;
 use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
-use ichor_api::{MachineRole, TalosMachine, TalosOperationSpec};
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperationSpec};
+use ichor_rollout::{Change, Kind};
+use ichor_rules::drain::workloads::PRIMARIES;
 use ichor_text::shell::Command;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, ListParams};
 
 use crate::cli::SelectionArgs;
@@ -56,7 +57,50 @@ impl<'a> Selection<'a> {
         })
     }
 
-    pub(crate) async fn machines(self, session: &Session) -> Result<Vec<TalosMachine>, Error> {
+    /// The reboot of this selection.
+    pub(crate) fn reboot(self) -> Kind {
+        match self {
+            Self::Matching { pending: true, .. } => Kind::PendingReboot,
+            _ => Kind::Reboot,
+        }
+    }
+
+    /// The selected machines, in the order in which the agent will take them for a change of this `kind`.
+    pub(crate) async fn machines(
+        self,
+        session: &Session,
+        kind: Kind,
+    ) -> Result<Vec<TalosMachine>, Error> {
+        let (mut found, mut change) = (self.find(session).await?, Change::new(kind, false));
+        change.named = matches!(self, Self::Names(_));
+        // Any order is safe, and an operation needs fewer permissions than these reads.
+        let (mut cluster, mut pods) = (None, Vec::new());
+        if let ([first, _, ..], false) = (&found[..], change.named) {
+            cluster = resources::cluster(session, &first.spec.cluster_ref.name)
+                .await
+                .ok();
+        }
+        let local = cluster.as_ref().filter(|cluster| cluster.is_local());
+        if local.is_some() {
+            let (api, params) = (
+                Api::<Pod>::all(session.client()),
+                ListParams::default().labels(PRIMARIES),
+            );
+            let listed = session.bounded(Request::many("list", "pods", None), api.list(&params));
+            pods.extend(listed.await.into_iter().flatten());
+        }
+        change.sort(&mut found, cluster.as_ref(), &pods);
+        if (change.kind == Kind::Rollback || self.target(&found).machines.is_some())
+            && let Some(zones) = zone_positions(session, local, &found).await
+        {
+            found.sort_by_key(|m| zones.get(name_of(&m.metadata)).copied());
+            change.named = true;
+            change.sort(&mut found, None, &[]);
+        }
+        Ok(found)
+    }
+
+    async fn find(self, session: &Session) -> Result<Vec<TalosMachine>, Error> {
         let namespace = &session.namespace;
         match self {
             Self::Names(names) => {
@@ -85,14 +129,6 @@ impl<'a> Selection<'a> {
                     machine.spec.approved
                         && role.is_none_or(|role| machine.spec.role == role)
                         && (!pending || machine.waits_for_boot())
-                });
-                found.sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
-                let zones = zone_positions(session, &found).await.unwrap_or_default();
-                found.sort_by_key(|m| {
-                    (
-                        m.is_control_plane(),
-                        zones.get(name_of(&m.metadata)).copied(),
-                    )
                 });
                 Ok(found)
             }
@@ -217,20 +253,16 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// For each worker, the position of the first worker in its zone.
+/// For each worker, the position of the first worker in its zone. A control plane keeps its own.
 ///
 /// Only workers of one zone restart together, and the agent keeps the order of a list of names.
 /// A list that alternates between zones would therefore restart one worker at a time.
 async fn zone_positions(
     session: &Session,
+    cluster: Option<&TalosCluster>,
     machines: &[TalosMachine],
 ) -> Option<BTreeMap<String, usize>> {
-    let cluster = resources::cluster(session, &machines.first()?.spec.cluster_ref.name)
-        .await
-        .ok()?;
-    if !cluster.is_local() || cluster.max_unavailable(usize::MAX) < 2 {
-        return None;
-    }
+    cluster.filter(|cluster| cluster.max_unavailable(usize::MAX) > 1)?;
     let (api, params) = (Api::<Node>::all(session.client()), ListParams::default());
     let request = Request::many("list", "nodes", None);
     let nodes = session
@@ -249,13 +281,12 @@ async fn zone_positions(
         })
         .collect();
     let mut first = BTreeMap::new();
-    let workers = machines.iter().filter(|m| !m.is_control_plane());
-    let positions = workers.enumerate().map(|(position, worker)| {
-        let zone = node_of(worker).and_then(|node| zones.get(&node));
-        (
-            name_of(&worker.metadata).to_owned(),
-            *first.entry(zone).or_insert(position),
-        )
+    let positions = machines.iter().enumerate().map(|(mut position, machine)| {
+        if !machine.is_control_plane() {
+            let zone = node_of(machine).and_then(|node| zones.get(&node));
+            position = *first.entry(zone).or_insert(position);
+        }
+        (name_of(&machine.metadata).to_owned(), position)
     });
     Some(positions.collect())
 }

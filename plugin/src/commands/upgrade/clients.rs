@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ichor_api::rollout::natural_order;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_rules::drain::workloads::{interruptions, node_of, primaries};
+use ichor_rules::drain::workloads::{interruptions, node_of};
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, classify};
 use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
@@ -23,6 +22,7 @@ pub(super) async fn describe(
     machines: &[TalosMachine],
 ) {
     describe_api(preview, cluster, machines);
+    sort(preview, cluster, machines, &[]);
     if preview.plan.reboots() == 0 {
         return;
     }
@@ -50,30 +50,31 @@ pub(super) async fn describe(
     ));
 }
 
+fn sort(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine], pods: &[Pod]) {
+    let mut order = Vec::from_iter(machines);
+    for hop in &mut preview.plan.hops {
+        hop.change(cluster).sort(&mut order, Some(cluster), pods);
+        let position = |name: &str| order.iter().position(|m| name_of(&m.metadata) == name);
+        hop.machines.sort_by_cached_key(|m| position(&m.name));
+    }
+}
+
 fn describe_drains(
     preview: &mut Preview,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     pods: &[Pod],
 ) {
+    sort(preview, cluster, machines, pods);
     let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
     let mut drained = BTreeSet::from_iter(preview.plan.staged_reboots.clone());
     for hop in preview
         .plan
         .hops
-        .iter_mut()
+        .iter()
         .filter(|hop| hop.component == Component::Talos)
     {
         drained.extend(hop.machines.iter().map(|m| m.name.clone()));
-        hop.machines.sort_by_cached_key(|planned| {
-            by_name.get(planned.name.as_str()).map(|m| {
-                (
-                    !m.is_control_plane(),
-                    !m.is_damaged_by_installation(),
-                    primaries(pods, m),
-                )
-            })
-        });
     }
     let policies: BTreeMap<_, _> = drained
         .iter()
@@ -116,26 +117,6 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
         .collect();
     if changed.is_empty() {
         return;
-    }
-    // The order of the first step. etcd's leadership matters only for reboots.
-    let rank = |name: &str| {
-        let machine = control_planes.iter().find(|m| name_of(&m.metadata) == name);
-        (
-            machine.is_none(),
-            machine.is_some_and(|m| m.holds_virtual_ip()),
-        )
-    };
-    for hop in preview
-        .plan
-        .hops
-        .iter_mut()
-        .filter(|hop| hop.component == Component::Kubernetes)
-    {
-        hop.machines.sort_by(|a, b| {
-            rank(&a.name)
-                .cmp(&rank(&b.name))
-                .then_with(|| natural_order(&a.name, &b.name))
-        });
     }
     let holder = control_planes
         .iter()

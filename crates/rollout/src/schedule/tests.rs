@@ -1,18 +1,16 @@
 //! Table tests of the scheduler.
 
-use super::{Health, Hold, Machine, Schedule, Start, State, Wait};
+use crate::{Change, Fleet, Health, Hold, Machine, Purpose, State, Wait};
 
 /// Parses machines such as `w1:booting w2:down:@east cp1`. The default is available and waiting.
-fn schedule(limit: usize, machines: &str) -> Schedule {
+fn schedule(limit: usize, machines: &str) -> Fleet {
     let parse = |text: &str| {
         let mut words = text.split(':');
         let mut machine = Machine {
             name: words.next().unwrap().to_owned(),
             control_plane: text.starts_with("cp"),
             state: State::Waiting,
-            health: Health::Available,
-            zone: None,
-            alone: false,
+            ..Machine::default()
         };
         for word in words {
             match word {
@@ -37,17 +35,15 @@ fn schedule(limit: usize, machines: &str) -> Schedule {
         }
         machine
     };
-    Schedule {
+    Fleet {
         machines: machines.split(' ').map(parse).collect(),
         limit,
-        named: false,
-        hold: None,
-        rival: None,
+        ..Fleet::default()
     }
 }
 
 /// Starts as many machines as possible. Returns their names, and why the next one waits.
-fn fill(mut schedule: Schedule) -> (String, Option<Wait>) {
+fn fill(mut schedule: Fleet) -> (String, Option<Wait>) {
     let mut started = Vec::new();
     loop {
         let candidates = schedule.candidates();
@@ -134,7 +130,10 @@ fn unavailable_workers_count_unless_skipped() {
 
 #[test]
 fn a_dead_worker_uses_a_slot_but_does_not_hold_up_the_order() {
-    assert_eq!(schedule(2, "w1:down w2").may_start(1), Ok(Start::Gated));
+    assert_eq!(
+        schedule(2, "w1:down w2").may_start(1),
+        Ok(Purpose::Requested)
+    );
     assert_eq!(
         schedule(1, "w1:down w2").may_start(1),
         Err(unavailable("w1"))
@@ -146,8 +145,11 @@ fn concurrent_workers_share_a_zone() {
     let (machines, wait) = ("w1:done w2:@a w3:@b w4:@a", Wait::Zone("w2".into()));
     check(3, machines, "w2 w4", wait.clone());
     check(3, "w1:done w2:@a w3", "w2", wait.clone());
-    let named = Schedule {
-        named: true,
+    let named = Fleet {
+        change: Change {
+            named: true,
+            ..Change::default()
+        },
         ..schedule(3, machines)
     };
     assert_eq!(fill(named), ("w2".into(), Some(wait)));
@@ -176,7 +178,7 @@ fn a_repair_ignores_the_limit_the_delay_and_a_requested_pause() {
     let mut schedule = schedule(0, "w1:delaying w2:unknown w3:down");
     schedule.hold = Some(Hold::Paused);
     assert_eq!(schedule.candidates(), [2, 1]);
-    assert_eq!(schedule.may_start(2), Ok(Start::Repair));
+    assert_eq!(schedule.may_start(2), Ok(Purpose::Repair));
     assert_eq!(schedule.may_start(1), Err(Wait::Held(Hold::Paused)));
     for hold in [Hold::Failed, Hold::Canceled] {
         schedule.hold = Some(hold);

@@ -1,93 +1,14 @@
-//! Decides which machines of a rollout may proceed, and whether it keeps the cluster lock. No I/O.
-//!
-//! Quorum, identity and the last-worker rule are checked by each machine's procedure.
-
-#![allow(missing_docs, reason = "public only for the model checker")]
+//! Decides which machines of a rollout may proceed, and whether it keeps the cluster lock.
 
 #[cfg(test)]
 mod tests;
 
-pub use ichor_rules::availability::Health;
-
-/// How far the rollout has got with a machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum State {
-    /// The machine belongs to the cluster, but not to the rollout.
-    Outside,
-    /// Not started, or uncordoned again.
-    Waiting,
-    /// Started, and its call has not been sent.
-    Draining,
-    /// The outcome of its call is not recorded yet.
-    Sending,
-    /// The call took effect, but the machine may still be running in its previous boot.
-    Leaving,
-    /// The previous boot has ended, and the machine is not healthy yet.
-    Booting,
-    /// The machine is healthy and uncordoned, and its DaemonSet pods are not Ready yet.
-    Recovering,
-    Healthy {
-        /// It finished after the last skip, so it counts as a canary.
-        proves: bool,
-        /// `spec.rollout.delay` has not passed yet.
-        delaying: bool,
-    },
-    Failed,
-    Skipped,
-}
-
-impl State {
-    fn is_sent(self) -> bool {
-        matches!(
-            self,
-            Self::Sending | Self::Leaving | Self::Booting | Self::Recovering
-        )
-    }
-
-    pub fn is_in_flight(self) -> bool {
-        self == Self::Draining || self.is_sent()
-    }
-
-    fn is_delaying(self) -> bool {
-        matches!(self, Self::Healthy { delaying: true, .. })
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Machine {
-    pub name: String,
-    pub control_plane: bool,
-    pub state: State,
-    pub health: Health,
-    /// The Node's `topology.kubernetes.io/zone` label.
-    pub zone: Option<String>,
-    /// It holds replicated storage or runs an agent replica.
-    pub alone: bool,
-}
-
-/// Why the whole rollout has stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Hold {
-    /// A person paused it. Repairs continue.
-    Paused,
-    /// It paused itself after a failure, and needs new consent.
-    Failed,
-    Canceled,
-}
-
-impl Hold {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Paused | Self::Failed => "paused",
-            Self::Canceled => "canceled",
-        }
-    }
-}
+use crate::{Fleet, Gate, Health, Hold, Kind, Machine, Purpose, State, Work};
 
 /// Why a machine may not proceed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wait {
-    #[error("the rollout is {}", .0.as_str())]
+    #[error("the rollout is {}", if *.0 == Hold::Canceled { "canceled" } else { "paused" })]
     Held(Hold),
     #[error("waiting for {0}, which has priority")]
     Yielded(String),
@@ -117,32 +38,20 @@ pub enum Wait {
     Unavailable(Vec<String>),
     #[error("waiting to learn the outcome of the request to {0}")]
     Call(String),
+    #[error("waiting for spec.rollout.paused to end, or for a maintenance window")]
+    Closed,
+    #[error("waiting for {machine} to recover from its last change: {loss}")]
+    Loss { machine: String, loss: String },
+    /// The index in [`Fleet::failing_checks`].
+    #[error("waiting for a health check")]
+    HealthCheck(usize),
+    #[error("waiting for replicated storage to recover")]
+    Storage,
+    #[error("waiting to drain {0}, because no other Node accepts pods")]
+    LastNode(String),
 }
 
-/// How a machine may start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// Once the window is open and the health, storage and workload checks pass.
-    Gated,
-    /// At once, because it is already unavailable.
-    Repair,
-}
-
-/// The facts for one decision. Methods take an index into `machines`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Schedule {
-    /// The rollout's machines in their order, then the cluster's other workers.
-    pub machines: Vec<Machine>,
-    /// `spec.workers.maxUnavailable` as a number of workers.
-    pub limit: usize,
-    /// A person chose the order, so a worker never overtakes one in another zone.
-    pub named: bool,
-    pub hold: Option<Hold>,
-    /// The removal, join or revert that waits for the lock, such as "the removal of worker-3".
-    pub rival: Option<String>,
-}
-
-impl Schedule {
+impl Fleet {
     /// The machines that could start next: every repair, then at most one other machine.
     ///
     /// Repairs go first, because they may fill the window that the others wait for.
@@ -151,15 +60,15 @@ impl Schedule {
         repairs.chain(self.next_in_order()).collect()
     }
 
-    /// Whether a waiting machine may be cordoned. Starting one changes the answer for the others.
-    pub fn may_start(&self, at: usize) -> Result<Start, Wait> {
+    /// Whether it is the turn of a waiting machine. Starting one changes the answer for the others.
+    pub fn may_start(&self, at: usize) -> Result<Purpose, Wait> {
         self.check_hold(at)?;
         if let Some(rival) = &self.rival {
             return Err(Wait::Yielded(rival.clone()));
         }
-        if self.is_repair(at) {
+        if !self.applies(Gate::Pace, at) {
             self.check_company(at, |_, state| state.is_in_flight())?;
-            return Ok(Start::Repair);
+            return Ok(self.purpose(at));
         }
         if let Some(next) = self.next_in_order().filter(|&next| next != at) {
             return Err(Wait::Turn(self.machines[next].name.clone()));
@@ -169,7 +78,7 @@ impl Schedule {
             self.check_company(at, |_, state| state.is_in_flight() || state.is_delaying())
                 .map_err(|_| Wait::Delay(last.name.clone()))?;
         }
-        Ok(Start::Gated)
+        Ok(self.purpose(at))
     }
 
     /// Whether a started machine may continue its drain. If not, it is uncordoned and waits again.
@@ -200,8 +109,18 @@ impl Schedule {
         })
     }
 
-    fn is_repair(&self, at: usize) -> bool {
-        self.machines[at].health == Health::Unavailable
+    /// How `other` counts towards the limits.
+    fn health(&self, other: &Machine, awaits_pods: bool) -> Health {
+        match (other.work, other.node_ready) {
+            (_, Some(true)) if !awaits_pods => other.health,
+            (Work::AwaitsPods, Some(_)) => Health::Disrupted,
+            (Work::PodsOverdue, Some(true))
+                if other.health == Health::Available && self.change.kind != Kind::Patch =>
+            {
+                Health::Unknown
+            }
+            _ => other.health,
+        }
     }
 
     fn waiting(&self) -> impl Iterator<Item = usize> {
@@ -218,7 +137,7 @@ impl Schedule {
         let queue = || self.waiting().filter(|&at| !self.is_repair(at));
         let mut workers = self.machines.iter().filter(|m| !m.control_plane);
         let active = workers.find(|m| m.state.is_in_flight() || m.state.is_delaying());
-        let same_zone = active.filter(|_| !self.named).and_then(|active| {
+        let same_zone = active.filter(|_| !self.change.named).and_then(|active| {
             queue()
                 .take_while(|&at| !self.machines[at].control_plane)
                 .find(|&at| self.machines[at].zone == active.zone)
@@ -227,11 +146,8 @@ impl Schedule {
     }
 
     fn check_hold(&self, at: usize) -> Result<(), Wait> {
-        match self.hold {
-            Some(Hold::Paused) if self.is_repair(at) => Ok(()),
-            Some(hold) => Err(Wait::Held(hold)),
-            None => Ok(()),
-        }
+        let hold = self.hold.filter(|hold| hold.stops(self.is_repair(at)));
+        hold.map_or(Ok(()), |hold| Err(Wait::Held(hold)))
     }
 
     /// Checks that the machine may be down together with those that `is_active` selects.
@@ -241,9 +157,18 @@ impl Schedule {
         is_active: impl Fn(usize, State) -> bool,
     ) -> Result<(), Wait> {
         let machine = &self.machines[at];
+        let awaits_pods = self.applies(Gate::Pods, at);
+        // Pods that an undo has not fixed on one machine may need the undo on the others.
+        let is_passed = |m: &Machine| {
+            !awaits_pods
+                && m.state == State::Recovering
+                && m.node_ready == Some(true)
+                && m.has_older_loss()
+                && self.change.undoes(machine)
+        };
         let (active, idle): (Vec<_>, Vec<_>) = self
             .others(at)
-            .partition(|(other, m)| is_active(*other, m.state));
+            .partition(|(other, m)| is_active(*other, m.state) && !is_passed(m));
         let refuse = |wait: fn(String) -> Wait, conflicts: &dyn Fn(&Machine) -> bool| {
             let found = active.iter().find(|(_, other)| conflicts(other));
             found.map_or(Ok(()), |(_, other)| Err(wait(other.name.clone())))
@@ -251,24 +176,23 @@ impl Schedule {
         refuse(Wait::ControlPlane, &|other| {
             machine.control_plane || other.control_plane
         })?;
-        let is_disrupted =
-            |other: &Machine| other.health == Health::Disrupted && other.state != State::Skipped;
-        let mut disrupted = idle
-            .iter()
-            .map(|(_, other)| other)
-            .filter(|other| is_disrupted(other));
+        let idle = || {
+            idle.iter()
+                .map(|(_, m)| *m)
+                .filter(|m| m.state != State::Skipped)
+        };
+        let health = |other: &Machine| self.health(other, awaits_pods);
+        let disrupted = || idle().filter(|other| health(other) == Health::Disrupted);
         if !self.is_repair(at)
-            && let Some(other) =
-                disrupted.find(|other| machine.control_plane || other.control_plane)
+            && let Some(other) = disrupted().find(|m| machine.control_plane || m.control_plane)
         {
             return Err(Wait::ControlPlane(other.name.clone()));
         }
         if machine.control_plane {
             return Ok(());
         }
-        let proven = idle.iter().any(|(_, other)| {
-            !other.control_plane && matches!(other.state, State::Healthy { proves: true, .. })
-        });
+        let proves = |m: &Machine| matches!(m.state, State::Healthy { proves: true, .. });
+        let proven = idle().any(|m| !m.control_plane && proves(m));
         refuse(Wait::Canary, &|_| !proven)?;
         if self.is_repair(at) {
             // One repair fits beside a full window. A network fault can make every Node NotReady
@@ -282,21 +206,16 @@ impl Schedule {
         if self.limit == 0 {
             return Err(Wait::ZeroLimit);
         }
-        refuse(Wait::Alone, &|other| machine.alone || other.alone)?;
+        let passes_losses = machine.state == State::Waiting
+            && matches!(self.purpose(at), Purpose::Correction | Purpose::Undo);
+        refuse(Wait::Alone, &|m| passes_losses || machine.alone || m.alone)?;
         refuse(Wait::Zone, &|other| machine.zone != other.zone)?;
-        let unavailable: Vec<String> = idle
-            .iter()
-            .map(|(_, other)| other)
-            .filter(|m| {
-                !m.control_plane && matches!(m.health, Health::Unavailable | Health::Unknown)
-            })
-            .filter(|m| m.state != State::Skipped)
-            .map(|m| m.name.clone())
-            .collect();
-        let disrupted = idle.iter().filter(|(_, other)| is_disrupted(other)).count();
+        let is_down = |m: &Machine| matches!(health(m), Health::Unavailable | Health::Unknown);
+        let unavailable = idle().filter(|m| !m.control_plane && is_down(m));
+        let unavailable: Vec<_> = unavailable.map(|m| m.name.clone()).collect();
         if unavailable.len() >= self.limit {
             Err(Wait::Unavailable(unavailable))
-        } else if unavailable.len() + disrupted + active.len() >= self.limit {
+        } else if unavailable.len() + disrupted().count() + active.len() >= self.limit {
             Err(Wait::Full(self.limit))
         } else {
             Ok(())

@@ -4,25 +4,25 @@
 //! only what the check itself says.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use ichor_api::TalosCluster;
 use ichor_api::common::one_line;
-use ichor_api::conditions::RolloutReason::{HealthCheckFailed, HealthCheckForbidden};
+use ichor_api::conditions::RolloutReason::{self, HealthCheckFailed, HealthCheckForbidden};
 use ichor_api::health::HealthCheckFailure;
 use ichor_api::rollout::HealthCheck;
 use ichor_gates::expression::EvaluationError;
 use ichor_gates::health::{Collection, HealthCheckError, compile};
+use ichor_rollout::standing::Check;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 
-use super::TIMEOUT;
-use crate::engine::Blocked;
-use crate::probe::recovery::digest;
-
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Only one page of objects is in memory at a time.
 const PAGE: u32 = 100;
 
@@ -63,56 +63,49 @@ impl From<kube::Error> for Failure {
     }
 }
 
-/// Runs the checks in order, and reports the first that does not pass. `ignored` are digests of checks.
-pub async fn health_checks(
-    managed: &Client,
-    cluster: &TalosCluster,
-    ignored: &[String],
-) -> Result<(), Blocked> {
-    for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
-        if !ignored.is_empty() && ignored.contains(&digest(check)) {
-            continue;
-        }
-        if let Err(failure) = evaluate(managed, cluster, check).await {
-            let reason = match failure {
-                Failure::Forbidden => HealthCheckForbidden,
-                _ => HealthCheckFailed,
-            };
-            return Err(Blocked::new(
-                reason,
-                format!("waiting for {}", describe(index, &failure, cluster)),
-            ));
-        }
-    }
-    Ok(())
+/// A check that does not pass.
+pub struct Failed {
+    pub reason: RolloutReason,
+    /// The entry of `status.healthChecks`.
+    pub stored: HealthCheckFailure,
 }
 
-/// Runs all checks, for `status.healthChecks`.
-pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<HealthCheckFailure> {
-    let checks = cluster.rollout().health_checks.iter();
-    let results = join_all(checks.map(|check| evaluate(managed, cluster, check))).await;
-    let failures = results
-        .into_iter()
-        .enumerate()
-        .filter_map(|(index, result)| {
-            let (failure, mut stored) = (result.err()?, HealthCheckFailure::default());
-            stored.message = one_line(&describe(index, &failure, cluster), 2048);
-            stored.needs_correction = matches!(
-                failure,
-                Failure::Invalid(_) | Failure::UnknownKind | Failure::Forbidden | Failure::Cycle
-            );
-            Some(stored)
-        });
-    failures.collect()
+/// Identifies a health check by its content, because its index changes with edits of the list.
+pub fn digest(check: &HealthCheck) -> String {
+    format!(
+        "{:.16x}",
+        Sha256::digest(serde_json::json!(check).to_string())
+    )
 }
 
-fn describe(index: usize, failure: &Failure, cluster: &TalosCluster) -> String {
-    let check = &cluster.rollout().health_checks[index];
-    let advice = advice(failure, check, cluster);
-    printable(&format!(
-        "health check spec.rollout.healthChecks[{index}] ({check}): {failure}. {advice}"
-    ))
-    .into_owned()
+/// Runs all checks.
+pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
+    let checks = cluster.rollout().health_checks.iter().enumerate();
+    let results = join_all(checks.map(|(index, check)| async move {
+        let failure = evaluate(managed, cluster, check).await.err()?;
+        let mut stored = HealthCheckFailure::default();
+        let message = format!(
+            "{}: {failure}. {}",
+            name(index, check),
+            advice(&failure, check, cluster)
+        );
+        stored.message = one_line(&printable(&message), 2048);
+        stored.needs_correction = matches!(
+            failure,
+            Failure::Invalid(_) | Failure::UnknownKind | Failure::Forbidden | Failure::Cycle
+        );
+        let reason = match failure {
+            Failure::Forbidden => HealthCheckForbidden,
+            _ => HealthCheckFailed,
+        };
+        stored.digest = digest(check);
+        Some(Failed { reason, stored })
+    }));
+    results.await.into_iter().flatten().collect()
+}
+
+fn name(index: usize, check: &HealthCheck) -> String {
+    format!("health check spec.rollout.healthChecks[{index}] ({check})")
 }
 
 async fn evaluate(
@@ -134,13 +127,29 @@ fn waits_for(cluster: &TalosCluster, check: &HealthCheck, object: &DynamicObject
         && label("kustomize.toolkit.fluxcd.io/namespace") == object.metadata.namespace.as_ref()
 }
 
-/// Whether the objects fail the check, or `None` if they cannot be read.
-pub async fn fails(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> Option<bool> {
-    match evaluate(managed, cluster, check).await {
-        Ok(()) => Some(false),
-        Err(Failure::False(_) | Failure::NoMatch | Failure::Evaluation(_)) => Some(true),
-        Err(_) => None,
+/// Runs the checks whose digests `which` selects.
+pub async fn results(
+    managed: &Client,
+    cluster: &TalosCluster,
+    which: impl Fn(&String) -> bool,
+) -> Vec<Check> {
+    let mut results = Vec::new();
+    for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
+        if which(&digest(check)) {
+            results.push(Check {
+                digest: digest(check),
+                passes: match evaluate(managed, cluster, check).await {
+                    Ok(()) => Some(true),
+                    Err(Failure::False(_) | Failure::NoMatch | Failure::Evaluation(_)) => {
+                        Some(false)
+                    }
+                    Err(_) => None,
+                },
+                message: format!("{} fails", name(index, check)),
+            });
+        }
     }
+    results
 }
 
 async fn run(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> Result<(), Failure> {

@@ -1,0 +1,163 @@
+//! The input of every decision.
+
+use ichor_api::recovery::Recovery;
+use jiff::Timestamp;
+
+use crate::{Gate, Health};
+
+/// One change, and the cluster that it is to reach. Methods take an index into `machines`.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    pub change: Change,
+    /// The change's machines in their order, then the cluster's other machines.
+    pub machines: Vec<Machine>,
+    /// `spec.workers.maxUnavailable` as a number of workers.
+    pub limit: usize,
+    pub hold: Option<Hold>,
+    /// The removal, join or revert that waits for the lock, such as "the removal of worker-3".
+    pub rival: Option<String>,
+    /// [`Gate::Pause`] or [`Gate::Window`], if one of them is closed.
+    pub closed: Option<Gate>,
+    /// The digests of the health checks that do not pass.
+    pub failing_checks: Vec<String>,
+    pub storage: Storage,
+    pub now: Timestamp,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    pub kind: Kind,
+    /// The spec or a patch causes it, and no user's request.
+    pub automatic: bool,
+    /// A user chose the machines and their order.
+    pub named: bool,
+    pub rules: Rules,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// A configuration change that takes effect without a reboot.
+    Patch,
+    #[default]
+    Reboot,
+    /// A reboot only to apply the configuration.
+    PendingReboot,
+    /// An upgrade, with the identifier of the cluster's Talos target.
+    Talos(String),
+    /// An upgrade to this version.
+    Kubernetes(String),
+    Rollback,
+}
+
+/// An upgrade of Ichor starts nothing, so looser rules apply only to new or resumed work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rules {
+    Earlier,
+    #[default]
+    Current,
+}
+
+/// Why the whole rollout has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Hold {
+    /// A person paused it. Repairs continue.
+    Paused,
+    /// It paused itself after a failure, and needs new consent.
+    Failed,
+    Canceled,
+}
+
+impl Hold {
+    pub fn stops(self, is_repair: bool) -> bool {
+        self != Self::Paused || !is_repair
+    }
+}
+
+/// The state of replicated storage, as it concerns the next machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Storage {
+    #[default]
+    Recovered,
+    /// That machine has all failed copies, and no working one.
+    Confined,
+    Degraded,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Machine {
+    pub name: String,
+    pub control_plane: bool,
+    pub state: State,
+    pub work: Work,
+    pub health: Health,
+    pub node_ready: Option<bool>,
+    /// The Node's `topology.kubernetes.io/zone` label.
+    pub zone: Option<String>,
+    /// It holds replicated storage or runs an agent replica.
+    pub alone: bool,
+    /// No other Node accepts pods, and the cluster allows no downtime.
+    pub is_last_node: bool,
+    /// See [`crate::standing`].
+    pub record: Option<Box<Recovery>>,
+    /// The configuration entries that the change sets or removes on this machine.
+    pub entries: Vec<String>,
+    pub talos_version: Option<String>,
+    pub is_rolled_back: bool,
+}
+
+/// How any unfinished operation occupies a machine. Of several, the greatest counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Work {
+    #[default]
+    Idle,
+    /// The machine's DaemonSet pods have paused the operation.
+    PodsOverdue,
+    InFlight,
+    /// The machine has returned, and its DaemonSet pods are not Ready yet.
+    AwaitsPods,
+}
+
+/// How far the rollout has got with a machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum State {
+    /// The machine belongs to the cluster, but not to the rollout.
+    #[default]
+    Outside,
+    /// Not started, or uncordoned again.
+    Waiting,
+    /// Started, and its call has not been sent.
+    Draining,
+    /// The outcome of its call is not recorded yet.
+    Sending,
+    /// The call took effect, but the machine may still be running in its previous boot.
+    Leaving,
+    /// The previous boot has ended, and the machine is not healthy yet.
+    Booting,
+    /// The machine is healthy and uncordoned, and its DaemonSet pods are not Ready yet.
+    Recovering,
+    Healthy {
+        /// It finished after the last skip, so it counts as a canary.
+        proves: bool,
+        /// `spec.rollout.delay` has not passed yet.
+        delaying: bool,
+    },
+    Failed,
+    Skipped,
+}
+
+impl State {
+    pub(crate) fn is_sent(self) -> bool {
+        matches!(
+            self,
+            Self::Sending | Self::Leaving | Self::Booting | Self::Recovering
+        )
+    }
+
+    pub fn is_in_flight(self) -> bool {
+        self == Self::Draining || self.is_sent()
+    }
+
+    pub(crate) fn is_delaying(self) -> bool {
+        matches!(self, Self::Healthy { delaying: true, .. })
+    }
+}

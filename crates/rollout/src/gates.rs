@@ -1,0 +1,58 @@
+//! Which work waits at which gate. `docs/reference/rollouts.md` is generated from this table.
+
+/// Why a change goes to a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Automatic,
+    Requested,
+    /// It replaces a release that has damaged this or another machine.
+    Correction,
+    /// It does nothing but take back the change that has damaged this machine.
+    Undo,
+    /// The machine is already unavailable.
+    Repair,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    Pause,
+    Window,
+    /// The order, the delay, zones and `maxUnavailable`.
+    Pace,
+    /// Ready machines that await their DaemonSet pods.
+    Pods,
+    Losses,
+    HealthChecks,
+    Storage,
+    /// The workloads that earlier drains have evicted.
+    Workloads,
+    LastNode,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    Waits,
+    Passes,
+    IfAutomatic,
+    IfAutomaticReboot,
+    UnlessRollback,
+    /// Passes only the failures that the change is meant to fix.
+    UnlessFixed,
+}
+
+impl Gate {
+    pub fn rule(self, purpose: Purpose) -> Rule {
+        #[allow(clippy::enum_glob_use, reason = "a table")]
+        use Rule::*;
+        // Automatic, requested, correction, undo, repair
+        let row = match self {
+            Self::Pause => [Waits, Passes, IfAutomatic, IfAutomaticReboot, Passes],
+            Self::Window | Self::LastNode => [Waits, Passes, IfAutomatic, Passes, Passes],
+            Self::Pace | Self::Workloads => [Waits, Waits, Waits, Waits, Passes],
+            Self::Pods => [Waits, UnlessRollback, UnlessRollback, Passes, Passes],
+            Self::Losses | Self::HealthChecks => [Waits, Waits, UnlessFixed, Passes, Passes],
+            Self::Storage => [Waits, Waits, Waits, UnlessFixed, Passes],
+        };
+        row[purpose as usize]
+    }
+}

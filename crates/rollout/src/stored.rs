@@ -1,0 +1,127 @@
+//! Decodes Ichor's objects into facts, for the agent and the plugin alike.
+
+use ichor_api::common::one_line;
+use ichor_api::installation::InstallReason::FallbackBoot;
+use ichor_api::machine::ConfigurationEntry;
+use ichor_api::operation::OperationPhase::{Paused, Running};
+use ichor_api::rules_version::UNDO;
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rules::availability::reported_node_ready;
+use ichor_text::printable;
+
+use crate::standing::is_undone_by;
+use crate::{Change, Health, Kind, Machine, Rules, Work};
+
+impl Change {
+    /// A new change whose machines Ichor orders.
+    pub fn new(kind: Kind, automatic: bool) -> Self {
+        Self {
+            kind,
+            automatic,
+            ..Self::default()
+        }
+    }
+}
+
+impl Rules {
+    pub fn of(version: Option<i32>) -> Self {
+        match version {
+            Some(UNDO..) => Self::Current,
+            _ => Self::Earlier,
+        }
+    }
+}
+
+impl Machine {
+    /// The facts in the machine's own status.
+    pub fn reported(machine: &TalosMachine) -> Self {
+        Self::of(machine, reported_node_ready(machine), [])
+    }
+
+    /// `operations` are those of the machine's cluster. The entries are those of its next boot.
+    pub fn of<'o>(
+        machine: &TalosMachine,
+        node_ready: Option<bool>,
+        operations: impl IntoIterator<Item = &'o TalosOperation>,
+    ) -> Self {
+        // A removal ends the machine's damage. Withdrawing its approval does not.
+        let (name, stays) = (name_of(machine), !machine.is_being_deleted());
+        let mut record = machine.recovery().filter(|_| stays).cloned().map(Box::new);
+        let mut work = Work::Idle;
+        for operation in operations {
+            let is_open = stays && !operation.phase().is_over();
+            let status = operation
+                .status
+                .iter()
+                .filter(|_| is_open || record.is_some());
+            let Some(entry) = status.flat_map(|s| &s.machines).find(|m| m.name == name) else {
+                continue;
+            };
+            // Such a skip requires the verb `override`.
+            if let Some(record) = record.as_mut().filter(|_| entry.skipped_unrecovered) {
+                record.skipped |= entry.finished_at.as_ref() >= Some(&record.changed_at);
+            }
+            work = work.max(match (is_open, entry.phase, &entry.recovered_at) {
+                (true, Running, None) => Work::InFlight,
+                (true, Running, _) => Work::AwaitsPods,
+                (true, Paused, Some(_)) if entry.reason != FallbackBoot.as_str() => {
+                    Work::PodsOverdue
+                }
+                _ => Work::Idle,
+            });
+        }
+        Self {
+            name: name.to_owned(),
+            control_plane: machine.is_control_plane(),
+            work,
+            health: Health::of(machine, node_ready),
+            node_ready,
+            record,
+            entries: boot_entries(machine).collect(),
+            talos_version: machine.status.iter().find_map(|s| s.talos_version.clone()),
+            is_rolled_back: machine.installation().is_some_and(|last| last.rollback),
+            ..Self::default()
+        }
+    }
+}
+
+pub(crate) fn name_of(machine: &TalosMachine) -> &str {
+    machine.metadata.name.as_deref().unwrap_or_default()
+}
+
+/// The name of an entry in messages: `machine.sysctls[vm.swappiness]`, `LinkConfig eth0`.
+pub fn title(map: &str, key: &str) -> String {
+    let (map, key) = (printable(map), one_line(&printable(key), 200));
+    if key.is_empty() {
+        one_line(&map, 200)
+    } else if map.contains('.') {
+        format!("{map}[{key}]")
+    } else {
+        format!("{map} {key}")
+    }
+}
+
+/// Whether a change of the entries with these `titles` only undoes the damage of `machine`.
+pub fn undoes(machine: &TalosMachine, titles: impl IntoIterator<Item = String>) -> bool {
+    let damage = machine.damage();
+    damage.is_some_and(|record| is_undone_by(record, &Vec::from_iter(titles)))
+}
+
+/// Whether the changes that wait for the machine's next boot are such an undo.
+pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
+    undoes(machine, boot_entries(machine))
+}
+
+fn boot_entries(machine: &TalosMachine) -> impl Iterator<Item = String> {
+    let staged = staged(machine).map(|own| title(&own.map, &own.key));
+    let pending = machine.pending_boot_changes().iter();
+    staged.chain(pending.map(|own| title(&own.map, &own.key)))
+}
+
+/// The entries that are staged for the machine's next boot.
+pub fn staged(machine: &TalosMachine) -> impl Iterator<Item = &ConfigurationEntry> {
+    // Just after a reboot, the record still shows the changes of that reboot as staged.
+    let ended = machine.recovery().and_then(|r| r.boot_id.as_ref());
+    let all = machine.status.iter().flat_map(|s| &s.configuration);
+    all.filter(move |own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
+}

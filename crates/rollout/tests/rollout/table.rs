@@ -1,0 +1,69 @@
+//! Generates the manual's table of gates. `make generate` rewrites it.
+
+use ichor_rollout::gates::Rule;
+use ichor_rollout::{Gate, Purpose};
+
+const BEGIN: &str = "<!-- Generated from crates/rollout/src/gates.rs by `make generate`. -->\n\n";
+
+fn row(gate: Gate) -> String {
+    use Purpose::{Automatic, Correction, Repair, Requested, Undo};
+    let title = match gate {
+        Gate::Pause => "`spec.rollout.paused`",
+        Gate::Window => "[Maintenance windows](#maintenance-windows)",
+        Gate::Pace => "[The order, `delay`, zones and `maxUnavailable`](#order-and-concurrency)",
+        Gate::Pods => "Ready machines that await [DaemonSets](#daemonsets) for other work",
+        Gate::Losses => "[Losses](#recovery) of other machines",
+        Gate::HealthChecks => "[Health checks](#health-checks)",
+        Gate::Storage => "[Replicated storage](#replicated-storage)",
+        Gate::Workloads => "[Evicted workloads](#evicted-workloads)",
+        Gate::LastNode => {
+            "[The last control plane that accepts pods](#clusters-that-cannot-avoid-downtime)"
+        }
+    };
+    let cells =
+        [Automatic, Requested, Correction, Undo, Repair].map(|purpose| match gate.rule(purpose) {
+            Rule::Waits => "Waits",
+            Rule::Passes => "Passes",
+            Rule::IfAutomatic => "Waits if automatic",
+            Rule::IfAutomaticReboot => "Only an automatic reboot waits",
+            Rule::UnlessRollback => "Only a rollback passes",
+            Rule::UnlessFixed => "Passes [the failures that it fixes](#undo-a-damaging-change)",
+        });
+    format!("| {title} | {} |", cells.join(" | "))
+}
+
+#[test]
+fn reference_is_current() {
+    use Gate::{HealthChecks, LastNode, Losses, Pace, Pause, Pods, Storage, Window, Workloads};
+    let rows = [
+        Pause,
+        Window,
+        Pace,
+        Pods,
+        Losses,
+        HealthChecks,
+        Storage,
+        Workloads,
+        LastNode,
+    ]
+    .map(row)
+    .join("\n");
+    let header =
+        "| Check | Automatic | Requested | Correction | Undo | Repair |\n|---|---|---|---|---|---|";
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/rollouts.md"
+    );
+    let page = std::fs::read_to_string(path).unwrap();
+    let (before, rest) = page.split_once(BEGIN).unwrap();
+    let (_, after) = rest.split_once("\n\n").unwrap();
+    let current = format!("{before}{BEGIN}{header}\n{rows}\n\n{after}");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, current).unwrap();
+    } else {
+        assert!(
+            page == current,
+            "the table of gates is outdated. Run: make generate"
+        );
+    }
+}
