@@ -17,7 +17,6 @@ use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::{Basis, count};
 use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
 use ichor_rules::etcd::{LiveEtcd, Target};
-use ichor_rules::membership::is_member;
 use ichor_rules::peers::Peers;
 use ichor_rules::{Check, Company, Facts, evaluate};
 use kube::ResourceExt as _;
@@ -186,10 +185,7 @@ impl<'a> Safeguards<'a> {
             duplicate: duplicate.as_deref(),
             company: self.waits_for_others.then(|| Company {
                 disrupted: disrupted(machines.iter().map(AsRef::as_ref), &operations),
-                workers: machines
-                    .iter()
-                    .filter(|m| is_member(m) && !m.is_control_plane())
-                    .count(),
+                workers: ichor_rules::membership::workers(machines.iter().map(AsRef::as_ref)),
             }),
         };
         let checks = evaluate(disruption, &facts)

@@ -14,7 +14,7 @@ use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
-use ichor_api::{Condition, ConditionStatus, TalosClusterStatus, TalosMachine};
+use ichor_api::{Condition, ConditionStatus, TalosClusterStatus};
 use kube::api::{Api, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::core::object::HasStatus;
@@ -98,8 +98,4 @@ impl Conditions<'_> {
         let now = time::now();
         set_condition(self.0, type_, value, reason, message, self.1, now);
     }
-}
-
-pub fn is_true(machine: &TalosMachine, condition: &str) -> bool {
-    machine.condition(condition).map(|c| c.status) == Some(ConditionStatus::True)
 }

@@ -24,6 +24,7 @@ mod tree;
 mod variables;
 
 use ichor_api::cluster::GitProvider;
+use ichor_k8s::json::text;
 use serde_json::Value;
 
 pub use self::branch::{request_of, values_mark};
@@ -145,12 +146,6 @@ fn without_empty(value: &Value) -> Value {
         }
         scalar => scalar.clone(),
     }
-}
-
-/// The string at a JSON pointer, or an empty string.
-fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
-    let found = value.pointer(pointer).and_then(Value::as_str);
-    found.unwrap_or_default()
 }
 
 /// The items of a list, or none if `value` is not a list.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, names};
+use ichor_k8s::json::items;
+pub(crate) use ichor_k8s::json::text;
 use kube::core::ApiResource;
 use serde_json::Value;
 
@@ -52,14 +54,6 @@ impl Kind {
     }
 }
 
-/// The string at `pointer`; empty if there is none.
-pub(crate) fn text<'v>(object: &'v Value, pointer: &str) -> &'v str {
-    object
-        .pointer(pointer)
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-}
-
 /// Whether the object is being deleted.
 pub(crate) fn is_being_deleted(object: &Value) -> bool {
     !text(object, "/metadata/deletionTimestamp").is_empty()
@@ -67,11 +61,7 @@ pub(crate) fn is_being_deleted(object: &Value) -> bool {
 
 /// Ichor's finalizers on the object.
 pub(crate) fn our_finalizers(object: &Value) -> BTreeSet<&str> {
-    object
-        .pointer("/metadata/finalizers")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
+    items(object, "/metadata/finalizers")
         .filter_map(Value::as_str)
         .filter(|finalizer| finalizer.starts_with(names::FINALIZER_PREFIX))
         .collect()
@@ -79,11 +69,7 @@ pub(crate) fn our_finalizers(object: &Value) -> BTreeSet<&str> {
 
 /// UIDs of the object's owners.
 fn owners(object: &Value) -> BTreeSet<&str> {
-    object
-        .pointer("/metadata/ownerReferences")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
+    items(object, "/metadata/ownerReferences")
         .map(|owner| text(owner, "/uid"))
         .collect()
 }

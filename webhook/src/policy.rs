@@ -58,7 +58,7 @@ fn skips_broken_machine(request: &Request) -> bool {
     ) else {
         return false;
     };
-    old.status.iter().flat_map(|s| &s.machines).any(|machine| {
+    old.entries().iter().any(|machine| {
         machine.phase != OperationPhase::Complete
             && (machine.boot_id.is_some()
                 || machine.retried

@@ -44,7 +44,7 @@ use crate::runtime::context::Context;
 use crate::runtime::table::Table;
 use crate::runtime::time;
 use crate::safeguards::restore;
-use crate::status::{Conditions, is_true, write};
+use crate::status::{Conditions, write};
 use crate::status::{activity, finalizers, overrides};
 use crate::upgrade::planner::UpgradeCheck;
 
@@ -172,11 +172,7 @@ pub async fn reconcile(
         lease.as_ref(),
     )
     .await;
-    let changed = |of: &TalosCluster| {
-        of.status.as_ref().and_then(|s| {
-            ichor_api::common::find_condition(&s.conditions, TRANSITIONING).map(|c| c.status)
-        })
-    };
+    let changed = |of: &TalosCluster| of.condition(TRANSITIONING).map(|c| c.status);
     if changed(&written) != changed(&cluster) {
         activity::wake_removals(ctx, &namespace, &name);
     }
@@ -255,12 +251,12 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     status.control_planes = Some(RoleCounts {
         declared: Some(facts.cluster.spec.control_plane.count),
         approved: count(control_planes.len()),
-        healthy: count(control_planes.iter().filter(|m| is_true(m, READY)).count()),
+        healthy: count(control_planes.iter().filter(|m| m.is(READY)).count()),
     });
     status.workers = Some(RoleCounts {
         declared: None,
         approved: count(workers.len()),
-        healthy: count(workers.iter().filter(|m| is_true(m, READY)).count()),
+        healthy: count(workers.iter().filter(|m| m.is(READY)).count()),
     });
     if let Some(observation) = facts.observation {
         status.etcd = Some(etcd_status(observation, status.etcd.as_ref(), now));

@@ -70,11 +70,10 @@ async fn decline(
     reason: Reason,
     message: &str,
 ) -> Result<Option<Duration>, PassError> {
-    let generation = operation.metadata.generation;
     let written = write(&ctx.client, operation, |status| {
         rollout::describe(
             status,
-            generation,
+            operation,
             OperationPhase::Failed,
             reason.as_str(),
             message,

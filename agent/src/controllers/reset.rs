@@ -153,8 +153,7 @@ async fn publish(
         events::operation_ended(ctx, machine, operation, phase, message).await;
     }
     write(&ctx.client, operation, |status| {
-        let generation = operation.metadata.generation;
-        rollout::describe(status, generation, phase, &report.reason, message);
+        rollout::describe(status, operation, phase, &report.reason, message);
         // The removal keeps its own hold and timer.
         (status.hold, status.blocked_since) = (None, None);
         status.operation = Some(NodeAction::Reset.as_str().to_owned());

@@ -121,8 +121,3 @@ pub(super) async fn budgets(
     });
     Ok(budgets)
 }
-
-/// Whether the API server returned `NotFound`.
-pub(super) fn is_not_found(error: &kube::Error) -> bool {
-    matches!(error, kube::Error::Api(status) if status.is_not_found())
-}

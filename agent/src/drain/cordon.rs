@@ -10,9 +10,10 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::Held;
-use super::calls::{bounded, is_not_found, node};
+use super::calls::{bounded, node};
 use super::conditions::publish;
 use super::{DrainError, FIELD_MANAGER};
+use crate::runtime::errors::is_not_found;
 
 /// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
 /// so conflicts are normal.

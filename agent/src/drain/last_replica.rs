@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::names;
+use ichor_k8s::conditions::pod_condition;
 use ichor_rules::drain::workloads::{TEMPLATE_HASH, is_serving, node_of};
 use ichor_rules::drain::{budgets_of, controller};
 use k8s_openapi::api::core::v1::Pod;
@@ -96,13 +97,8 @@ async fn replicas(
 /// The pod to keep, if the ReplicaSet has or just had several Ready pods and can replace one.
 /// Concurrent drains choose the same pod.
 fn last<'p>(replicas: &'p [Pod], request: &DrainRequest<'_>) -> Option<&'p Pod> {
-    let is_unschedulable = |pod: &Pod| {
-        let mut conditions = pod
-            .status
-            .iter()
-            .flat_map(|s| s.conditions.iter().flatten());
-        conditions.any(|c| c.type_ == "PodScheduled" && c.status == "False")
-    };
+    let is_unschedulable =
+        |pod: &Pod| pod_condition(pod, "PodScheduled").is_some_and(|c| c.status == "False");
     let counts = |pod: &&Pod| {
         let changed = pod
             .metadata

@@ -14,7 +14,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::Api;
 use kube::{Client, ResourceExt as _};
 
-use super::calls::{bounded, budgets, is_not_found, pods_on};
+use super::calls::{bounded, budgets, pods_on};
 use super::conditions::publish;
 use super::evict::Answer;
 use super::report::{Left, came_back, is_late, sentence, status};
@@ -24,6 +24,7 @@ use super::{
     last_replica, returned,
 };
 use crate::runtime::deletion::delete_by_uid;
+use crate::runtime::errors::is_not_found;
 
 /// Runs one drain pass: cordons the Node if needed, evicts the eligible pods and reports those that
 /// remain. It does not wait for pods to terminate.

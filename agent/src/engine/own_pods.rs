@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use ichor_api::names;
+use ichor_k8s::conditions::pod_condition;
 use ichor_lock::LockWatch;
+use ichor_rules::drain::workloads::{is_serving, node_of};
 use ichor_text::shell::Command;
-use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt as _};
 
 use crate::drain::{self, AgentPod, DrainLimits};
@@ -110,17 +112,9 @@ async fn other_replicas(ctx: &Context) -> Result<Vec<Pod>, PassError> {
 }
 
 fn can_take_over(pod: &Pod, drained: &str) -> bool {
-    let node = pod.spec.as_ref().and_then(|s| s.node_name.as_deref());
-    node.is_some_and(|node| node != drained)
-        && pod.metadata.deletion_timestamp.is_none()
-        && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    node_of(pod).is_some_and(|node| node != drained) && is_serving(pod)
 }
 
 fn is_unschedulable(pod: &Pod) -> bool {
-    condition(pod, "PodScheduled").is_some_and(|c| c.reason.as_deref() == Some("Unschedulable"))
-}
-
-fn condition<'p>(pod: &'p Pod, type_: &str) -> Option<&'p PodCondition> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|c| c.type_ == type_)
+    pod_condition(pod, "PodScheduled").is_some_and(|c| c.reason.as_deref() == Some("Unschedulable"))
 }

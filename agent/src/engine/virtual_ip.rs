@@ -143,10 +143,7 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Appl
         None if was_movable => return Err(Obstacle::Unreadable),
         None => return Ok(None),
     };
-    let version = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.talos_version.as_ref());
+    let version = machine.talos_version();
     let Some((address, withdrawn)) =
         version.and_then(|version| trial(version, &live.active, &live.addresses))
     else {

@@ -56,10 +56,7 @@ pub(super) async fn add(
         .collect();
     let mut values = due(&patches, &blank, &peers);
     let has_patches = !values.is_empty();
-    let version = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.talos_version.as_deref());
+    let version = machine.talos_version();
     let own: Vec<ParsedPatch> = patches
         .iter()
         .filter(|said| said.reaches(machine))

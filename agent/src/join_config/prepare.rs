@@ -21,7 +21,6 @@ use crate::join_config::{api_access, network, patches, versions};
 use crate::probe::node_name;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
-use crate::status::is_true;
 
 /// After how many unreachable machines a join waits. Each costs a timeout.
 pub(super) const PEER_ATTEMPTS: usize = 2;
@@ -181,7 +180,7 @@ async fn check_addresses(
         .filter(|m| m.metadata.uid != machine.metadata.uid);
     for other in others.filter(|other| !other.is_being_deleted()) {
         let mut theirs = BTreeSet::from_iter(other.spec.address.parse::<IpAddr>().ok());
-        if is_true(other, READY)
+        if other.is(READY)
             && let Ok(text) = running_configuration(ctx, credentials, other).await
         {
             theirs.extend(static_addresses(&text));
@@ -194,13 +193,7 @@ async fn check_addresses(
 }
 
 fn talos_version(machine: &TalosMachine) -> Option<Version> {
-    machine
-        .status
-        .as_ref()?
-        .talos_version
-        .as_ref()?
-        .parse()
-        .ok()
+    machine.talos_version()?.parse().ok()
 }
 
 /// The configuration of another healthy machine, with the same role if possible. The first worker
@@ -247,5 +240,5 @@ pub(super) async fn running_configuration(
 }
 
 fn healthy(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {
-    machines.iter().filter(|m| is_true(m, READY))
+    machines.iter().filter(|m| m.is(READY))
 }

@@ -90,10 +90,7 @@ async fn check(
 ) -> Result<(), Error> {
     let credentials = ctx.credentials.talos(cluster).await?;
     let (address, deadline) = (&machine.spec.address, ctx.settings.etcd_deadline);
-    let waits = machine
-        .status
-        .as_ref()
-        .is_some_and(|s| s.maintenance.is_some());
+    let waits = machine.maintenance().is_some();
     // The agent presents its Talos credentials only to machines that it has adopted.
     let client = if machine.has_finalizer() && (!waits || machine.is_being_deleted()) {
         ctx.connect(&credentials, address).map_err(Error::Disks)?

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::ControlPlaneReason;
+use ichor_rules::drain::workloads::node_of;
 use ichor_rules::drain::{is_ready, pod_name};
 use ichor_rules::peers::Outage;
 use ichor_talos::{CallError, TalosClient};
@@ -188,14 +189,7 @@ fn static_pods(unmet: &str) -> Result<(), NotReady> {
 /// Talos reports only the pods that the kubelet already knows, so a new control plane passes its
 /// check before the API server has started. The mirror pods show that, if the cluster has any.
 fn api_server(mirror_pods: &[Pod], node: &str) -> Result<(), NotReady> {
-    let serves = |pod: &Pod| {
-        let mut conditions = pod
-            .status
-            .iter()
-            .flat_map(|s| s.conditions.iter().flatten());
-        pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node)
-            && conditions.any(|c| c.type_ == "Ready" && c.status == "True")
-    };
+    let serves = |pod: &Pod| node_of(pod) == Some(node) && is_ready(pod);
     if mirror_pods.is_empty() || mirror_pods.iter().any(serves) {
         return Ok(());
     }

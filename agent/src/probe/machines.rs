@@ -70,19 +70,3 @@ pub(crate) async fn current(
     machines.sort_unstable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     Ok(machines)
 }
-
-/// The cached machines of `cluster` other than `target`.
-pub(crate) fn cached_others(
-    ctx: &Context,
-    namespace: &str,
-    cluster: &str,
-    target: &str,
-) -> Vec<Arc<TalosMachine>> {
-    let mut machines = ctx.watched();
-    machines.retain(|m| {
-        m.metadata.namespace.as_deref() == Some(namespace)
-            && m.spec.cluster_ref.name == cluster
-            && m.metadata.name.as_deref() != Some(target)
-    });
-    machines
-}

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
 use ichor_api::{Condition, TalosCluster, names};
+pub use ichor_k8s::conditions::is_ready;
 use ichor_k8s::reader::ReadError;
 use k8s_openapi::api::core::v1::Node;
 
@@ -148,11 +149,4 @@ pub fn own_namespace<'c>(ctx: &'c Context, cluster: Option<&TalosCluster>) -> &'
         Some(_) => "",
         None => &ctx.instance.pod_namespace,
     }
-}
-
-pub fn is_ready(node: &Node) -> bool {
-    let conditions = node.status.iter().flat_map(|s| &s.conditions);
-    conditions
-        .flatten()
-        .any(|c| c.type_ == "Ready" && c.status == "True")
 }

@@ -3,7 +3,7 @@
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_k8s::DirectReader;
+use ichor_k8s::{DirectReader, conditions::pod_condition};
 use ichor_rollout::standing::{self, PodState, Step, Timing, is_lasting, is_same};
 use ichor_rules::drain::{controller, workloads::is_serving};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -78,10 +78,7 @@ pub async fn baseline(
 
 /// The health checks that a rollout has just seen pass. It may have ignored those that were lost earlier.
 pub fn passed_checks(ctx: &Context, cluster: &TalosCluster) -> Vec<String> {
-    let all = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let all = ctx.watched_in(cluster);
     let losses = || {
         all.iter()
             .filter_map(|m| m.damage())
@@ -108,9 +105,7 @@ pub fn is_running(pod: &Pod) -> bool {
 }
 
 fn state(ctx: &Context, pod: &Pod) -> PodState {
-    let mut conditions = pod.status.iter().flat_map(|s| &s.conditions).flatten();
-    let ready = conditions.find(|c| c.type_ == "Ready");
-    match ready.and_then(|c| c.last_transition_time.as_ref()) {
+    match pod_condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref()) {
         _ if pod.metadata.deletion_timestamp.is_some() => PodState::Terminating,
         _ if !is_running(pod) => PodState::NotReady,
         Some(since) if elapsed(since) < ctx.settings.daemon_set_steady => PodState::JustReady,

@@ -6,7 +6,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rollout::{Fleet, Gate, Purpose, Wait, standing};
 use kube::{Client, ResourceExt as _};
 
-use super::progress::{self, entries, is_active, skip_advice};
+use super::progress::{self, is_active, skip_advice};
 use super::stages::Stages;
 use super::survey::{Reads, Survey, unreadable};
 use super::{gates, requests};
@@ -37,10 +37,7 @@ impl<'a> Admission<'a> {
     ) -> Result<Self, Blocked> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let mut survey = Survey::watched(ctx, &namespace, &name);
-        if let Some(operation) = operation {
-            survey.expect_reboots(operation);
-        }
-        let managed = survey.read_nodes(ctx, cluster, reads).await?;
+        let managed = survey.read_nodes(ctx, cluster, operation, reads).await?;
         Ok(Self {
             survey,
             managed,
@@ -64,7 +61,8 @@ impl<'a> Admission<'a> {
     ) -> Result<Purpose, Blocked> {
         let (ctx, cluster, mut fleet) = (self.ctx, self.cluster, self.fleet(operation));
         if self.reads == Reads::Cached && matches!(fleet.admit(at), Err(Wait::LastNode(_))) {
-            self.survey.read_nodes(ctx, cluster, Reads::Direct).await?;
+            let direct = Self::read(ctx, cluster, self.operation, Reads::Direct).await?;
+            self.survey = direct.survey;
             fleet = self.fleet(operation);
         }
         let ticket = Ticket {
@@ -179,7 +177,7 @@ pub fn check_time(
     survey: &Survey,
 ) -> Result<(), Blocked> {
     let fleet = survey.fleet(operation, Some(cluster));
-    let mut all = entries(operation).iter().enumerate();
+    let mut all = operation.entries().iter().enumerate();
     if all.any(|(at, m)| is_active(m) || (!m.phase.is_over() && fleet.check_time(at).is_ok())) {
         return Ok(());
     }
@@ -200,7 +198,7 @@ pub fn refusal(cluster: &TalosCluster, operation: Option<&TalosOperation>, wait:
         (Wait::Held(_), _) => Reason::RolloutPaused,
         (Wait::Yielded(_), _) => Reason::Yielded,
         (Wait::Delay(_), _) => Reason::Delay,
-        (Wait::Full(_), Some(own)) if entries(own).iter().any(is_active) => Reason::MaxUnavailable,
+        (Wait::Full(_), Some(own)) if own.entries().iter().any(is_active) => Reason::MaxUnavailable,
         _ => Reason::Queued,
     };
     let advice = match (wait, operation) {
@@ -216,7 +214,7 @@ pub fn refusal(cluster: &TalosCluster, operation: Option<&TalosOperation>, wait:
 
 /// A drain that was still blocked at the end of two windows needs a person.
 fn missed_windows(operation: Option<&TalosOperation>, closed: Blocked) -> Blocked {
-    let mut entries = operation.into_iter().flat_map(entries);
+    let mut entries = operation.into_iter().flat_map(TalosOperation::entries);
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
         Some(machine) if closed.reason == Reason::WindowClosed => Blocked::new(
             BlockedReason::DrainFailed,
@@ -240,7 +238,7 @@ pub fn next_to_boot<'o, 'm>(
         || operation.is_being_deleted()
         || requests::pause(operation, Some(cluster)).is_some()
         || (requests::obeys_schedule(operation) && gates::schedule(cluster, time::now()).is_err());
-    let mut entries = progress::entries(operation).iter();
+    let mut entries = operation.entries().iter();
     let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
     let installation = machine(&next.name)?.pending_installation()?;
     let is_own = operation.metadata.uid.as_ref() == Some(&installation.operation_uid);

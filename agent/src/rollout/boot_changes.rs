@@ -5,8 +5,8 @@ use ichor_api::cluster::Reboots as Policy;
 use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::{
-    MachineReference, NodeAction, NodeOperation, OperationAdmission, OperationPhase,
-    RebootOperation, TalosOperationSpec,
+    NodeAction, NodeOperation, OperationAdmission, OperationPhase, RebootOperation,
+    TalosOperationSpec,
 };
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -17,7 +17,6 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
-use super::progress::entries;
 use super::requests::{AUTOMATIC, applies_configuration, is_for_configuration};
 use super::supersede::{self, awaits_undo, is_unreachable};
 use super::{cancel, targets};
@@ -45,16 +44,11 @@ pub fn allows_downtime(subject: Subject<'_>) -> bool {
 /// Whether `machine` has boot-time changes while a reboot waits for some to be staged.
 pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
     let is_staging = |operation: &TalosOperation| {
-        let mut entries = entries(operation).iter();
+        let mut entries = operation.entries().iter();
         let staging = ichor_api::reason::Reason::Staging.as_str();
         !operation.phase().is_over() && entries.any(|entry| entry.reason == staging)
     };
-    let namespace = machine.namespace().unwrap_or_default();
-    machine.waits_for_boot()
-        && ctx
-            .watched_operations(&namespace, &machine.spec.cluster_ref.name)
-            .iter()
-            .any(|operation| is_staging(operation))
+    machine.waits_for_boot() && ctx.operations_around(machine).iter().any(|o| is_staging(o))
 }
 
 /// What the reboot of a machine waits for so that the boot applies its pending changes. The caller
@@ -110,7 +104,7 @@ fn await_staging(
         .overridden
         .extend(has_downtime.then(|| machine.name_any()));
     let in_flight =
-        super::progress::names(entries(operation), |m| m.phase == OperationPhase::Running);
+        super::progress::names(operation.entries(), |m| m.phase == OperationPhase::Running);
     // A machine that restarted for another cause may have applied its staged changes already.
     let mut staged_in = on_record(machine).iter().flat_map(|own| &own.boot_id);
     let has_booted = boot.is_some_and(|boot| staged_in.any(|staged_in| staged_in != boot));
@@ -240,22 +234,11 @@ pub(crate) async fn request_revert(
     boot_id: &str,
 ) -> Result<(), PassError> {
     let mut operation = generated(REVERT, &machine.spec.cluster_ref.name);
-    operation.spec.node = Some(NodeOperation {
-        machine_ref: MachineReference {
-            name: machine.name_any(),
-        },
-        action: NodeAction::Reboot,
-        mode: None,
-        override_rules: false,
-        override_reason: None,
-        break_glass_reason: None,
-    });
+    let reboot = NodeOperation::new(&machine.name_any(), NodeAction::Reboot, None);
+    operation.spec.node = Some(reboot);
     // The name depends on the failed boot, so a crash or a lost response creates no second reboot.
     let digest = Sha256::digest(format!("{}/{boot_id}", machine.name_any()));
-    let name = format!(
-        "{REVERT}{:08x}",
-        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
-    );
+    let name = format!("{REVERT}{digest:.8x}");
     operation.metadata.name = Some(name.clone());
     let api: Api<TalosOperation> =
         Api::namespaced(ctx.client.clone(), &machine.namespace().unwrap_or_default());
@@ -367,7 +350,7 @@ pub async fn reboot_pending(
     Change::new(Kind::PendingReboot, true).sort(&mut waiting, None, &pods);
     // An operation that was canceled since `cluster` was read stored its hold before it disappeared.
     let latest: Option<TalosCluster> = ctx.reader.get(&namespace, &name).await?;
-    if latest.is_none_or(|latest| cancel::hold_of(&latest).is_some()) {
+    if latest.is_none_or(|latest| ichor_diagnosis::objects::hold(&latest).is_some()) {
         return Ok(());
     }
     let target = MachineTarget {

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use ichor_api::cluster::{CanceledRollout, RolloutHold};
 use ichor_api::operation::OperationPhase::Complete;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::objects;
 use ichor_machine_config::{boot, on_record};
 use ichor_rules::deletion::list;
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
-use super::progress::{self, entries};
+use super::progress;
 use super::requests::is_for_configuration;
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -29,7 +30,7 @@ pub async fn record(
     operation: &TalosOperation,
     cluster: Option<&TalosCluster>,
 ) -> Result<Option<String>, PassError> {
-    let remaining = progress::names(entries(operation), |m| m.phase != Complete);
+    let remaining = progress::names(operation.entries(), |m| m.phase != Complete);
     let Some(canceled_at) = operation
         .metadata
         .deletion_timestamp
@@ -39,7 +40,7 @@ pub async fn record(
     else {
         return Ok(None);
     };
-    let done = progress::names(entries(operation), |m| m.phase == Complete && !m.skipped);
+    let done = progress::names(operation.entries(), |m| m.phase == Complete && !m.skipped);
     let verb = if operation.spec.reboot.is_some() {
         "Rebooted"
     } else {
@@ -51,15 +52,10 @@ pub async fn record(
         list(&remaining)
     );
     if let Some(cluster) = cluster {
-        let (namespace, uid) = (
-            operation.namespace().unwrap_or_default(),
-            operation.uid().unwrap_or_default(),
-        );
+        let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let uid = operation.uid().unwrap_or_default();
+        let machines = ctx.reader.machines_of(&namespace, &name).await?;
         if operation.installs_talos() {
-            let machines = ctx
-                .reader
-                .machines_of(&namespace, &cluster.name_any())
-                .await?;
             let pending = machines
                 .iter()
                 .filter(|m| m.pending_installation().is_some());
@@ -73,10 +69,6 @@ pub async fn record(
         }
         let mut hold = None;
         if is_for_configuration(operation) {
-            let machines = ctx
-                .reader
-                .machines_of(&namespace, &cluster.name_any())
-                .await?;
             hold = Some(RolloutHold {
                 operation: operation.name_any(),
                 cause: cause(&machines),
@@ -110,17 +102,13 @@ pub async fn record(
     Ok(Some(message))
 }
 
-pub fn hold_of(cluster: &TalosCluster) -> Option<&RolloutHold> {
-    cluster.status.as_ref()?.rollout_hold.as_ref()
-}
-
 /// Whether automatic reboots are held. Clears a hold that was resumed or whose cause has changed.
 pub async fn is_held(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
 ) -> Result<bool, PassError> {
-    let Some(hold) = hold_of(cluster) else {
+    let Some(hold) = objects::hold(cluster) else {
         return Ok(false);
     };
     if cluster.annotations().get(names::RESUME_ROLLOUT) != Some(&hold.token)
@@ -141,10 +129,7 @@ pub(super) fn cause(machines: &[TalosMachine]) -> String {
             let digest = Sha256::digest(
                 serde_json::json!([change.map, change.key, change.value]).to_string(),
             );
-            digests.insert(format!(
-                "{:08x}",
-                u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
-            ));
+            digests.insert(format!("{digest:.8x}"));
         }
     }
     Vec::from_iter(digests).join(",")

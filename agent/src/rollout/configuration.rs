@@ -28,7 +28,7 @@ use crate::runtime::table::Table;
 use crate::runtime::waiters::{Priority, Ticket};
 use crate::safeguards::mode;
 use crate::status::overwrite::overwritten;
-use crate::status::{is_true, write};
+use crate::status::write;
 
 /// Whether the configuration procedure runs for a machine.
 #[derive(Debug, PartialEq, Eq)]
@@ -253,7 +253,7 @@ fn wake_queue(ctx: &Context, matches: &Table<LastMatch>, namespace: &str, cluste
     for machine in ctx.watched() {
         if machine.metadata.namespace.as_deref() == Some(namespace)
             && machine.spec.cluster_ref.name == cluster
-            && is_true(&machine, READY)
+            && machine.is(READY)
             && let Some(applied) = machine.condition(CONFIG_APPLIED)
             && applied.reason == ConfigurationReason::Waiting.as_str()
         {

@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::Running;
-use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
+use ichor_api::operation::{NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rollout::{Fleet, Health, Hold, Machine, Purpose, State, Storage, Wait};
 
 use super::admission::Admission;
-use super::progress::{self, entries, entry};
+use super::progress;
 use super::state::OperationState;
 use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
@@ -63,27 +63,19 @@ impl Rollout for OperationState {
                     .and_then(|s| s.blocked_since.clone()),
             });
         }
-        let own = entry(operation, name).filter(|own| !own.phase.is_over())?;
+        let own = operation.entry(name).filter(|own| !own.phase.is_over())?;
         // A machine whose own call was lost may repeat it, or two such machines would wait for each other.
-        let sending = entries(operation)
+        let sending = operation
+            .entries()
             .iter()
             .find(|other| is_sending(other) && !is_sending(own));
+        let mode = operation.spec.reboot.as_ref().and_then(|r| r.mode);
         Some(Orders {
             request: NodeOperation {
-                machine_ref: MachineReference {
-                    name: name.to_owned(),
-                },
-                action: NodeAction::Reboot,
-                mode: operation
-                    .spec
-                    .reboot
-                    .as_ref()
-                    .and_then(|reboot| reboot.mode),
                 // A user needs the verb `override` to create an upgrade or a rollback.
                 override_rules: boot_changes::allows_downtime(subject)
                     || (operation.upgrade_request().is_some() && !operation.is_automatic()),
-                override_reason: None,
-                break_glass_reason: None,
+                ..NodeOperation::new(name, NodeAction::Reboot, mode)
             },
             priority: requests::priority(operation),
             in_flight: Some(own.phase == Running),
@@ -136,14 +128,11 @@ impl Rollout for OperationState {
             let mut admission =
                 Admission::read(ctx, cluster, Some(operation), Reads::Direct).await?;
             let start = admission.check(&*self.stages, operation, at).await?;
-            let is_ungated = &self.targets.get(subject.name).is_ungated;
-            is_ungated.store(start == Purpose::Repair, Ordering::Relaxed);
-            *self.targets.get(name).gated_at.lock().await = Some(time::stamp());
-            let workloads = match admission
-                .survey
-                .node_of(name)
-                .filter(|_| start != Purpose::Repair && reason == Reason::Drain)
-            {
+            let (target, is_repair) = (self.targets.get(name), start == Purpose::Repair);
+            target.is_ungated.store(is_repair, Ordering::Relaxed);
+            *target.gated_at.lock().await = Some(time::stamp());
+            let node = admission.survey.node_of(name);
+            let workloads = match node.filter(|_| !is_repair && reason == Reason::Drain) {
                 Some(node) => gates::workloads_on(&admission.managed, &node)
                     .await
                     .map_err(|e| unreadable(&e))?,
@@ -201,7 +190,7 @@ impl Rollout for OperationState {
         let gated_at = target.gated_at.lock().await.clone();
         let gated_at = gated_at
             .as_ref()
-            .or(entries(operation)[at].started_at.as_ref());
+            .or(operation.entries()[at].started_at.as_ref());
         if !operation.is_rollout()
             || gated_at.map(time::elapsed) < Some(LONG_DRAIN)
             || machine.pending_installation().is_some()
@@ -243,11 +232,8 @@ impl Rollout for OperationState {
         at: Checkpoint,
     ) -> Option<String> {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
-        let is_ungated = self
-            .targets
-            .get(subject.name)
-            .is_ungated
-            .load(Ordering::Relaxed);
+        let target = self.targets.get(subject.name);
+        let is_ungated = target.is_ungated.load(Ordering::Relaxed);
         let reads = if at == Checkpoint::Call {
             Reads::Direct
         } else {
@@ -331,13 +317,15 @@ fn image_message(step: KubernetesStep) -> &'static str {
 }
 
 fn position(subject: Subject<'_>) -> Option<usize> {
-    entries(subject.operation)
+    subject
+        .operation
+        .entries()
         .iter()
         .position(|m| m.name == subject.name)
 }
 
 fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
-    entry(latest, subject.name) == entry(subject.operation, subject.name)
+    latest.entry(subject.name) == subject.operation.entry(subject.name)
 }
 
 fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<'_>) {

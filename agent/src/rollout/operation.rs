@@ -33,7 +33,7 @@ pub async fn run(
     state.stages.record(ctx, operation).await?;
     if operation.is_rollout()
         && operation.kubernetes_target().is_none()
-        && progress::entries(operation).is_empty()
+        && operation.entries().is_empty()
     {
         return Box::pin(targets::select(ctx, operation)).await;
     }
@@ -86,7 +86,7 @@ pub async fn refusal(
         || requests::obeys_schedule(operation)
         || operation.phase().is_over()
         || operation.is_being_deleted()
-        || progress::entries(operation).iter().any(progress::is_active)
+        || operation.entries().iter().any(progress::is_active)
     {
         return Ok(None);
     }

@@ -12,7 +12,7 @@ use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
 use super::survey::Survey;
-use super::{gates, progress, requests};
+use super::{gates, requests};
 use crate::drain::{lasting_blocker, pods_on};
 use crate::engine::drain::limits;
 use crate::probe::node::own_namespace;
@@ -37,7 +37,7 @@ pub async fn is_due(
     cluster: &TalosCluster,
     survey: &Survey,
 ) -> bool {
-    let entries = progress::entries(operation).iter();
+    let entries = operation.entries().iter();
     let stopped: Vec<_> = entries
         .filter(|m| matches!(m.phase, Paused | Failed))
         .collect();

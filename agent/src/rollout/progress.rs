@@ -28,17 +28,6 @@ pub fn pending(name: String) -> OperationMachine {
     }
 }
 
-pub fn entries(operation: &TalosOperation) -> &[OperationMachine] {
-    operation
-        .status
-        .as_ref()
-        .map_or(&[], |status| &status.machines)
-}
-
-pub fn entry<'o>(operation: &'o TalosOperation, name: &str) -> Option<&'o OperationMachine> {
-    entries(operation).iter().find(|entry| entry.name == name)
-}
-
 /// Whether the machine is in flight, or has not recovered from its call.
 pub fn is_active(entry: &OperationMachine) -> bool {
     entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
@@ -61,7 +50,7 @@ pub fn awaits_recovery(operation: &TalosOperation, entry: &OperationMachine) -> 
 pub(crate) fn works_on(operation: &TalosOperation, machine: &str) -> bool {
     match &operation.spec.node {
         Some(node) => node.machine_ref.name == machine,
-        None => entry(operation, machine).is_some_and(is_active),
+        None => operation.entry(machine).is_some_and(is_active),
     }
 }
 
@@ -181,14 +170,13 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let done = machines.iter().filter(|m| m.phase == Complete).count();
     status.progress = Some(format!("{done}/{}", machines.len()));
 
-    let generation = operation.metadata.generation;
     if !is_rollout {
         status.finished_at = phase.is_over().then_some(now);
-        describe(status, generation, phase, reason.as_str(), &message);
+        describe(status, operation, phase, reason.as_str(), &message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
         describe(
             status,
-            generation,
+            operation,
             Paused,
             reason.as_str(),
             &format!("{name}: {message}"),
@@ -218,13 +206,7 @@ pub fn note_refusal(
             refusal.message,
             resume(operation, None)
         );
-        describe(
-            status,
-            operation.metadata.generation,
-            Paused,
-            refusal.reason.as_str(),
-            &message,
-        );
+        describe(status, operation, Paused, refusal.reason.as_str(), &message);
     }
 }
 
@@ -304,13 +286,7 @@ pub fn summarize(
         .iter()
         .filter_map(|m| m.blocked_since.clone())
         .min();
-    describe(
-        status,
-        operation.metadata.generation,
-        phase,
-        &reason,
-        &message,
-    );
+    describe(status, operation, phase, &reason, &message);
     (status.hold, status.blocked_since) = (None, blocked_since);
 }
 
@@ -356,13 +332,7 @@ pub fn finish(
     }
     status.obstacle = None;
     status.finished_at = Some(Time(time::now()));
-    describe(
-        status,
-        operation.metadata.generation,
-        phase,
-        phase.as_str(),
-        &message,
-    );
+    describe(status, operation, phase, phase.as_str(), &message);
 }
 
 pub fn skip_advice(operation: &TalosOperation, machine: &str) -> String {
@@ -391,7 +361,7 @@ fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: &str) {
 /// Sets the operation's phase, message and conditions.
 pub(crate) fn describe(
     status: &mut TalosOperationStatus,
-    generation: Option<i64>,
+    operation: &TalosOperation,
     phase: OperationPhase,
     reason: &str,
     message: &str,
@@ -409,7 +379,7 @@ pub(crate) fn describe(
         .map(printable)
         .collect::<Vec<_>>()
         .join("\n");
-    let all = &mut status.conditions;
+    let (all, generation) = (&mut status.conditions, operation.metadata.generation);
     let moves = (phase == OperationPhase::Running).into();
     Conditions(all, generation).set(PROGRESSING, moves, reason, message);
     if phase.is_over() {

@@ -9,7 +9,6 @@ use ichor_rollout::standing::{Standing, is_suspect, observe};
 use ichor_rules::availability::reported_node_ready;
 use kube::ResourceExt as _;
 
-use super::progress;
 use crate::probe::health;
 use crate::probe::recovery::{read, timing};
 use crate::runtime::context::Context;
@@ -22,8 +21,7 @@ pub async fn follow(ctx: &Context, machine: TalosMachine) -> kube::Result<TalosM
     if is_changing || machine.status.as_ref().is_none_or(|s| s.recovery.is_none()) {
         return Ok(machine);
     }
-    let namespace = machine.namespace().unwrap_or_default();
-    let operations = ctx.watched_operations(&namespace, &machine.spec.cluster_ref.name);
+    let operations = ctx.operations_around(&machine);
     let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
     let mut next = Machine::of(&machine, None, operations.iter().copied()).record;
     if let Some(record) = &mut next
@@ -65,7 +63,7 @@ async fn standing(
     let mut checks = health::results(&managed, &cluster, is_watched).await;
     checks.retain(|check| may_begin || check.passes == Some(true) || is_lost(&check.digest));
     let unfinished = operations.iter().filter(|o| !o.phase().is_over());
-    let mut entries = unfinished.filter_map(|o| progress::entry(o, &name));
+    let mut entries = unfinished.filter_map(|o| o.entry(&name));
     let steady = Some(ctx.settings.daemon_set_steady);
     let has_returned =
         entries.all(|m| m.phase != Running || m.recovered_at.as_ref().map(elapsed) >= steady);

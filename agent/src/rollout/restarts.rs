@@ -17,7 +17,6 @@ use crate::procedures::configure::{
 };
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
-use crate::status::is_true;
 
 pub(super) struct CanaryFirst;
 
@@ -180,7 +179,7 @@ pub(crate) fn imminent_changes(
     use ConfigurationReason::{Conflict, NotWell, Refused};
     let is_stopped = |m: &TalosMachine| {
         m.damage().is_some()
-            || !is_true(m, READY)
+            || !m.is(READY)
             || m.is_being_deleted()
             || (matches!(reported_reason(m), Some(Conflict | NotWell | Refused))
                 && !reports_held_change(m))

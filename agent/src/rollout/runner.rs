@@ -17,7 +17,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use super::admission::{Admission, check_time, next_to_boot};
 use super::gates::{self, Replacements};
-use super::progress::{self, entries, entry, is_active};
+use super::progress::{self, is_active};
 use super::state::OperationState;
 use super::survey::{Reads, Survey, delay_left};
 use super::{cancel, ledger, obstacle, paused_drain, requests, skips};
@@ -143,7 +143,8 @@ impl<'c> Runner<'c> {
         cluster: Option<&TalosCluster>,
     ) -> Duration {
         let settings = &self.ctx.settings;
-        let finished = entries(operation)
+        let finished = operation
+            .entries()
             .iter()
             .filter_map(|m| m.finished_at.as_ref());
         let mut ages = finished.map(time::elapsed);
@@ -178,7 +179,7 @@ impl<'c> Runner<'c> {
 
     /// Whether the operation was created, or a machine has finished, in the last few minutes.
     fn is_early(&self, operation: &TalosOperation) -> bool {
-        let finished = entries(operation).iter().map(|m| &m.finished_at);
+        let finished = operation.entries().iter().map(|m| &m.finished_at);
         finished
             .chain([&operation.metadata.creation_timestamp])
             .flatten()
@@ -229,7 +230,7 @@ impl<'c> Runner<'c> {
             self.due.clear();
         }
         let mut wanted = Vec::new();
-        for (entry, machine) in entries(&operation).iter().zip(&fleet.machines) {
+        for (entry, machine) in operation.entries().iter().zip(&fleet.machines) {
             if is_active(entry)
                 || machine.state.is_in_flight()
                 || progress::awaits_recovery(&operation, entry)
@@ -239,7 +240,7 @@ impl<'c> Runner<'c> {
             }
         }
         let is_over =
-            operation.is_being_deleted() || entries(&operation).iter().all(|m| m.phase.is_over());
+            operation.is_being_deleted() || operation.entries().iter().all(|m| m.phase.is_over());
         if is_over && wanted.is_empty() && self.tasks.is_empty() {
             let next = self
                 .state
@@ -297,7 +298,7 @@ impl<'c> Runner<'c> {
                 .acquire(self.ctx, Priority::InFlight, is_sent)
                 .await;
         }
-        self.release_idle(|name| entry(operation, name).is_none_or(|m| m.phase != Running))
+        self.release_idle(|name| operation.entry(name).is_none_or(|m| m.phase != Running))
             .await;
     }
 
@@ -332,7 +333,7 @@ impl<'c> Runner<'c> {
                 let phases = |machines: &[OperationMachine]| {
                     machines.iter().map(|m| m.phase).collect::<Vec<_>>()
                 };
-                let is_current = phases(&status.machines) == phases(entries(operation));
+                let is_current = phases(&status.machines) == phases(operation.entries());
                 let refusal = proposal.refusal.as_ref().filter(|_| is_current);
                 for machine in &mut status.machines {
                     if proposal.recovered.contains(&machine.name) {
@@ -457,7 +458,7 @@ async fn propose(
     cluster: Option<&TalosCluster>,
     survey: &Survey,
 ) -> Proposal {
-    let all = entries(operation);
+    let all = operation.entries();
     let waiting = progress::names(all, |m| !m.phase.is_over() && !is_active(m));
     let mut proposal = Proposal::default();
     for name in &waiting {
@@ -523,7 +524,7 @@ async fn await_workloads(
     operation: &TalosOperation,
     recovered: &mut Vec<String>,
 ) -> Result<(), Blocked> {
-    for machine in entries(operation) {
+    for machine in operation.entries() {
         if machine.phase != Complete || machine.workloads.is_empty() {
             continue;
         }

@@ -12,7 +12,6 @@ use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
 use crate::procedures::reboot::has_work;
 use crate::runtime::time::deadline;
-use crate::status::is_true;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
 use ichor_api::rules_version::{CORRECTIONS, CURRENT};
@@ -27,7 +26,7 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
     let Subject {
         operation, name, ..
     } = subject;
-    let entry = progress::entry(operation, name)?;
+    let entry = operation.entry(name)?;
     let is_unsent = entry.boot_id.is_none();
     let is_superseded = subject
         .cluster
@@ -68,7 +67,7 @@ fn is_upgraded_otherwise(
     let operation = subject.operation;
     progress::resumes_itself(operation)
         && has_failed_installation(entry)
-        && is_true(machine, READY)
+        && machine.is(READY)
         && subject
             .cluster
             .is_some_and(|cluster| !has_work(operation, cluster, machine))
@@ -86,10 +85,8 @@ fn has_failed_installation(entry: &OperationMachine) -> bool {
 /// Whether an automatic upgrade gives way to a hold or to a new target. A user's pause and a failed
 /// installation outlast a new target until a resume, unless the target is the running version again.
 pub fn is_superseded(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
-    let is_stopped = is_pause_requested(operation)
-        || progress::entries(operation)
-            .iter()
-            .any(has_failed_installation);
+    let is_stopped =
+        is_pause_requested(operation) || operation.entries().iter().any(has_failed_installation);
     let is_reverted = operation.upgrade_request().is_some_and(|request| {
         let lowest = cluster
             .upgrade_status()
@@ -148,15 +145,8 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
     });
     for machine in &skipped {
         let message = &skipped_by_user(machine);
-        let new = Progress {
-            machine,
-            phase: Complete,
-            reason: Reason::Skipped,
-            message,
-            ended_boot: None,
-            daemon_sets: Some(&[]),
-            blocking_pod: None,
-        };
+        let mut new = Progress::new(machine, Complete, Reason::Skipped, message);
+        new.daemon_sets = Some(&[]);
         progress::record(status, operation, new);
     }
     if is_resumed(operation) && !operation.is_being_deleted() {

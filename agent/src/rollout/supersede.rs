@@ -1,7 +1,7 @@
 //! Ends automatic reboots whose policy or configuration has changed.
 
 use ichor_api::cluster::Reboots;
-use ichor_api::conditions::READY;
+use ichor_api::conditions::MachineReadyReason;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -10,7 +10,7 @@ use ichor_rollout::stored::undoes_at_boot;
 use kube::ResourceExt as _;
 
 use super::requests::is_for_configuration;
-use super::{cancel, progress, requests};
+use super::{cancel, requests};
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::status::write;
@@ -79,7 +79,7 @@ fn is_corrected(operation: &TalosOperation, machines: &[TalosMachine]) -> bool {
         .filter(|m| awaits_undo(m))
         .map(TalosMachine::name_any)
         .collect();
-    let entries = progress::entries(operation);
+    let entries = operation.entries();
     // A machine that awaits only its DaemonSets needs nothing more from the operation.
     let next = entries
         .iter()
@@ -97,7 +97,5 @@ pub fn awaits_undo(machine: &TalosMachine) -> bool {
 
 /// A reboot of such a machine could only be skipped, and would then be requested again.
 pub fn is_unreachable(machine: &TalosMachine) -> bool {
-    let unreachable = ichor_api::reason::Reason::NodeUnreachable.as_str();
-    let ready = machine.condition(READY);
-    ready.is_some_and(|ready| ready.reason == unreachable)
+    machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
 }

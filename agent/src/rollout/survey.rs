@@ -12,18 +12,17 @@ use ichor_rollout::{Change, Fleet, Gate, Health, Hold, Machine, State};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
-use super::{gates, progress, requests};
+use super::{gates, requests};
 use crate::engine::Blocked;
 use crate::probe::node::{is_ready, schedulable};
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::observations::{ListedNode, Nodes};
 use crate::runtime::time::{elapsed, now};
-use crate::status::is_true;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;
 use ichor_machine_config::disruption::disrupted;
-use ichor_rules::membership::is_member;
+use ichor_rules::membership::{is_member, workers};
 
 /// The most unavailable Nodes that are read again before the last list of Nodes is reused.
 const RECHECKED_NODES: usize = 8;
@@ -45,7 +44,7 @@ pub struct Survey {
     operations: Vec<Arc<TalosOperation>>,
     /// The machines that restart alone.
     pub(super) alone: BTreeSet<String>,
-    /// The machines that the rollout is rebooting. No decision depends on their Nodes' health.
+    /// The machines that are rebooting. No decision depends on their Nodes' health.
     rebooting: BTreeSet<String>,
 }
 
@@ -70,21 +69,19 @@ impl Survey {
         }
     }
 
-    /// Keeps the reboots of `operation` from invalidating the last list of Nodes.
-    pub fn expect_reboots(&mut self, operation: &TalosOperation) {
-        let rebooting = progress::names(progress::entries(operation), |entry| {
-            entry.phase == OperationPhase::Running && entry.boot_id.is_some()
-        });
-        self.rebooting = rebooting.into_iter().collect();
-    }
-
-    /// Reads the Nodes, and returns the client of their cluster.
+    /// Reads the Nodes, and returns the client of their cluster. The reboots of `operation` do not
+    /// invalidate the last list of Nodes.
     pub async fn read_nodes(
         &mut self,
         ctx: &Context,
         cluster: &TalosCluster,
+        operation: Option<&TalosOperation>,
         reads: Reads,
     ) -> Result<Client, Blocked> {
+        let entries = operation.into_iter().flat_map(TalosOperation::entries);
+        let sent = entries.filter(|m| m.phase == OperationPhase::Running && m.boot_id.is_some());
+        self.rebooting = sent.map(|m| m.name.clone()).collect();
+
         let client = ctx
             .credentials
             .kubernetes(cluster)
@@ -102,7 +99,7 @@ impl Survey {
             && ctx.clock.now().saturating_sub(at) < ctx.settings.observe_worker * 10
             && self.machines.iter().all(|(name, m)| {
                 let node = m.identity().node_name.and_then(|node| nodes.get(&node));
-                node.is_some_and(|node| node.is_ready) == is_true(m, NODE_READY)
+                node.is_some_and(|node| node.is_ready) == m.is(NODE_READY)
                     || self.rebooting.contains(name)
             })
             && !Box::pin(self.has_node_recovered(ctx, &reader, &nodes)).await
@@ -197,7 +194,7 @@ impl Survey {
             let listed = self.nodes.iter().find_map(|all| all.get(node.as_ref()?));
             let is_ready = match self.nodes {
                 Some(_) => node.as_ref().map(|_| listed.is_some_and(|n| n.is_ready)),
-                None => Some(is_true(machine, NODE_READY)),
+                None => Some(machine.is(NODE_READY)),
             };
             let mut facts = Machine::of(machine, is_ready, operations.iter().copied());
             if !disrupted([machine], &[]).is_empty() {
@@ -209,14 +206,11 @@ impl Survey {
                 keeps_node && facts.control_plane && node.is_some_and(|n| self.is_last_node(&n));
             facts
         };
-        let workers = self
-            .machines()
-            .filter(|m| is_member(m) && !m.is_control_plane());
         let closed = cluster.filter(|c| gates::schedule(c, now()).is_err());
         Fleet {
             change,
             machines: states.map(facts).collect(),
-            limit: cluster.map_or(1, |c| c.max_unavailable(workers.count())),
+            limit: cluster.map_or(1, |c| c.max_unavailable(workers(self.machines()))),
             closed: closed.map(|c| {
                 if c.rollout().paused {
                     Gate::Pause
@@ -231,7 +225,7 @@ impl Survey {
 
     /// The facts about a rollout. Its first machines are those of `status.machines`, in that order.
     pub fn fleet(&self, operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Fleet {
-        let entries = progress::entries(operation);
+        let entries = operation.entries();
         let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
         let last_skip = entries
             .iter()

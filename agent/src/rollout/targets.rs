@@ -49,9 +49,8 @@ async fn pause_upgrades(
                 "paused because TalosOperation {} rolls back this upgrade",
                 rollback.name_any()
             );
-            let (generation, reason) = (upgrade.metadata.generation, RolloutPaused.as_str());
-            let pause =
-                |s: &mut _| describe(s, generation, OperationPhase::Paused, reason, &message);
+            let (phase, reason) = (OperationPhase::Paused, RolloutPaused.as_str());
+            let pause = |status: &mut _| describe(status, &upgrade, phase, reason, &message);
             write(&ctx.client, &upgrade, pause).await?;
         }
     }
@@ -122,8 +121,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         } else {
             (OperationPhase::Pending, "")
         };
-        let generation = operation.metadata.generation;
-        describe(status, generation, phase, phase.as_str(), message);
+        describe(status, operation, phase, phase.as_str(), message);
         status.operation = operation.spec.operation().map(str::to_owned);
         status.changes = is_for_configuration(operation).then(|| super::cancel::cause(&all));
         status.progress = Some(format!("0/{}", names.len()));

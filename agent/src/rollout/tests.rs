@@ -9,7 +9,7 @@ use ichor_rollout::State;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::progress::{self, entries};
+use super::progress;
 use super::state::OperationState;
 use super::survey::Survey;
 use super::{cancel, requests, skips};
@@ -86,7 +86,7 @@ fn a_resume_retries_only_the_failures_that_the_user_saw() {
         states(&operation),
         [State::Leaving, State::Waiting, State::Waiting]
     );
-    assert_eq!(progress::names(entries(&operation), |m| m.retried), ["b"]);
+    assert_eq!(progress::names(operation.entries(), |m| m.retried), ["b"]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn blocked_time_belongs_to_one_machine_and_staging_takes_no_slot() {
     report(&mut operation, "c", Pending, Reason::NodeUnreachable);
     report(&mut operation, "a", Running, Reason::ComingBack);
     assert_eq!(
-        progress::names(entries(&operation), |m| m.blocked_since.is_some()),
+        progress::names(operation.entries(), |m| m.blocked_since.is_some()),
         ["b"]
     );
     report(&mut operation, "c", Running, Reason::Staging);

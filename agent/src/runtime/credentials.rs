@@ -111,12 +111,7 @@ impl Credentials {
 
     /// A client for the Kubernetes cluster that `cluster`'s machines belong to.
     pub async fn kubernetes(&self, cluster: &TalosCluster) -> Result<Client, CredentialsError> {
-        let Some(secret) = cluster
-            .spec
-            .kubernetes
-            .as_ref()
-            .and_then(|k| k.credentials_secret_ref.as_ref())
-        else {
+        let Some(secret) = cluster.kubeconfig_secret() else {
             return Ok(self.own.clone());
         };
         let key = (
@@ -130,22 +125,13 @@ impl Credentials {
         {
             return Ok(value.clone());
         }
-        let text = self
-            .read(
-                &key.0,
-                &key.1,
-                Purpose::Kubernetes,
-                &["kubeconfig", "value"],
-            )
-            .await?;
-        let bad = |why| CredentialsError::Kubeconfig {
-            secret: format!("{}/{}", key.0, key.1),
-            why,
-        };
-        let config = crate::runtime::kubeconfig::parse(&text).map_err(bad)?;
+        let config = self.kubeconfig(&key.0, &key.1).await?;
         // Discard the error, which may quote the kubeconfig.
         let client =
-            ichor_k8s::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
+            ichor_k8s::connect::client(config).map_err(|_| CredentialsError::Kubeconfig {
+                secret: format!("{}/{}", key.0, key.1),
+                why: KubeconfigError::Malformed,
+            })?;
         kubernetes.insert(key, (now, client.clone()));
         Ok(client)
     }
@@ -155,27 +141,24 @@ impl Credentials {
         &self,
         cluster: &TalosCluster,
     ) -> Result<Option<kube::Config>, CredentialsError> {
-        let Some(secret) = cluster
-            .spec
-            .kubernetes
-            .as_ref()
-            .and_then(|k| k.credentials_secret_ref.as_ref())
-        else {
+        let Some(secret) = cluster.kubeconfig_secret() else {
             return Ok(None);
         };
         let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+        self.kubeconfig(namespace, &secret.name).await.map(Some)
+    }
+
+    async fn kubeconfig(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<kube::Config, CredentialsError> {
+        let keys = ["kubeconfig", "value"];
         let text = self
-            .read(
-                namespace,
-                &secret.name,
-                Purpose::Kubernetes,
-                &["kubeconfig", "value"],
-            )
+            .read(namespace, name, Purpose::Kubernetes, &keys)
             .await?;
-        let secret = format!("{namespace}/{}", secret.name);
-        super::kubeconfig::parse(&text)
-            .map(Some)
-            .map_err(|why| CredentialsError::Kubeconfig { secret, why })
+        let secret = format!("{namespace}/{name}");
+        super::kubeconfig::parse(&text).map_err(|why| CredentialsError::Kubeconfig { secret, why })
     }
 
     /// Reads the first of `keys` that exists in the machine configuration Secret. It is not cached.

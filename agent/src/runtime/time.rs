@@ -32,8 +32,5 @@ pub(crate) fn minutes(duration: Duration) -> String {
 pub(crate) fn hold_token(uid: &str) -> String {
     use sha2::Digest;
     let digest = sha2::Sha256::digest(format!("{uid}{}", now()));
-    format!(
-        "{:08x}",
-        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
-    )
+    format!("{digest:.8x}")
 }

@@ -7,10 +7,8 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::{Check, Rule, workers};
 use kube::ResourceExt as _;
 
-use crate::probe::machines::cached_others;
 use crate::probe::node::{self, NodeError, node};
 use crate::runtime::context::Context;
-use crate::status::is_true;
 
 /// How many machines are read individually before the whole cluster is listed.
 const CANDIDATES: usize = 3;
@@ -34,8 +32,9 @@ pub(crate) async fn hosts(
         return Ok(alone);
     }
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let mut candidates = cached_others(ctx, &namespace, &name, &target.name_any());
-    candidates.retain(|m| is_true(m, READY) && !m.is_being_deleted());
+    let mut candidates = ctx.watched_in(cluster);
+    candidates
+        .retain(|m| m.is(READY) && !m.is_being_deleted() && m.name_any() != target.name_any());
     candidates.sort_by_cached_key(|m| rank(m));
     for candidate in candidates.iter().take(CANDIDATES) {
         let candidate = candidate.name_any();
@@ -56,7 +55,7 @@ pub(crate) async fn hosts(
 
 /// Sorts the machines that most likely accept pods first.
 fn rank(machine: &TalosMachine) -> (bool, bool) {
-    (!is_true(machine, SCHEDULABLE), machine.is_control_plane())
+    (!machine.is(SCHEDULABLE), machine.is_control_plane())
 }
 
 /// Reads the Nodes of `machines` until one of them can run the pods of `target`.
@@ -69,7 +68,7 @@ async fn with_nodes(
 ) -> Result<Vec<TalosMachine>, NodeError> {
     let mut others: Vec<&TalosMachine> = machines
         .iter()
-        .filter(|m| m.metadata.name != target.metadata.name && is_true(m, READY))
+        .filter(|m| m.metadata.name != target.metadata.name && m.is(READY))
         .collect();
     others.sort_by_key(|m| rank(m));
     let mut read = vec![target.clone()];

@@ -14,7 +14,6 @@ use tokio::sync::OwnedRwLockReadGuard;
 
 use super::restore::{self, Hold};
 use crate::runtime::context::Context;
-use crate::status::is_true;
 use crate::status::overwrite::overwritten;
 
 /// Whether a change belongs to work that is already under way.
@@ -59,7 +58,7 @@ pub fn unfinished(machine: &TalosMachine) -> Option<&'static str> {
         return None;
     } else if machine.is_past_return() {
         "removal"
-    } else if is_true(machine, JOINING) {
+    } else if machine.is(JOINING) {
         "join"
     } else if is_reverting(machine) {
         "configuration revert"

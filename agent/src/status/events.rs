@@ -1,6 +1,5 @@
 //! Records the agent's Kubernetes Events (events.k8s.io/v1).
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -210,8 +209,7 @@ pub async fn backups_pruned(ctx: &Context, cluster: &TalosCluster, keys: &[Strin
 
 /// Warns that work is held after a possible etcd restore.
 pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
-    let status = cluster.status.as_ref();
-    let Some(condition) = status.and_then(|s| find_condition(&s.conditions, RESTORED)) else {
+    let Some(condition) = cluster.condition(RESTORED) else {
         return;
     };
     let event = NewEvent {

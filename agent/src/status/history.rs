@@ -11,7 +11,7 @@ const KEPT: usize = 50;
 
 /// The outcome of the removal of `machine`, according to its status.
 pub fn outcome(machine: &TalosMachine) -> RemovalOutcome {
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     match removal {
         Some(removal) if removal.not_wiped => RemovalOutcome::NotWiped,
         Some(removal) if removal.confirmed == Some(true) => RemovalOutcome::Wiped,
@@ -31,7 +31,7 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
     // Replace the record of a cancellation if the removal continued after all.
     list.retain(|r| r.uid != uid);
     let now = Time(time::now());
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     list.push(RemovalRecord {
         machine: meta.name.clone().unwrap_or_default(),
         uid,

@@ -13,7 +13,6 @@ use kube::{Api, ResourceExt as _};
 
 use crate::engine::Blocked;
 use crate::error::PassError;
-use crate::rollout::progress::{entries, entry};
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::time::elapsed;
@@ -41,10 +40,7 @@ pub async fn backup_gate(
     if operation.spec.upgrade.is_none() || !cluster.requires_upgrade_backup() {
         return Ok(());
     }
-    let machines = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let machines = ctx.watched_in(cluster);
     let machines: Vec<&TalosMachine> = machines.iter().map(AsRef::as_ref).collect();
     let Some(before) = required(operation, &machines, machine) else {
         return Ok(());
@@ -77,7 +73,9 @@ fn required(
         UpgradeRequest::Image(image) => Installer::parse(image).version,
     };
     let is_done = |name: &str| {
-        entry(operation, name).is_some_and(|e| e.phase == OperationPhase::Complete && !e.skipped)
+        operation
+            .entry(name)
+            .is_some_and(|e| e.phase == OperationPhase::Complete && !e.skipped)
     };
     let is_behind = |m: &TalosMachine| {
         let versions = running::version(m, request.component()).zip(to.as_ref());
@@ -89,7 +87,7 @@ fn required(
     if control_planes.map(|m| m.name_any()).eq([machine]) {
         return Some(Before::LastControlPlane);
     }
-    let entries = entries(operation);
+    let entries = operation.entries();
     let is_control_plane = |name: &str| {
         machines
             .iter()

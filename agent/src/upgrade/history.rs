@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::error::PassError;
-use crate::rollout::progress::{self, entries};
+use crate::rollout::progress;
 use crate::rollout::requests;
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -107,7 +107,7 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
         return;
     };
     let name = operation.name_any();
-    let mut skipped = progress::names(entries(operation), |m| {
+    let mut skipped = progress::names(operation.entries(), |m| {
         m.skipped && operation.skips(&m.name)
     });
     let earlier = status.hold.as_ref().map(|hold| hold.machines.clone());

@@ -26,7 +26,7 @@ use crate::engine::rollout::Rollout;
 use crate::engine::steps::next_probe;
 use crate::error::PassError;
 use crate::procedures::kubernetes::components;
-use crate::rollout::progress::{self, describe, entry};
+use crate::rollout::progress::{self, describe};
 use crate::rollout::{gates, requests, skips};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
@@ -129,13 +129,7 @@ fn end(
     message: &str,
 ) {
     status.finished_at = Some(Time(time::now()));
-    describe(
-        status,
-        operation.metadata.generation,
-        phase,
-        phase.as_str(),
-        message,
-    );
+    describe(status, operation, phase, phase.as_str(), message);
 }
 
 impl Upgrade<'_> {
@@ -174,7 +168,9 @@ impl Upgrade<'_> {
         // Machines may have joined since the step began, or a user may have withdrawn a skip.
         let mut names = self.names(step);
         names.retain(|name| {
-            entry(operation, name).is_none_or(|m| m.skipped && !operation.skips(name))
+            operation
+                .entry(name)
+                .is_none_or(|m| m.skipped && !operation.skips(name))
         });
         let next = match step {
             _ if !names.is_empty() => step,
@@ -343,13 +339,7 @@ impl Upgrade<'_> {
         self.operation = write(&self.ctx.client, operation, |status| {
             status.operation = operation.spec.operation().map(str::to_owned);
             status.kubernetes.get_or_insert_default();
-            describe(
-                status,
-                operation.metadata.generation,
-                phase,
-                reason.as_str(),
-                &message,
-            );
+            describe(status, operation, phase, reason.as_str(), &message);
         })
         .await?;
         let is_pulling = reason == Reason::PullingImages;

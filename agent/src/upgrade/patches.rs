@@ -28,10 +28,7 @@ impl PatchWaits {
         if !operation.installs_talos() || operation.spec.rollback.is_some() {
             return Ok(());
         }
-        let watched = ctx.watched_of(
-            &operation.namespace().unwrap_or_default(),
-            &operation.spec.cluster_ref.name,
-        );
+        let watched = ctx.watched_in(cluster);
         let all: Vec<_> = watched.iter().map(AsRef::as_ref).collect();
         let machine = all
             .iter()

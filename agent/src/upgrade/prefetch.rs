@@ -14,9 +14,7 @@ use crate::engine::pull::Pull;
 use crate::engine::state::Slot;
 use crate::probe::components;
 use crate::procedures::kubernetes::{connect, retagged};
-use crate::rollout::progress::entries;
 use crate::runtime::context::Context;
-use crate::status::is_true;
 
 /// The one attempt for each control plane. A worker needs only two small images.
 #[derive(Default)]
@@ -33,12 +31,14 @@ impl Prefetch {
         cluster
             .target_version(Component::Kubernetes)
             .filter(|_| operation.installs_talos() && operation.is_automatic())?;
-        entries(operation)
+        operation
+            .entries()
             .iter()
             .find(|m| m.boot_id.is_some() && !m.phase.is_over())?;
-        let all = ctx.watched_of(&cluster.namespace()?, &cluster.name_any());
+        let all = ctx.watched_in(cluster);
         // The last machine goes first, so that its own reboot does not interrupt the pull.
-        let machine: &TalosMachine = entries(operation)
+        let machine: &TalosMachine = operation
+            .entries()
             .iter()
             .rev()
             .filter(|entry| {
@@ -47,9 +47,8 @@ impl Prefetch {
                     && !self.0.contains_key(&entry.name)
             })
             .find_map(|entry| {
-                all.iter().find(|m| {
-                    m.is_control_plane() && m.name_any() == entry.name && is_true(m, READY)
-                })
+                all.iter()
+                    .find(|m| m.is_control_plane() && m.name_any() == entry.name && m.is(READY))
             })?;
         let pull = self.0.entry(machine.name_any()).or_default().clone();
         let plan = ichor_upgrade::plan(cluster, all.iter().map(AsRef::as_ref));

@@ -8,7 +8,7 @@ use ichor_api::{TalosCluster, TalosOperation};
 use crate::engine::Blocked;
 use crate::engine::rollout::{Rollout, Subject};
 use crate::procedures::reboot::prepare;
-use crate::rollout::progress::{self, entries, skip_advice};
+use crate::rollout::progress::{self, skip_advice};
 use crate::rollout::requests;
 use crate::rollout::survey::Survey;
 use crate::runtime::context::Context;
@@ -38,7 +38,7 @@ pub async fn check(
     {
         return Ok(());
     }
-    let waiting = progress::names(entries(operation), |m| {
+    let waiting = progress::names(operation.entries(), |m| {
         !m.phase.is_over() && !passed.contains(&m.name)
     });
     for batch in waiting.chunks(PARALLEL) {

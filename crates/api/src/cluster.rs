@@ -822,7 +822,12 @@ impl TalosCluster {
 
     /// The condition `Observing`.
     pub fn observing(&self) -> Option<&Condition> {
-        find_condition(&self.status.as_ref()?.conditions, OBSERVING)
+        self.condition(OBSERVING)
+    }
+
+    /// The condition of `type_`.
+    pub fn condition(&self, type_: &str) -> Option<&Condition> {
+        find_condition(&self.status.as_ref()?.conditions, type_)
     }
 
     /// Whether the condition `Observing` is True, after which the agent changes nothing.

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::common::{Condition, ConditionStatus, DrainOptions};
-use crate::conditions::{CONFIG_APPLIED, CONTROL_PLANE_READY, IntentStep, RemovalStep};
+use crate::conditions::{
+    CONFIG_APPLIED, CONTROL_PLANE_READY, IntentStep, MachineReadyReason, READY, RemovalStep,
+};
 use crate::names;
 
 /// The role of a machine.
@@ -964,6 +966,36 @@ impl TalosMachine {
             .as_ref()
             .and_then(|s| s.unexpected_hardware_uuid.as_ref());
         seen.is_some() && seen == other.identity().hardware_uuid.as_ref()
+    }
+
+    /// Whether the condition of `type_` is True.
+    pub fn is(&self, type_: &str) -> bool {
+        self.condition(type_).map(|c| c.status) == Some(ConditionStatus::True)
+    }
+
+    /// The reason of the `Ready` condition.
+    pub fn ready_reason(&self) -> Option<MachineReadyReason> {
+        MachineReadyReason::parse(&self.condition(READY)?.reason)
+    }
+
+    /// The value of `status.maintenance`.
+    pub fn maintenance(&self) -> Option<&MaintenanceStatus> {
+        self.status.as_ref()?.maintenance.as_ref()
+    }
+
+    /// The value of `status.removal`.
+    pub fn removal(&self) -> Option<&RemovalStatus> {
+        self.status.as_ref()?.removal.as_ref()
+    }
+
+    /// The value of `status.talosVersion`.
+    pub fn talos_version(&self) -> Option<&str> {
+        self.status.as_ref()?.talos_version.as_deref()
+    }
+
+    /// The value of `status.heldChanges`. They do not delay the machine's other changes.
+    pub fn held_changes(&self) -> &[crate::config_record::HeldChange] {
+        self.status.as_ref().map_or(&[], |s| &s.held_changes)
     }
 
     /// The condition of `type_`.

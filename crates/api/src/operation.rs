@@ -75,6 +75,19 @@ pub struct NodeOperation {
 }
 
 impl NodeOperation {
+    /// A request without an override.
+    pub fn new(machine: &str, action: NodeAction, mode: Option<RebootMode>) -> Self {
+        let name = machine.to_owned();
+        Self {
+            machine_ref: MachineReference { name },
+            action,
+            mode,
+            override_rules: false,
+            override_reason: None,
+            break_glass_reason: None,
+        }
+    }
+
     /// Whether `override` is true or a deprecated reason field is present.
     pub fn is_override(&self) -> bool {
         self.override_rules || self.override_reason.is_some() || self.break_glass_reason.is_some()
@@ -495,16 +508,8 @@ impl TalosOperation {
         }
         let machines = &self.status.as_ref()?.machines;
         let next = machines.iter().find(|machine| !machine.phase.is_over())?;
-        Some(NodeOperation {
-            machine_ref: MachineReference {
-                name: next.name.clone(),
-            },
-            action: NodeAction::Reboot,
-            override_rules: false,
-            override_reason: None,
-            break_glass_reason: None,
-            mode: self.spec.reboot.as_ref()?.mode,
-        })
+        let mode = self.spec.reboot.as_ref()?.mode;
+        Some(NodeOperation::new(&next.name, NodeAction::Reboot, mode))
     }
 
     /// Whether the agent created the operation.
@@ -524,6 +529,16 @@ impl TalosOperation {
         // The admission policy parses the list in the same way.
         let list = self.annotation(crate::names::SKIP);
         list.is_some_and(|list| list.split(',').any(|name| name.trim() == machine))
+    }
+
+    /// The value of `status.machines`.
+    pub fn entries(&self) -> &[OperationMachine] {
+        self.status.as_ref().map_or(&[], |s| &s.machines)
+    }
+
+    /// The progress of one machine.
+    pub fn entry(&self, machine: &str) -> Option<&OperationMachine> {
+        self.entries().iter().find(|entry| entry.name == machine)
     }
 
     /// The value of an annotation.

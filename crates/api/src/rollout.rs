@@ -183,8 +183,13 @@ impl TalosCluster {
 
     /// Whether the machines form the Kubernetes cluster that the agent runs in.
     pub fn is_local(&self) -> bool {
-        let kubernetes = self.spec.kubernetes.as_ref();
-        kubernetes.is_none_or(|k| k.credentials_secret_ref.is_none())
+        self.kubeconfig_secret().is_none()
+    }
+
+    /// The value of `spec.kubernetes.credentialsSecretRef`.
+    pub fn kubeconfig_secret(&self) -> Option<&crate::common::SecretReference> {
+        let kubernetes = self.spec.kubernetes.as_ref()?;
+        kubernetes.credentials_secret_ref.as_ref()
     }
 }
 

@@ -14,7 +14,7 @@ mod rollout;
 mod upgrade;
 mod waits;
 
-use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason, READY};
+use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
@@ -29,7 +29,7 @@ pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
 pub use self::patch::for_patch;
-use crate::objects::{entries, name_of};
+use crate::objects::name_of;
 use crate::{Finding, Group, Reader, Subject};
 
 /// How to undo a patch while the webhook is unavailable.
@@ -86,7 +86,7 @@ impl Advice {
         match matter.subject {
             // The agent retries such a drain itself.
             Subject::Operation(operation)
-                if entries(operation).iter().any(|m| m.paused_drain.is_some()) =>
+                if operation.entries().iter().any(|m| m.paused_drain.is_some()) =>
             {
                 self
             }
@@ -208,9 +208,7 @@ pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<
 
 fn is_unreachable(machine: &TalosMachine) -> bool {
     use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
-    let reason = machine
-        .condition(READY)
-        .and_then(|ready| MachineReadyReason::parse(&ready.reason));
+    let reason = machine.ready_reason();
     matches!(
         reason,
         Some(CredentialsInvalid | Maintenance | NodeUnreachable)

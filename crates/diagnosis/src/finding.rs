@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::Group;
 use crate::age::Clock;
-use crate::objects::{entry, name_of};
+use crate::objects::name_of;
 use crate::operation::progressing;
 
 /// Work that is in progress, or that is blocked for a reported reason.
@@ -101,7 +101,7 @@ impl Finding<'_> {
         };
         // `since` can include the earlier steps.
         let began = match self.subject {
-            Subject::Operation(o) if let Some(entry) = entry(o, &self.on.name) => {
+            Subject::Operation(o) if let Some(entry) = o.entry(&self.on.name) => {
                 entry.reason_since.as_ref()
             }
             Subject::Operation(o) => progressing(o).map(|c| &c.last_transition_time),

@@ -1,7 +1,6 @@
 //! Reads optional fields of Ichor's objects.
 
 use ichor_api::cluster::{EtcdMemberStatus, EtcdStatus, RolloutHold};
-use ichor_api::operation::OperationMachine;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -17,12 +16,8 @@ pub fn namespace_of(meta: &ObjectMeta) -> &str {
 
 /// The machine's Node name, from the status or else from the spec.
 pub fn node_of(machine: &TalosMachine) -> Option<String> {
-    machine
-        .status
-        .as_ref()
-        .and_then(|s| s.identity.as_ref())
-        .and_then(|i| i.node_name.clone())
-        .or_else(|| machine.spec.node_name.clone())
+    let recorded = machine.identity().node_name;
+    recorded.or_else(|| machine.spec.node_name.clone())
 }
 
 /// Whether the operation is a rollout that has neither ended nor been canceled.
@@ -40,26 +35,11 @@ pub fn hold(cluster: &TalosCluster) -> Option<&RolloutHold> {
     cluster.status.as_ref()?.rollout_hold.as_ref()
 }
 
-/// The machines in the operation's status.
-pub fn entries(operation: &TalosOperation) -> &[OperationMachine] {
-    operation
-        .status
-        .as_ref()
-        .map_or(&[], |status| &status.machines)
-}
-
-/// The status of one machine in the operation.
-pub fn entry<'a>(operation: &'a TalosOperation, machine: &str) -> Option<&'a OperationMachine> {
-    entries(operation)
-        .iter()
-        .find(|entry| entry.name == machine)
-}
-
 /// Returns the etcd member that the agent has matched to this machine.
 pub fn member_of<'e>(machine: &TalosMachine, etcd: &'e EtcdStatus) -> Option<&'e EtcdMemberStatus> {
     let name = name_of(&machine.metadata);
     let id = machine.identity().etcd_member_id;
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     // The cluster's status can briefly list a member that has already left.
     let left = removal.and_then(|removal| removal.left_member_id.as_ref());
     etcd.members.iter().find(|m| {

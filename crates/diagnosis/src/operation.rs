@@ -50,7 +50,8 @@ pub fn concerns(matter: &Finding<'_>, name: &str, group: &Group<'_>) -> bool {
         return false;
     };
     let own = name_of(&operation.metadata);
-    let is_waiting = objects::entry(operation, name)
+    let is_waiting = operation
+        .entry(name)
         .is_some_and(|entry| entry.phase != OperationPhase::Complete);
     own == name
         || single_machine(operation) == Some(name)
@@ -134,7 +135,7 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'
     if let Some(machine) = single_machine(operation) {
         return (machine == name).then(|| overall(operation, name));
     }
-    let entry = objects::entry(operation, name).filter(|entry| stands_out(entry))?;
+    let entry = operation.entry(name).filter(|entry| stands_out(entry))?;
     let mut matter = overall(operation, name);
     // Older agents report a reason only for the whole operation.
     if !entry.reason.is_empty() {
@@ -245,9 +246,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 ) && (matter.needs_action(group) || is_recent(group, matter.on.since.as_ref()))
             }
             _ => {
-                let mut machines = objects::entries(operation)
-                    .iter()
-                    .filter(|entry| stands_out(entry));
+                let mut machines = operation.entries().iter().filter(|entry| stands_out(entry));
                 operation.is_rollout()
                     && !machines.any(|entry| {
                         matter.on.moving
@@ -263,7 +262,8 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
 
 /// The machine whose failure paused a rollout before the next machine started.
 fn paused_by(operation: &TalosOperation) -> Option<&str> {
-    let failed = objects::entries(operation)
+    let failed = operation
+        .entries()
         .iter()
         .filter(|entry| entry.phase == OperationPhase::Failed);
     let last = failed.max_by_key(|entry| entry.finished_at.as_ref())?;

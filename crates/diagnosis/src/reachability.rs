@@ -1,7 +1,7 @@
 //! Machines that are running although the agent cannot reach their Talos API.
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
-use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -15,9 +15,7 @@ pub fn is_cut_off(machine: &TalosMachine) -> bool {
     machine
         .condition(READY)
         .is_some_and(|c| c.reason == unreachable)
-        && machine
-            .condition(NODE_READY)
-            .is_some_and(|c| c.status == ConditionStatus::True)
+        && machine.is(NODE_READY)
 }
 
 /// The first control plane that is cut off. The agent cannot determine its etcd member's health.

@@ -11,6 +11,7 @@ mod pause;
 
 use std::time::Duration;
 
+use ichor_k8s::json::{items, text};
 use ichor_k8s::reader::DirectReader;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -425,23 +426,6 @@ pub fn has_dropped(subject: &Subject, owner: &Owner, deleted: Timestamp) -> bool
         }
         _ => false,
     }
-}
-
-/// The string at `pointer`, or an empty string.
-fn text<'v>(object: &'v Value, pointer: &str) -> &'v str {
-    object
-        .pointer(pointer)
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-}
-
-/// The items of the list at `pointer`.
-fn items<'v>(object: &'v Value, pointer: &str) -> impl Iterator<Item = &'v Value> {
-    object
-        .pointer(pointer)
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
 }
 
 /// The strings of the list at `pointer`.

@@ -57,10 +57,7 @@ pub struct Context<'a> {
 impl<'a> Context<'a> {
     /// A context with the Talos version from the machine's status, and without a key.
     pub fn new(patches: &'a [ParsedPatch], machine: &'a TalosMachine) -> Self {
-        let talos_version = machine
-            .status
-            .as_ref()
-            .and_then(|status| status.talos_version.as_deref());
+        let talos_version = machine.talos_version();
         Self {
             patches,
             machine,

@@ -393,10 +393,7 @@ pub type Change = (Entry, Option<String>);
 
 /// Whether the status of `machine` lists `change` as held.
 pub fn is_held(machine: &TalosMachine, (entry, value): &Change) -> bool {
-    let mut held = machine
-        .status
-        .iter()
-        .flat_map(|status| &status.held_changes);
+    let mut held = machine.held_changes().iter();
     held.any(|held| (&held.map, &held.key, &held.value) == (&entry.map, &entry.key, value))
 }
 

@@ -48,13 +48,11 @@ impl Machine {
         let (name, stays) = (name_of(machine), !machine.is_being_deleted());
         let mut record = machine.recovery().filter(|_| stays).cloned().map(Box::new);
         let mut work = Work::Idle;
-        for operation in operations {
+        let has_record = record.is_some();
+        let operations = operations.into_iter();
+        for operation in operations.filter(|o| has_record || !o.phase().is_over()) {
             let is_open = stays && !operation.phase().is_over();
-            let status = operation
-                .status
-                .iter()
-                .filter(|_| is_open || record.is_some());
-            let Some(entry) = status.flat_map(|s| &s.machines).find(|m| m.name == name) else {
+            let Some(entry) = operation.entry(name) else {
                 continue;
             };
             // Such a skip requires the verb `override`.
@@ -78,7 +76,7 @@ impl Machine {
             node_ready,
             record,
             entries: boot_entries(machine).collect(),
-            talos_version: machine.status.iter().find_map(|s| s.talos_version.clone()),
+            talos_version: machine.talos_version().map(str::to_owned),
             is_rolled_back: machine.installation().is_some_and(|last| last.rollback),
             ..Self::default()
         }

@@ -2,7 +2,6 @@
 //!
 //! [`crate::evaluate`] runs them: on direct reads in the agent, and on status in `kubectl ichor plan`.
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, ClusterReason, HEALTHY};
 use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
@@ -112,6 +111,6 @@ pub fn duplicate(message: String) -> Check {
 
 /// Describes another TalosCluster that manages the same etcd, if the cluster's status reports one.
 pub fn reported_duplicate(cluster: &TalosCluster) -> Option<&str> {
-    let healthy = find_condition(&cluster.status.as_ref()?.conditions, HEALTHY)?;
+    let healthy = cluster.condition(HEALTHY)?;
     (healthy.reason == ClusterReason::DuplicateCluster.as_str()).then_some(healthy.message.as_str())
 }

@@ -43,6 +43,12 @@ pub fn is_member(machine: &TalosMachine) -> bool {
     membership(machine) == Membership::Member
 }
 
+/// The number of workers among `machines` that are members.
+pub fn workers<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) -> usize {
+    let members = machines.into_iter().filter(|m| is_member(m));
+    members.filter(|m| !m.is_control_plane()).count()
+}
+
 /// Whether an upgrade must include the machine. An unidentified one blocks the upgrade.
 pub fn may_be_member(machine: &TalosMachine) -> bool {
     matches!(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::machine::MachineIdentity;
+use ichor_k8s::conditions::is_ready;
 use ichor_rules::drain::claims_of;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, PersistentVolume, Pod};
 use kube::ResourceExt as _;
@@ -70,14 +71,6 @@ impl Here {
 /// The Node's name and its host name.
 pub(crate) fn names_of(node: &Node) -> impl Iterator<Item = &String> {
     node.metadata.name.iter().chain(node.labels().get(HOSTNAME))
-}
-
-pub(crate) fn is_ready(node: &Node) -> bool {
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|s| s.conditions.iter().flatten());
-    conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
 /// The Node to which `volume` is tied, if there is exactly one.

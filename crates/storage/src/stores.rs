@@ -5,6 +5,7 @@ mod ceph;
 pub(super) mod longhorn;
 pub(super) mod recovery;
 
+use ichor_k8s::json::text;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
@@ -161,10 +162,6 @@ fn claim_name(volume: &PersistentVolume) -> String {
 fn handle(volume: &PersistentVolume) -> &str {
     let csi = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
     csi.map_or("", |csi| &csi.volume_handle)
-}
-
-fn text<'v>(value: &'v Value, path: &str) -> &'v str {
-    value.pointer(path).and_then(Value::as_str).unwrap_or("")
 }
 
 fn full_name(object: &Value) -> String {

@@ -11,10 +11,7 @@ pub(crate) fn name(machine: &TalosMachine) -> &str {
 
 /// The machine's Talos version.
 pub fn talos(machine: &TalosMachine) -> Result<Version, Blocker> {
-    let reported = machine
-        .status
-        .as_ref()
-        .and_then(|s| parse(s.talos_version.as_deref()));
+    let reported = parse(machine.talos_version());
     reported.ok_or_else(|| Blocker::unknown(machine, "its Talos version"))
 }
 

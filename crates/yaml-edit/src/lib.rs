@@ -20,7 +20,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use self::layout::Node;
-pub use self::lists::{item, item_text};
+pub use self::lists::item;
 pub use self::render::{block, inline, manifest};
 
 /// A YAML file and the positions of its documents.

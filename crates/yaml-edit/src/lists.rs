@@ -7,7 +7,7 @@ use super::value::slot;
 use super::{File, render, verified};
 
 impl File<'_> {
-    /// The items of a list, in the format of [`item_text`].
+    /// The items of a list, in the format that [`item`] decodes.
     pub fn items(&self, document: usize, path: &[&str]) -> Vec<String> {
         let root = self.documents.get(document);
         let list = root.and_then(|root| path.iter().try_fold(root, |node, key| node.get(key)));
@@ -97,24 +97,7 @@ impl File<'_> {
     }
 }
 
-/// Encodes a list item as a string. `None` if it contains anything but strings, lists and maps.
-pub fn item_text(item: &Value) -> Option<String> {
-    fn is_text(value: &Value) -> bool {
-        match value {
-            Value::String(_) => true,
-            Value::Array(items) => items.iter().all(is_text),
-            Value::Object(map) => !map.contains_key("$patch") && map.values().all(is_text),
-            _ => false,
-        }
-    }
-    match item {
-        Value::String(text) => Some(text.clone()),
-        Value::Object(_) if is_text(item) => Some(item.to_string()),
-        _ => None,
-    }
-}
-
-/// The inverse of [`item_text`].
+/// Decodes a list item: a map if `text` is a JSON object, or else a string.
 pub fn item(text: &str) -> Value {
     let map = serde_json::from_str(text).ok();
     let map = map.filter(|value| matches!(value, Value::Object(_)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosMachineSpec, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -254,12 +254,9 @@ impl Add<'_> {
         };
         let Some(same) = all.iter().find(|m| name_of(&m.metadata) == name) else {
             // A replacement may take over the address of a machine that has failed or is leaving.
-            let twin = all.iter().find(|m| {
-                m.spec.address == wanted.address
-                    && !m.is_being_deleted()
-                    && m.condition(READY)
-                        .is_some_and(|ready| ready.status == ConditionStatus::True)
-            });
+            let twin = all
+                .iter()
+                .find(|m| m.spec.address == wanted.address && !m.is_being_deleted() && m.is(READY));
             return twin.map_or(Ok(false), |twin| refuse(twin, "is running at that address"));
         };
         let labels = same.metadata.labels.clone().unwrap_or_default();

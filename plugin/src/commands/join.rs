@@ -97,10 +97,7 @@ pub async fn confirmed(
 /// The ID of the etcd member that `--replace-member` removes.
 pub async fn old_member(session: &Session, name: &str, io: &mut Io<'_>) -> Result<String, Error> {
     let machine = resources::machine(session, name).await?;
-    let is_empty = machine
-        .status
-        .as_ref()
-        .is_some_and(|status| status.maintenance.is_some());
+    let is_empty = machine.maintenance().is_some();
     let cluster = session
         .reader()
         .get::<TalosCluster>(&session.namespace, &machine.spec.cluster_ref.name)
@@ -164,11 +161,7 @@ pub async fn needs_fingerprint(
     );
     let mut started = None;
     loop {
-        if machine
-            .status
-            .as_ref()
-            .is_some_and(|s| s.maintenance.is_some())
-        {
+        if machine.maintenance().is_some() {
             return Ok(wait);
         }
         let reason = machine

@@ -2,7 +2,6 @@
 
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
-use ichor_diagnosis::objects;
 use ichor_diagnosis::operation::{action, single_machine};
 use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
@@ -215,7 +214,7 @@ pub async fn status(
 
 fn lines(operation: &TalosOperation, machines: &[TalosMachine], format: &Format) -> Vec<String> {
     let mut lines = operate::lines(operation, machines, None, format);
-    let entries = objects::entries(operation);
+    let entries = operation.entries();
     if entries.len() > 1 {
         let mut table = Table::new(["MACHINE", "PHASE", "REASON"]);
         for entry in entries {

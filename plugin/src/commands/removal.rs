@@ -302,7 +302,7 @@ fn ending(
     if let Some(left) = cluster.and_then(|cluster| leftover(cluster, name, given)) {
         return format!("TalosMachine {name} no longer exists. {left}");
     }
-    let removal = last.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = last.removal();
     match removal
         .filter(|removal| !removal.not_wiped)
         .and_then(|removal| removal.confirmed)

@@ -485,11 +485,7 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
     let held = machine
         .condition(REMOVAL_CONDITION)
         .is_some_and(|c| c.status == ConditionStatus::False && c.reason == "Held");
-    let token = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.removal.as_ref())
-        .and_then(|r| r.hold.clone());
+    let token = machine.removal().and_then(|r| r.hold.clone());
     if (held || token.is_some())
         && machine.reset().is_none()
         && !machine.consents(names::ALLOW_DELETE)
@@ -513,7 +509,7 @@ fn replaced(name: &str) -> Error {
 
 /// The removal's current step.
 fn step(machine: &TalosMachine) -> &str {
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     removal
         .and_then(|r| r.step.as_deref())
         .unwrap_or("LeaveEtcd")

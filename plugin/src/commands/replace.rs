@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::reachability;
 use ichor_text::printable;
@@ -352,10 +352,7 @@ async fn wait_for_maintenance(
 }
 
 fn in_maintenance(machine: &TalosMachine) -> bool {
-    machine
-        .status
-        .as_ref()
-        .is_some_and(|status| status.maintenance.is_some())
+    machine.maintenance().is_some()
 }
 
 /// Whether a reset leaves the machine powered off, as it does on cloud platforms.
@@ -427,8 +424,7 @@ async fn join(
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {
-    let ready = machine.condition(READY);
-    ready.is_some_and(|ready| ready.status == ConditionStatus::True)
+    machine.is(READY)
 }
 
 /// Waits until the machine counts as dead.

@@ -89,7 +89,7 @@ async fn work(
     let here = session.given.at(&session.namespace);
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let paused_at_machine = operations.iter().find(|operation| {
-        let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+        let mut machines = operation.entries().iter();
         operation.phase() == OperationPhase::Paused && machines.any(|m| m.name == name)
     });
     let named = operations.iter().find(|o| name_of(&o.metadata) == name);

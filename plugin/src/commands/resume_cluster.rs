@@ -1,7 +1,6 @@
 //! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore, or
 //! resumes automatic rollouts that were paused or canceled.
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, names};
@@ -126,8 +125,7 @@ async fn release(
 }
 
 fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
-    let status = cluster.status.as_ref();
-    let condition = status.and_then(|status| find_condition(&status.conditions, RESTORED));
+    let condition = cluster.condition(RESTORED);
     let mut lines = match condition.and_then(|c| RestoredReason::parse(&c.reason)) {
         Some(RestoredReason::RaftIndexDecreased) => vec![
             "etcd was restored from a snapshot. Requests that were canceled or completed since then are pending again.".to_owned(),

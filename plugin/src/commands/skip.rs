@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use ichor_api::{TalosMachine, TalosOperation, names};
-use ichor_diagnosis::objects;
 use ichor_text::shell::Command;
 
 use super::pause::require_rollout;
@@ -83,7 +82,7 @@ fn affects(machine: &TalosMachine, operation: &TalosOperation) -> bool {
         .reboot
         .as_ref()
         .is_some_and(|r| r.target.includes(machine))
-        || objects::entry(operation, name_of(&machine.metadata)).is_some();
+        || operation.entry(name_of(&machine.metadata)).is_some();
     machine.spec.cluster_ref == operation.spec.cluster_ref
         && (is_target || !machine.is_control_plane())
 }

@@ -173,11 +173,7 @@ pub async fn plan_in(
     let (mut lost, mut volumes) = (Vec::new(), Vec::new());
     if let Some(cluster) = cluster.as_ref().filter(|_| governed && touched) {
         let options = cluster.drain_options(machine);
-        let elsewhere = cluster
-            .spec
-            .kubernetes
-            .as_ref()
-            .is_some_and(|k| k.credentials_secret_ref.is_some());
+        let elsewhere = !cluster.is_local();
         let undrained =
             reboot && !elsewhere && is_only_node(session, node.as_deref(), machines.len()).await;
         if elsewhere {

@@ -225,7 +225,7 @@ fn safeguards(
         own: Outage::reported(machine),
         needs_only_api_servers: false,
     };
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     let is_waived = machine.consents(names::ALLOW_LAST_WORKER)
         || removal.is_some_and(|r| r.last_worker_waived_by.is_some());
     let gathered = ichor_rules::Facts {
@@ -245,11 +245,7 @@ fn safeguards(
         duplicate: reported_duplicate(cluster),
         company: Some(Company {
             disrupted: disrupted(facts.machines, &Vec::from_iter(facts.operations)),
-            workers: facts
-                .machines
-                .iter()
-                .filter(|m| is_member(m) && !m.is_control_plane())
-                .count(),
+            workers: ichor_rules::membership::workers(facts.machines),
         }),
     };
     let mut checks = Vec::new();

@@ -1,7 +1,7 @@
 //! Describes what a removal wipes, what it keeps and whether it powers the machine off.
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{MachineReadyReason, READY};
+use ichor_api::conditions::MachineReadyReason;
 use serde::Serialize;
 
 /// The reset at the end of a removal.
@@ -23,9 +23,7 @@ impl Reset {
     /// The reset of a managed machine, unless its removal sends none.
     pub fn of(machine: &TalosMachine) -> Option<Self> {
         let status = machine.status.as_ref();
-        let reason = machine
-            .condition(READY)
-            .and_then(|c| MachineReadyReason::parse(&c.reason));
+        let reason = machine.ready_reason();
         let is_untouched = reason == Some(MachineReadyReason::DuplicateMachine)
             || status.and_then(|s| s.platform.as_deref()) == Some("container");
         (!is_untouched).then(|| Self {

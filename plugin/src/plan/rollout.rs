@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use anstyle::AnsiColor;
-use ichor_api::conditions::{MachineReadyReason, READY};
+use ichor_api::conditions::MachineReadyReason;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
 use ichor_rollout::{Change, Fleet, Machine, State, Wait};
 use ichor_rules::Verdict;
 use ichor_rules::availability::{Health, reported_node_ready};
-use ichor_rules::membership::is_member;
+use ichor_rules::membership::{is_member, workers};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use serde::Serialize;
@@ -37,24 +37,10 @@ pub struct RolloutPlan {
     pub unseen: BTreeSet<String>,
 }
 
-fn workers(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {
-    machines
-        .iter()
-        .filter(|m| is_member(m) && !m.is_control_plane())
-}
-
-fn ready_reason(machine: &TalosMachine) -> Option<MachineReadyReason> {
-    MachineReadyReason::parse(&machine.condition(READY)?.reason)
-}
-
-fn is_unavailable(machine: &TalosMachine) -> bool {
-    Health::of(machine, reported_node_ready(machine)) == Health::Unavailable
-}
-
 /// The unavailable workers that the rollout does not reboot.
 fn unavailable_outside<'a>(selected: &[TalosMachine], all: &'a [TalosMachine]) -> Vec<&'a str> {
-    workers(all)
-        .filter(|m| is_unavailable(m))
+    all.iter()
+        .filter(|m| !m.is_control_plane() && Machine::reported(m).health == Health::Unavailable)
         .filter(|m| selected.iter().all(|s| s.metadata.name != m.metadata.name))
         .map(|m| name_of(&m.metadata))
         .collect()
@@ -68,9 +54,9 @@ pub fn notes(
     here: &str,
 ) -> Vec<String> {
     let mut lines = Vec::new();
-    let has_workers = workers(selected).next().is_some();
+    let has_workers = workers(selected) > 0;
     if let Some(cluster) = cluster.filter(|_| has_workers) {
-        lines.push(match cluster.max_unavailable(workers(all).count()) {
+        lines.push(match cluster.max_unavailable(workers(all)) {
             0 => "Warning: no worker can restart, because spec.workers.maxUnavailable is 0."
                 .to_owned(),
             1 => "Workers restart one at a time.".to_owned(),
@@ -90,7 +76,7 @@ pub fn notes(
     }
     let mut down: Vec<_> = selected
         .iter()
-        .filter(|m| is_member(m) && ready_reason(m) == Some(MachineReadyReason::NodeUnreachable))
+        .filter(|m| is_member(m) && m.ready_reason() == Some(MachineReadyReason::NodeUnreachable))
         .map(|m| name_of(&m.metadata))
         .collect();
     if has_workers {
@@ -132,7 +118,7 @@ pub fn fleet(
     Fleet {
         change,
         machines,
-        limit: cluster.max_unavailable(workers(all).count()),
+        limit: cluster.max_unavailable(workers(all)),
         failing_checks: failed.iter().map(|check| check.digest.clone()).collect(),
         now: ichor_clock::now(),
         ..Fleet::default()
@@ -194,7 +180,7 @@ impl RolloutPlan {
         here: &str,
     ) -> Self {
         let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
-        let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all).count()));
+        let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all)));
         // A selection of one machine becomes a single reboot.
         if let Some(cluster) = cluster.filter(|_| selected.len() > 1) {
             let names: Vec<_> = selected.iter().map(|m| name_of(&m.metadata)).collect();

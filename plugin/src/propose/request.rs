@@ -382,6 +382,24 @@ fn locations(api: &dyn Api, access: &Access, remote: &Remote) -> Vec<(String, St
     }
 }
 
+/// Reads a pull request in the format that GitHub and Gitea share.
+fn pull_request(request: &Value, is_merged: bool) -> Option<PullRequest> {
+    Some(PullRequest {
+        closed_at: closed_at(request),
+        number: request["number"].as_u64()?,
+        url: text(request, "/html_url"),
+        branch: text(request, "/head/ref"),
+        base: text(request, "/base/ref"),
+        state: match request["state"].as_str()? {
+            _ if is_merged => "merged",
+            "open" => "open",
+            _ => "closed",
+        },
+        title: text(request, "/title"),
+        body: text(request, "/body"),
+    })
+}
+
 fn closed_at(request: &Value) -> Option<Timestamp> {
     ["merged_at", "closed_at"]
         .iter()

@@ -108,10 +108,7 @@ impl Setting {
                 .pending_boot_changes()
                 .iter()
                 .any(|c| ichor_machine_config::title(&c.map, &c.key) == title);
-        let mut held = machine
-            .status
-            .iter()
-            .flat_map(|status| &status.held_changes);
+        let mut held = machine.held_changes().iter();
         let held = held.find(|held| ichor_machine_config::title(&held.map, &held.key) == title);
         let redact = |value: String| {
             if is_sealed(&value) {

@@ -8,7 +8,6 @@ use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::age::{Clock, human, seconds_between};
-use ichor_diagnosis::objects::entries;
 use ichor_diagnosis::operation::{is_between_machines, is_starting};
 use ichor_text::{abridged, printable};
 use k8s_openapi::jiff::Timestamp;
@@ -21,7 +20,8 @@ const BAR_WIDTH: usize = 20;
 
 /// How many machines have finished or were skipped.
 pub fn finished(operation: &TalosOperation) -> usize {
-    entries(operation)
+    operation
+        .entries()
         .iter()
         .filter(|entry| entry.phase.is_over())
         .count()
@@ -45,7 +45,7 @@ impl<'a> Machines<'a> {
     /// Groups the machines in the operation's status.
     pub fn of(operation: &'a TalosOperation) -> Self {
         let mut machines = Self::default();
-        for entry in entries(operation) {
+        for entry in operation.entries() {
             let list = match entry.phase {
                 _ if entry.skipped => &mut machines.skipped,
                 OperationPhase::Complete => &mut machines.done,
@@ -67,7 +67,7 @@ pub fn progress<'a>(
     if !operation.is_rollout() {
         return None;
     }
-    let (done, total) = (finished(operation), entries(operation).len());
+    let (done, total) = (finished(operation), operation.entries().len());
     let bar = "#".repeat((done * BAR_WIDTH).checked_div(total)?);
     let mut parts = vec![format!("[{bar:-<BAR_WIDTH$}] {done}/{total}")];
     let Machines {
@@ -92,7 +92,7 @@ pub fn progress<'a>(
     } else if operation.phase() == OperationPhase::Running
         && done < total
         && !clock.absolute
-        && let Some(seconds) = estimate(entries(operation), &control_planes, clock.now)
+        && let Some(seconds) = estimate(operation.entries(), &control_planes, clock.now)
     {
         parts.push(match (seconds + 59) / 60 {
             ..=1 => "about 1m left".to_owned(),
@@ -119,7 +119,7 @@ pub fn own_message(operation: &TalosOperation) -> Option<&str> {
 }
 
 fn working(operation: &TalosOperation) -> impl Iterator<Item = &OperationMachine> {
-    let entries = entries(operation).iter();
+    let entries = operation.entries().iter();
     entries.filter(move |entry| operation.is_rollout() && entry.phase == OperationPhase::Running)
 }
 
@@ -140,8 +140,8 @@ pub fn lines(
         }));
         return escaped(lines);
     }
-    let total = entries(operation).len();
-    let numbered = entries(operation).iter().zip(1_usize..);
+    let total = operation.entries().len();
+    let numbered = operation.entries().iter().zip(1_usize..);
     let mut started: Vec<_> = numbered
         .filter(|(entry, _)| entry.phase == OperationPhase::Running || entry.phase.is_over())
         .collect();

@@ -13,7 +13,7 @@ use ichor_api::{
 };
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::age::{Clock, seconds_between};
-use ichor_diagnosis::objects::{self, member_of};
+use ichor_diagnosis::objects::member_of;
 use ichor_diagnosis::operation::{action, is_between_machines, running_operation, single_machine};
 use ichor_diagnosis::{
     Activity, ETCD_STALE_AFTER, Finding, Group, Subject, findings, reachability,
@@ -74,13 +74,7 @@ fn removal_word(machine: &TalosMachine) -> Option<String> {
 pub fn state(machine: &TalosMachine) -> String {
     match removal_word(machine) {
         Some(state) => state,
-        None if !machine.spec.approved
-            && machine
-                .condition(READY)
-                .is_some_and(|ready| ready.status == ConditionStatus::True) =>
-        {
-            "NotApproved".to_owned()
-        }
+        None if !machine.spec.approved && machine.is(READY) => "NotApproved".to_owned(),
         None if !is_ready(machine) => ready_word(machine),
         None => match machine.unready_control_plane() {
             Some(pods) => pods.reason.clone(),
@@ -109,11 +103,7 @@ pub fn is_under_pressure(machine: &TalosMachine) -> bool {
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {
-    !machine.is_being_deleted()
-        && machine.spec.approved
-        && machine
-            .condition(READY)
-            .is_some_and(|ready| ready.status == ConditionStatus::True)
+    !machine.is_being_deleted() && machine.spec.approved && machine.is(READY)
 }
 
 /// Counts the listed machines, because the counts in the cluster's status lag behind them.
@@ -125,9 +115,7 @@ fn role_counts(group: &Group<'_>, role: MachineRole) -> RoleCounts {
     };
     for machine in &group.machines {
         if machine.spec.role == role && (machine.spec.approved || counts_as_approved(machine)) {
-            let ready = machine
-                .condition(READY)
-                .is_some_and(|c| c.status == ConditionStatus::True);
+            let ready = machine.is(READY);
             counts.approved += 1;
             counts.healthy += i32::from(ready && machine.unready_control_plane().is_none());
         }
@@ -216,11 +204,7 @@ pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
 }
 
 fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
-    let conditions = cluster
-        .status
-        .as_ref()
-        .map_or(&[][..], |s| &s.conditions[..]);
-    match find_condition(conditions, TRANSITIONING) {
+    match cluster.condition(TRANSITIONING) {
         None => "unknown".to_owned(),
         Some(c) if c.status == ConditionStatus::True => format!(
             "{}{}: {}",
@@ -435,7 +419,7 @@ fn activity(group: &Group<'_>) -> Option<String> {
         None => rollout::Machines::of(operation).in_flight,
     };
     let activity = format!("{} {}", operation_words(operation).1, abridged(&names, 3));
-    Some(match objects::entries(operation).len() {
+    Some(match operation.entries().len() {
         0 | 1 => activity,
         all => format!(
             "{activity} ({}/{all} machines done)",

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::READY;
 use ichor_api::upgrade::Component;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::Wait;
 use ichor_rules::drain::workloads::Interruption;
 use ichor_rules::membership::may_be_member;
@@ -244,10 +244,7 @@ fn holds(
 
 fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
     let rollout = cluster.rollout();
-    let unready = members.iter().filter(|m| {
-        m.condition(READY)
-            .is_none_or(|c| c.status != ConditionStatus::True)
-    });
+    let unready = members.iter().filter(|m| !m.is(READY));
     let unready: Vec<_> = unready.map(|m| name_of(&m.metadata)).collect();
     let waits = format!(
         "The upgrade waits for machines that are not ready: {}.",

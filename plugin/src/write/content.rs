@@ -177,10 +177,7 @@ pub fn editable(object: &Value) -> String {
 
 /// Text of `spec.patch`.
 pub fn text_of(object: &Value) -> &str {
-    object
-        .pointer("/spec/patch")
-        .and_then(Value::as_str)
-        .unwrap_or_default()
+    ichor_k8s::json::text(object, "/spec/patch")
 }
 
 fn within_limit(text: &str) -> Result<(), Wrong> {

@@ -110,9 +110,7 @@ async fn deletion(
     let mut admitted = Admitted::default();
     let waived = machine.consents(names::ALLOW_LAST_WORKER)
         || machine
-            .status
-            .as_ref()
-            .and_then(|s| s.removal.as_ref())
+            .removal()
             .is_some_and(|r| r.last_worker_waived_by.is_some());
     let last = workers::last_worker(&machines, machine, cluster.spec.schedulable, waived);
     let last = workers::with_waiver(last, machine, workers::Request::Removal);
@@ -181,8 +179,7 @@ fn transition_warning(
     if machine.is_control_plane() {
         return None;
     }
-    let conditions = &cluster.status.as_ref()?.conditions;
-    let condition = ichor_api::common::find_condition(conditions, TRANSITIONING)?;
+    let condition = cluster.condition(TRANSITIONING)?;
     (condition.status == ConditionStatus::True).then(|| {
         will_wait(
             name,

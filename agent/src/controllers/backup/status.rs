@@ -1,7 +1,6 @@
 //! Maintains `status.backup` and the `BackedUp` condition of a TalosCluster.
 
 use ichor_api::backup::{BackupRecord, BackupStatus};
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{BACKED_UP, BackupReason as Reason};
 use ichor_api::{ConditionStatus, TalosCluster};
 use ichor_backup::catalog::is_misdated;
@@ -160,9 +159,8 @@ async fn report_destination(ctx: &Context, cluster: &TalosCluster, new: &BackupS
 
 async fn update(ctx: &Context, cluster: &TalosCluster, outcome: &Outcome) -> kube::Result<()> {
     let before = cluster
-        .status
-        .as_ref()
-        .and_then(|s| Reason::parse(&find_condition(&s.conditions, BACKED_UP)?.reason));
+        .condition(BACKED_UP)
+        .and_then(|c| Reason::parse(&c.reason));
     let condition = condition(outcome, before);
     let new = after(cluster, outcome, time::now()).unwrap_or_default();
     // Before the write, which erases the evidence of the change.

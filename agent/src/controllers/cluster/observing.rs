@@ -148,7 +148,7 @@ async fn unfinished(ctx: &Context, cluster: &TalosCluster) -> Result<Option<Stri
         }
     }
     for operation in operations(ctx, &namespace, &name).await? {
-        let mut entries = operation.status.iter().flat_map(|status| &status.machines);
+        let mut entries = operation.entries().iter();
         let in_flight = entries.find(|entry| is_in_flight(entry) && !operation.phase().is_over());
         let find = |name: &str| machines.iter().find(|machine| machine.name_any() == name);
         let machine = in_flight.map(|entry| entry.name.as_str());

@@ -23,9 +23,7 @@ use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
-use crate::procedures::configure::{
-    held_changes, held_reason, refusal, reports_held_change, reverted,
-};
+use crate::procedures::configure::{held_reason, refusal, reports_held_change, reverted};
 use crate::runtime::time;
 
 /// The most machines that a status lists. Those without the patch come first.
@@ -325,7 +323,8 @@ fn progress(
     let is_change_of = |change: &HeldChange, (entry, (value, _)): &Contribution<'_>| {
         entry.map == change.map && entry.key == change.key && change.value.as_ref() == Some(value)
     };
-    let (need_file, others): (Vec<_>, Vec<_>) = held_changes(machine)
+    let (need_file, others): (Vec<_>, Vec<_>) = machine
+        .held_changes()
         .iter()
         .filter(|change| match change.value {
             Some(_) => own.iter().any(|own| is_change_of(change, own)),

@@ -75,15 +75,11 @@ pub async fn check(
 
 /// Whether the machine is restarting, or an operation that has restarted it is still in progress.
 fn is_disrupted(ctx: &Context, machine: &TalosMachine) -> bool {
-    let operations = ctx.watched_operations(
-        &machine.namespace().unwrap_or_default(),
-        &machine.spec.cluster_ref.name,
-    );
+    let operations = ctx.operations_around(machine);
     let mut entries = operations
         .iter()
         .filter(|o| !o.phase().is_over())
-        .flat_map(|o| &o.status)
-        .flat_map(|s| &s.machines);
+        .flat_map(|o| o.entries());
     is_restarting(machine)
         || entries.any(|entry| {
             entry.name == machine.name_any()

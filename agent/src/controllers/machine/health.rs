@@ -12,7 +12,6 @@ use super::found::Joined;
 use crate::probe::facts::Answer;
 use crate::probe::node::NodeSeen;
 use crate::probe::owner;
-use crate::status::is_true;
 
 /// The readiness of a reachable machine. `unread` is the error from reading its Node, if any.
 pub fn readiness(
@@ -104,7 +103,7 @@ pub async fn membership(
     if recorded.is_some_and(|id| list.iter().any(|m| m.id == id)) {
         // The machine's own etcd is down, so keep the condition.
         (None, Member::Unhealthy)
-    } else if recorded.is_some() || is_true(machine, JOINED) {
+    } else if recorded.is_some() || machine.is(JOINED) {
         let message = "the machine is no longer an etcd member";
         let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
         // A member that has left has no data. One that is rejoining has new data.

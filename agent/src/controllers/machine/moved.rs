@@ -19,10 +19,7 @@ pub async fn explain(
     mut found: Found,
 ) -> Found {
     let (name, address) = (machine.name_any(), &machine.spec.address);
-    let all = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let all = ctx.watched_in(cluster);
     if found.unexpected_uuid.is_some()
         && let Some(other) = all
             .iter()

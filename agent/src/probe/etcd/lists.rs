@@ -14,7 +14,6 @@ use ichor_rules::split::{self, Split, Voter, is_discarded};
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::model::EtcdMember;
-use kube::ResourceExt as _;
 use tokio::time::timeout;
 
 use super::{NodeAnswer, observe};
@@ -148,10 +147,7 @@ pub async fn members_for(
         return Some(list);
     }
     // The cache supplies only addresses.
-    let cached = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let cached = ctx.watched_in(cluster);
     let machines: Vec<TalosMachine> = cached
         .iter()
         .map(AsRef::as_ref)

@@ -69,7 +69,8 @@ pub(super) async fn observe(
     // After a withdrawn request, the earlier passes repeat the reads of the final check.
     let reads_directly = run.reads_directly() || run.state.was_withdrawn;
     let uses_cache = !reads_directly && !run.lock.is_held();
-    let mut rest = machines::cached_others(ctx, &key.namespace, &key.cluster, &key.name);
+    let mut rest = ctx.watched_in(&cluster);
+    rest.retain(|other| other.metadata.name != machine.metadata.name);
     // One instant for both uses, so that a pass that uses the cache cannot settle afterwards.
     let started = ctx.clock.now();
     if run
@@ -267,17 +268,13 @@ pub(super) async fn observe(
 /// Whether the rules of the machine's wait, or of a user's operation on it, allow patches during a boot.
 fn may_unblock_boot(ctx: &Context, machine: &TalosMachine) -> bool {
     let wait = machine.status.as_ref().and_then(|s| s.boot_wait.as_ref());
-    let operations = ctx.watched_operations(
-        &machine.namespace().unwrap_or_default(),
-        &machine.spec.cluster_ref.name,
-    );
+    let operations = ctx.operations_around(machine);
     let is_resumed = operations
         .iter()
         .filter(|o| {
             o.phase() == OperationPhase::Running && (o.has_rules(CORRECTIONS) || !o.is_rollout())
         })
-        .flat_map(|o| &o.status)
-        .flat_map(|status| &status.machines)
+        .flat_map(|o| o.entries())
         .any(|entry| entry.name == machine.name_any() && entry.boot_id.is_some());
     // Services also wait for a moment in an ordinary boot, which must not let a change pass its gates.
     let is_stuck = machine.condition(READY).is_some_and(|ready| {

@@ -135,7 +135,7 @@ pub(super) fn verdict(
     }
     // After the reboots, because automatic reboots select machines by their reason.
     // With no reboot pending, the file that a change needs is usually held itself.
-    let held = held_changes(machine).iter();
+    let held = machine.held_changes().iter();
     if let Some(change) = held.min_by_key(|change| change.reason == HeldReason::NeedsFile) {
         return (held_reason(change), change.message.clone());
     }
@@ -151,14 +151,6 @@ pub(super) fn verdict(
     (Reason::Applied, format!("all patches are applied{except}"))
 }
 
-/// The changes that `machine` cannot receive. They do not delay its other changes.
-pub fn held_changes(machine: &TalosMachine) -> &[HeldChange] {
-    machine
-        .status
-        .as_ref()
-        .map_or(&[], |status| &status.held_changes)
-}
-
 pub fn held_reason(change: &HeldChange) -> Reason {
     match change.reason {
         HeldReason::NeedsUpgrade => Reason::NeedsUpgrade,
@@ -170,7 +162,8 @@ pub fn held_reason(change: &HeldChange) -> Reason {
 /// Whether the `ConfigApplied` condition describes a held change, not the machine as a whole.
 pub fn reports_held_change(machine: &TalosMachine) -> bool {
     let reported = machine.condition(CONFIG_APPLIED).map(|c| &c.message);
-    held_changes(machine)
+    machine
+        .held_changes()
         .iter()
         .any(|change| reported == Some(&one_line(&change.message, MESSAGE)))
 }

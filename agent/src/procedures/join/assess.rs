@@ -1,6 +1,6 @@
 //! Derives the facts of a join from the machine and etcd. No I/O.
 
-use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason, READY};
+use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason};
 use ichor_api::{TalosMachine, names};
 use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::owners::replaced_member_id;
@@ -29,9 +29,7 @@ pub fn votes(member: Option<u64>, observation: Option<&Observation>) -> bool {
 /// not ready. This reads the status, because clients take `Ready` as the result once `Joining` is gone.
 pub fn awaits_health(machine: &TalosMachine) -> bool {
     use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
-    let reason = machine
-        .condition(READY)
-        .and_then(|c| MachineReadyReason::parse(&c.reason));
+    let reason = machine.ready_reason();
     machine.unready_control_plane().is_some()
         || matches!(
             reason,

@@ -338,15 +338,9 @@ async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool
         observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) == running
     };
     if !is_recorded(observed) {
-        let progress = Progress {
-            machine: &observed.snapshot.machine,
-            phase: Running,
-            reason: Reason::Drain,
-            message: "requesting the reboot",
-            ended_boot: None,
-            daemon_sets: Some(&running),
-            blocking_pod: None,
-        };
+        let name = &observed.snapshot.machine;
+        let mut progress = Progress::new(name, Running, Reason::Drain, "requesting the reboot");
+        progress.daemon_sets = Some(&running);
         observed.operation = record(ctx, observed, progress).await?;
     }
     Ok(is_recorded(observed))

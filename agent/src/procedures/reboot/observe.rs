@@ -74,8 +74,7 @@ pub struct Inputs {
 impl Inputs {
     /// The machine's entry in the operation's status.
     pub fn entry(&self) -> Option<&OperationMachine> {
-        let mut entries = self.operation.status.as_ref()?.machines.iter();
-        entries.find(|m| m.name == self.snapshot.machine)
+        self.operation.entry(&self.snapshot.machine)
     }
 
     pub fn priority(&self) -> Priority {
@@ -116,10 +115,7 @@ pub(super) async fn observe(
     let operation = operation
         .filter(|found| found.metadata.uid.as_ref() == Some(&run.operation.uid))
         .ok_or(PassError::Gone)?;
-    let entry = operation
-        .status
-        .as_ref()
-        .and_then(|s| s.machines.iter().find(|m| m.name == name));
+    let entry = operation.entry(name);
     let left_boot = entry.and_then(|m| m.boot_id.clone());
     let recovered = entry.is_some_and(|m| m.recovered_at.is_some());
     // Only the checks before the call can depend on other workers.
@@ -402,10 +398,7 @@ async fn probe(
         };
         // The tool that has cordoned this control plane continues with the next one once this one is
         // Ready. Only an operation for this machine alone may reboot it meanwhile.
-        let is_one_of_several = operation
-            .status
-            .as_ref()
-            .is_some_and(|s| s.machines.len() > 1);
+        let is_one_of_several = operation.entries().len() > 1;
         if let (Ok(client), true) = (
             &kubernetes,
             found.is_control_plane()

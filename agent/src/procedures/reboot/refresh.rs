@@ -9,7 +9,6 @@ use kube::ResourceExt as _;
 
 use super::observe::Observed;
 use crate::runtime::context::Context;
-use crate::status::is_true;
 
 /// Returns once both report the machine as healthy, or after one interval of their health checks.
 pub(super) async fn statuses(ctx: &Context, observed: &Observed) {
@@ -58,7 +57,7 @@ impl Stale {
         let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
         let mut members = etcd.iter().flat_map(|etcd| &etcd.members);
         Self {
-            machine: !is_true(machine, READY) || machine.unready_control_plane().is_some(),
+            machine: !machine.is(READY) || machine.unready_control_plane().is_some(),
             cluster: members.any(|m| !m.healthy && m.machine == machine.metadata.name),
         }
     }

@@ -81,11 +81,7 @@ pub(super) fn cluster_state(
 }
 
 pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
-    let removal = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.removal.clone())
-        .unwrap_or_default();
+    let removal = machine.removal().cloned().unwrap_or_default();
     let mut identity = machine.identity();
     if let Some(assigned) = ichor_rules::owners::assigned_member_id(machine) {
         identity.etcd_member_id = Some(names::format_etcd_id(assigned));

@@ -34,7 +34,6 @@ use crate::runtime::credentials::CredentialsError;
 use crate::runtime::key::Key;
 use crate::runtime::time::elapsed;
 use crate::safeguards::{Checked, Safeguards};
-use crate::status::is_true;
 use ichor_rules::disruption::Disruption;
 use ichor_rules::owners::member_id_of;
 
@@ -178,7 +177,7 @@ pub(super) async fn observe(
     let resetting = intent.as_ref().is_some_and(|i| i.call == IntentStep::Reset);
     let mut waits = run.state.note_probe(resetting, &target, now_after);
 
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let removal = machine.removal();
     let checked = match (&governing, &cluster) {
         (ClusterState::Cluster, Some(cluster)) => {
             let safeguards = Safeguards {
@@ -193,7 +192,7 @@ pub(super) async fn observe(
                     || removal.is_some_and(|r| r.last_worker_waived_by.is_some()),
                 // The Node is not read again after the drain.
                 symptoms: Symptoms::of_node(Some(
-                    node_down.map_or(is_true(&machine, NODE_READY), |down| !down),
+                    node_down.map_or(machine.is(NODE_READY), |down| !down),
                 )),
                 waits_for_others: !machine.is_past_leave(),
                 requester: &key.uid,

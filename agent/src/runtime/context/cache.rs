@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_diagnosis::objects::{name_of, namespace_of};
 use ichor_machine_config::ParsedPatch;
 use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -51,6 +52,16 @@ impl Context {
             m.metadata.namespace.as_deref() == Some(namespace) && m.spec.cluster_ref.name == cluster
         });
         machines
+    }
+
+    pub fn watched_in(&self, cluster: &TalosCluster) -> Vec<Arc<TalosMachine>> {
+        self.watched_of(namespace_of(&cluster.metadata), name_of(&cluster.metadata))
+    }
+
+    /// The cached operations of the machine's cluster.
+    pub fn operations_around(&self, machine: &TalosMachine) -> Vec<Arc<TalosOperation>> {
+        let namespace = namespace_of(&machine.metadata);
+        self.watched_operations(namespace, &machine.spec.cluster_ref.name)
     }
 
     /// One machine as last watched.

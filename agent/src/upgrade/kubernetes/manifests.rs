@@ -16,7 +16,7 @@ use crate::rollout::progress;
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
-use crate::status::{is_true, write};
+use crate::status::write;
 use crate::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use ichor_api::reason::Reason;
 
@@ -73,7 +73,7 @@ impl Upgrade<'_> {
             minutes(settings.configuration_boot)
         );
         // A DaemonSet cannot finish while a machine is down that was skipped or is being removed.
-        let is_down = |m: &TalosMachine| m.is_past_leave() || !is_true(m, NODE_READY);
+        let is_down = |m: &TalosMachine| m.is_past_leave() || !m.is(NODE_READY);
         if self.included().count() < self.machines.len() || self.removed.iter().any(is_down) {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
@@ -119,7 +119,7 @@ impl Upgrade<'_> {
         problem: Option<String>,
     ) -> Result<Outcome, Stop> {
         let mut sentences = vec![format!("Kubernetes was upgraded to {}", self.version)];
-        let skipped = progress::names(progress::entries(&self.operation), |m| m.skipped);
+        let skipped = progress::names(self.operation.entries(), |m| m.skipped);
         if !skipped.is_empty() {
             sentences.push(format!("Skipped: {}", list(&skipped)));
         }

@@ -358,11 +358,7 @@ impl Facts<'_> {
         let (first, others) = plan.blockers.split_first()?;
         // A Kubernetes version that Talos does not support yet must not hold back a Talos release.
         // A block that is already reported lasts until the next edit, so upgrading Ichor starts nothing.
-        let reported = self
-            .cluster
-            .status
-            .as_ref()
-            .and_then(|s| find_condition(&s.conditions, ichor_api::conditions::UP_TO_DATE));
+        let reported = self.cluster.condition(ichor_api::conditions::UP_TO_DATE);
         let is_reported = reported.is_some_and(|c| {
             c.reason == first.reason.as_str()
                 && c.observed_generation == self.cluster.metadata.generation

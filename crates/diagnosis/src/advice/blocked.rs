@@ -173,7 +173,7 @@ impl Advisor<'_> {
     }
 
     fn dead_countdown(&self, machine: &TalosMachine) -> Option<Advice> {
-        let removal = machine.status.as_ref()?.removal.as_ref()?;
+        let removal = machine.removal()?;
         let when = self.reader.clock.until(removal.dead_at.as_ref()?);
         let name = name_of(&machine.metadata);
         Some(Advice::note(format!(

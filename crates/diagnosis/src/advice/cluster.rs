@@ -1,7 +1,6 @@
 //! Advice for a TalosCluster's conditions, its credentials and the machines that it left unwiped.
 
 use ichor_api::cluster::{AbandonedRemoval, DeletionPolicy, Mode, NotWiped};
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, READY, TransitioningReason, UpgradeReason,
 };
@@ -15,8 +14,7 @@ use crate::findings::MISSING;
 
 /// Whether the cluster is Ready, which shows that its machines accept its talosconfig.
 pub fn is_ready(cluster: &TalosCluster) -> bool {
-    let status = cluster.status.as_ref();
-    let ready = status.and_then(|s| find_condition(&s.conditions, READY));
+    let ready = cluster.condition(READY);
     ready.is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 

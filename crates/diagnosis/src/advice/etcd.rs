@@ -7,11 +7,10 @@ use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, JOINING, MachineReadyReason as Ready,
     NotJoinedReason,
 };
-use ichor_api::{ConditionStatus, MachineRole, TalosMachine, names};
+use ichor_api::{MachineRole, TalosMachine, names};
 use ichor_rules::owners::{assigned_member_id, member_id_of};
 use ichor_text::shell::Command;
 
-use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, is_from_git, pending, talosctl};
 use crate::Group;
 use crate::objects::{member_of, name_of};
@@ -22,7 +21,7 @@ pub fn silent<'a>(group: &Group<'a>) -> Vec<&'a str> {
     let is_silent = |machine: &&&TalosMachine| {
         machine.is_control_plane()
             && machine.spec.approved
-            && ready_reason(machine) == Some(Ready::NodeUnreachable)
+            && machine.ready_reason() == Some(Ready::NodeUnreachable)
     };
     let machines = group.machines.iter().filter(is_silent);
     machines.map(|machine| name_of(&machine.metadata)).collect()
@@ -67,12 +66,9 @@ impl Advisor<'_> {
         let name = name_of(&machine.metadata);
         if self.has_multiple_clusters() {
             self.multiple_clusters()
-        } else if ready_reason(machine) == Some(Ready::StaleEtcdData) {
+        } else if machine.ready_reason() == Some(Ready::StaleEtcdData) {
             self.stale_data(machine)
-        } else if machine
-            .condition(JOINING)
-            .is_some_and(|c| c.status == ConditionStatus::True)
-        {
+        } else if machine.is(JOINING) {
             self.run(
                 format!("{name} is joining etcd. To watch the join:"),
                 ichor("status", name).words("-w"),
@@ -97,7 +93,7 @@ impl Advisor<'_> {
     /// How a machine that responds gets a new etcd member in place of its dead one.
     pub(super) fn renew_member(&self, machine: &TalosMachine) -> Option<Advice> {
         let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
-        if ready_reason(machine)? == Ready::Maintenance {
+        if machine.ready_reason()? == Ready::Maintenance {
             return Some(self.maintenance(machine));
         }
         self.group.cluster?.spec.talos.config_secret_ref.as_ref()?;
@@ -108,7 +104,7 @@ impl Advisor<'_> {
             .members
             .iter()
             .all(|member| member.healthy != (member.machine.as_deref() == Some(name)));
-        (is_alone && self.has_member(machine) && ready_reason(machine)? == Ready::EtcdUnhealthy)
+        (is_alone && self.has_member(machine) && machine.ready_reason()? == Ready::EtcdUnhealthy)
             .then(|| {
                 let (fix, command) = if is_from_git(machine) {
                     (

@@ -1,7 +1,7 @@
 //! Advice for a machine that is unhealthy, not yet joined or not fully configured.
 
 use ichor_api::conditions::{
-    BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
+    BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready,
 };
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
@@ -14,10 +14,6 @@ use super::etcd::has_left_etcd;
 use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
 use crate::objects::{name_of, node_of};
 use crate::reachability::{self, is_cut_off};
-
-pub(super) fn ready_reason(machine: &TalosMachine) -> Option<Ready> {
-    Ready::parse(&machine.condition(READY)?.reason)
-}
 
 /// A patch whose trial has failed on the machine.
 fn failed_patch(machine: &TalosMachine) -> Option<&str> {
@@ -35,7 +31,7 @@ impl Advisor<'_> {
             .as_ref()
             .is_some_and(|s| !s.configuration.is_empty());
         let kubelet_log = talosctl(address, "logs kubelet");
-        match ready_reason(machine) {
+        match machine.ready_reason() {
             _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),
             _ if is_cut_off(machine) || machine.found_at().is_some() => {
                 reachability::advice(machine, &self.here)
@@ -156,10 +152,7 @@ impl Advisor<'_> {
             .group
             .cluster
             .is_some_and(|c: &TalosCluster| c.spec.talos.config_secret_ref.is_some());
-        let shown = machine
-            .status
-            .as_ref()
-            .and_then(|s| Some(&s.maintenance.as_ref()?.fingerprint));
+        let shown = machine.maintenance().map(|m| &m.fingerprint);
         let is_requested =
             machine.spec.join.as_ref() == shown && replaced_member_id(machine).is_some();
         if can_configure
@@ -265,10 +258,7 @@ impl Advisor<'_> {
                     ichor("resume", &format!("tcp/{patch}")),
                 ),
             Some(ConfigurationReason::Refused)
-                if machine
-                    .status
-                    .iter()
-                    .flat_map(|s| &s.held_changes)
+                if machine.held_changes().iter()
                     .any(|held| held.map == "ExtensionServiceConfig" && held.value.is_none()) =>
             {
                 Advice::note("The machine keeps the ExtensionServiceConfig until you remove its extension.")

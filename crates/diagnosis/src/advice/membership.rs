@@ -7,7 +7,6 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::etcd::has_left_etcd;
-use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, silent, wipe};
 use crate::Group;
 use crate::findings::awaiting_power_on;
@@ -121,7 +120,7 @@ impl Advisor<'_> {
         if all.len() <= declared
             || all
                 .iter()
-                .any(|m| m.is_being_deleted() || ready_reason(m) != Some(Ready::Healthy))
+                .any(|m| m.is_being_deleted() || m.ready_reason() != Some(Ready::Healthy))
         {
             return None;
         }
@@ -143,7 +142,7 @@ impl Advisor<'_> {
             return self.approve(machine);
         }
         let mut machines = self.group.machines.iter().filter(|m| m.spec.role == role);
-        if let Some(waiting) = machines.find(|m| ready_reason(m) == Some(Ready::Maintenance)) {
+        if let Some(waiting) = machines.find(|m| m.ready_reason() == Some(Ready::Maintenance)) {
             return self.maintenance(waiting);
         }
         let status = self.group.cluster.and_then(|c| c.status.as_ref());

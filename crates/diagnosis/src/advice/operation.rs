@@ -10,10 +10,9 @@ use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor};
 use crate::Finding;
-use crate::objects::{self, name_of};
+use crate::objects::name_of;
 use crate::operation::{action, reset_machine};
 
 impl Advisor<'_> {
@@ -127,14 +126,14 @@ impl Advisor<'_> {
         let machines = || self.group.machines.iter().copied();
         let machine = machines().find(|m| name_of(&m.metadata) == name);
         let is_broken = |m: &&TalosMachine| {
-            is_member(m) && ready_reason(m) != Some(MachineReadyReason::Healthy)
+            is_member(m) && m.ready_reason() != Some(MachineReadyReason::Healthy)
         };
         let broken_peer = || {
             machines()
                 .filter(|m| name_of(&m.metadata) != name)
                 .find(is_broken)
         };
-        let can_skip = operation.is_rollout() && objects::entry(operation, name).is_some();
+        let can_skip = operation.is_rollout() && operation.entry(name).is_some();
         let skip = || can_skip.then(|| self.skip(operation, name));
         match remedy {
             Remedy::RepairMachine => {

@@ -145,7 +145,7 @@ impl Advisor<'_> {
             "If you fix the pod, resume:",
             ichor("resume", name_of(&operation.metadata)),
         );
-        let mut entries = objects::entries(operation).iter();
+        let mut entries = operation.entries().iter();
         let failed = entries.find(|entry| entry.phase == OperationPhase::Paused);
         let Some(machine) = failed.map(|entry| &entry.name) else {
             return resume;
@@ -167,8 +167,9 @@ impl Advisor<'_> {
     }
 
     pub(super) fn skip(&self, operation: &TalosOperation, machine: &str) -> Advice {
-        let was_rebooted =
-            objects::entry(operation, machine).is_some_and(|entry| entry.boot_id.is_some());
+        let was_rebooted = operation
+            .entry(machine)
+            .is_some_and(|entry| entry.boot_id.is_some());
         let condition = if was_rebooted {
             ", which requires the RBAC verb override"
         } else {

@@ -198,7 +198,7 @@ pub fn reverted_override(record: &OverrideRecord) -> String {
 /// The `BackedUp` condition, if it reports a failure.
 pub fn backup_problem(cluster: &TalosCluster) -> Option<&Condition> {
     cluster.spec.backup.as_ref()?;
-    let condition = find_condition(&cluster.status.as_ref()?.conditions, BACKED_UP)?;
+    let condition = cluster.condition(BACKED_UP)?;
     let reason = BackupReason::parse(&condition.reason);
     (!matches!(
         reason,

@@ -7,7 +7,7 @@ use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY,
 };
 use ichor_api::reason::Reason;
-use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use ichor_api::{Condition, TalosMachine};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::from_condition;
@@ -19,7 +19,7 @@ const RESTART: Duration = Duration::from_mins(15);
 
 /// When the removal's current step started or, if the removal is blocked, when it became blocked.
 pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time {
-    let status = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let status = machine.removal();
     let mut steps = status.iter().flat_map(|status| &status.steps);
     let step = steps.find(|step| step.name == removal.reason);
     step.map_or(&removal.last_transition_time, |step| &step.started_at)
@@ -58,9 +58,7 @@ pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Op
 /// Control plane pods that are not ready. That is expected while the machine joins.
 pub fn control_plane(machine: &TalosMachine) -> Option<Finding<'_>> {
     let condition = machine.unready_control_plane()?;
-    let joins = machine
-        .condition(JOINING)
-        .is_some_and(|c| c.status == ConditionStatus::True);
+    let joins = machine.is(JOINING);
     Some(Finding {
         on: from_condition("TalosMachine", name_of(&machine.metadata), condition, joins),
         subject: Subject::ControlPlane(machine),

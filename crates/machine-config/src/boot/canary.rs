@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ichor_api::conditions::READY;
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
-use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
+use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rollout::stored::undoes;
 use ichor_rollout::{Machine, canary::Edit};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
@@ -46,7 +46,7 @@ impl Reboots {
         active.sort_by_key(|o| (o.is_automatic(), o.creation_timestamp(), o.name_any()));
         let mut reboots = Self::default();
         for operation in active {
-            let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+            let mut machines = operation.entries().iter();
             if allow_downtime && operation.is_automatic() && operation.upgrade_request().is_none() {
                 // A machine has a reason only once its turn has come.
                 let due = machines
@@ -246,10 +246,7 @@ pub fn hold(
 
 /// Whether the last probe found `machine` healthy, and it is not being removed.
 pub fn is_ready(machine: &TalosMachine) -> bool {
-    !machine.is_being_deleted()
-        && machine
-            .condition(READY)
-            .is_some_and(|ready| ready.status == ConditionStatus::True)
+    !machine.is_being_deleted() && machine.is(READY)
 }
 
 fn is_staged(group: &[BootChange], staged: &[BootChange]) -> bool {

@@ -229,8 +229,7 @@ pub fn expected_hold(machine: &TalosMachine, entry: &Entry, value: &str) -> Opti
 
 /// Keeps a change held that 2a6af6d held, until the spec of its patch changes.
 pub(super) fn check_earlier_hold(planner: &Planner<'_>, entry: &Entry) -> Result<(), Held> {
-    let status = planner.store.context.machine.status.iter();
-    let mut held = status.flat_map(|status| &status.held_changes);
+    let mut held = planner.store.context.machine.held_changes().iter();
     let Some(held) = held.find(|held| {
         (&held.map, &held.key, held.reason) == (&entry.map, &entry.key, HeldReason::Unsupported)
             && held.value.as_ref() == planner.wanted.get(entry).map(|(value, _)| value)
@@ -261,11 +260,8 @@ fn is_earlier(held: &HeldChange) -> bool {
 
 /// Adds the holds of 2a6af6d whose patch cannot be read now, so that they outlast that.
 pub(super) fn keep_earlier_holds(store: &Store<'_>, held: &mut Vec<HeldChange>) {
-    let status = store.context.machine.status.iter();
-    for old in status
-        .flat_map(|status| &status.held_changes)
-        .filter(|old| is_earlier(old))
-    {
+    let reported = store.context.machine.held_changes();
+    for old in reported.iter().filter(|old| is_earlier(old)) {
         let is_unreadable = store
             .patch(&old.patch)
             .is_some_and(|said| said.entries.is_err());

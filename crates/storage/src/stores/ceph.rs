@@ -1,6 +1,8 @@
 //! Checks whether removing a machine endangers a Rook-Ceph cluster. Volumes are spread over all of
 //! its disks, so the cluster is reported as a whole.
 
+use ichor_k8s::conditions::pod_condition;
+use ichor_rules::drain::workloads::{is_serving, node_of};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -37,7 +39,7 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
         let total = monitors.len().max(declared.unwrap_or(0));
         let left = monitors
             .iter()
-            .filter(|pod| !belongs_to(pod, here) && is_ready(pod))
+            .filter(|pod| !belongs_to(pod, here) && is_serving(pod))
             .count();
         if left <= total / 2 {
             let what =
@@ -64,7 +66,7 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
     }
     let mut causes = vec!["PG_AVAILABILITY", "OBJECT_UNFOUND", NO_REDUNDANCY];
     // After the drain, Ceph is degraded because of this machine's own disks.
-    let failed = others.iter().filter(|pod| !is_ready(pod));
+    let failed = others.iter().filter(|pod| !is_serving(pod));
     if osds.iter().chain(failed).any(|pod| node_of(pod).is_some()) {
         causes.push("PG_DEGRADED");
     }
@@ -129,10 +131,6 @@ pub(super) fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'
     pods.iter().filter(is_daemon).collect()
 }
 
-pub(super) fn node_of(pod: &Pod) -> Option<&String> {
-    pod.spec.as_ref()?.node_name.as_ref()
-}
-
 /// Whether the pod runs on the machine, or was evicted and can run nowhere else.
 fn belongs_to(pod: &Pod, here: &Here) -> bool {
     host_of(pod).is_some_and(|host| here.is(host))
@@ -141,24 +139,18 @@ fn belongs_to(pod: &Pod, here: &Here) -> bool {
 /// The Node on which a daemon runs or has to run.
 pub(super) fn host_of(pod: &Pod) -> Option<&str> {
     let selected = || pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME);
-    node_of(pod).or_else(selected).map(String::as_str)
+    node_of(pod).or_else(|| selected().map(String::as_str))
 }
 
 /// Whether the daemon started or stopped too recently for the status of `cluster` to show that. A
 /// whole reboot or removal can fit between two of Rook's checks.
 pub(super) fn has_changed(pod: &Pod, cluster: &Value) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|s| s.conditions.iter().flatten());
-    let ready = conditions
-        .find(|c| c.type_ == "Ready")
-        .and_then(|c| c.last_transition_time.as_ref());
+    let ready = pod_condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
     let Some(changed) = ready.or(pod.metadata.creation_timestamp.as_ref()) else {
         return false;
     };
     // An evicted OSD reports its own stop. Ceph has to detect any other failure.
-    let delay = if is_ready(pod) || node_of(pod).is_none() {
+    let delay = if is_serving(pod) || node_of(pod).is_none() {
         SignedDuration::ZERO
     } else {
         DETECTION
@@ -170,13 +162,4 @@ pub(super) fn has_changed(pod: &Pod, cluster: &Value) -> bool {
 /// A daemon with a PersistentVolumeClaim keeps its data there, and that volume is checked separately.
 fn has_claim(pod: &Pod) -> bool {
     ichor_rules::drain::claims_of(pod).next().is_some()
-}
-
-pub(super) fn is_ready(pod: &Pod) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|s| s.conditions.iter().flatten());
-    pod.metadata.deletion_timestamp.is_none()
-        && conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ichor_k8s::conditions::{is_ready, node_condition};
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
@@ -9,7 +10,7 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{Store, claim_name, handle, text};
-use crate::affinity::{Here, is_ready};
+use crate::affinity::Here;
 use crate::{Answer, Assessment, Kept, Seen};
 
 pub(crate) const NODES: ForeignKind = ForeignKind {
@@ -132,13 +133,8 @@ fn is_usable(disk: &Value, host: &Value, node: &Node) -> bool {
     else {
         return false;
     };
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|s| s.conditions.iter().flatten());
-    let kubelet = conditions
-        .find(|c| c.type_ == "Ready")
-        .and_then(|c| Some(c.last_transition_time.as_ref()?.0));
+    let kubelet =
+        node_condition(node, "Ready").and_then(|c| Some(c.last_transition_time.as_ref()?.0));
     let returned = manager
         .max(kubelet)
         .filter(|at| ichor_clock::now().duration_since(*at) < INSPECTION);

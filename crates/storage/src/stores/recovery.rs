@@ -5,6 +5,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ichor_rules::drain::workloads::{is_serving, node_of};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt as _;
@@ -229,7 +230,7 @@ impl Recovery {
                 Some(&name),
                 format!("{cause} (CephCluster {name})"),
             )
-        } else if let Some(pod) = daemons.iter().find(|pod| !ceph::is_ready(pod)) {
+        } else if let Some(pod) = daemons.iter().find(|pod| !is_serving(pod)) {
             recovering(format!(
                 "pod {} of CephCluster {name} is not Ready",
                 pod.name_any()
@@ -259,11 +260,10 @@ impl Recovery {
             // A working monitor holds no data, and the others keep the quorum if there are three.
             let monitors = ceph::daemons(cluster, pods, "rook-ceph-mon");
             let has_spare_monitor = monitors.len() >= 3 && !reports("MON_DOWN");
-            let needed = daemons.iter().filter(|pod| {
-                !has_spare_monitor || !monitors.contains(pod) || !ceph::is_ready(pod)
-            });
-            problem
-                .locate(needed.map(|pod| (host_of(pod).unwrap_or_default(), ceph::is_ready(pod))));
+            let needed = daemons
+                .iter()
+                .filter(|pod| !has_spare_monitor || !monitors.contains(pod) || !is_serving(pod));
+            problem.locate(needed.map(|pod| (host_of(pod).unwrap_or_default(), is_serving(pod))));
         }
         self.problems.push(problem);
     }
@@ -308,7 +308,7 @@ async fn orphans<'p>(
     pods: &'p [Pod],
 ) -> Result<Vec<&'p Pod>, ReadError> {
     let mut osds = ceph::daemons(cluster, pods, "rook-ceph-osd");
-    osds.retain(|pod| ceph::node_of(pod).is_none());
+    osds.retain(|pod| node_of(pod).is_none());
     if !osds.is_empty() {
         let nodes = reader.list_all::<Node>().await?;
         osds.retain(|pod| {

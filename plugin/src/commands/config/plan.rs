@@ -299,7 +299,7 @@ impl Target<'_> {
         let (entry, (value, _)) = governing(&self.wanted, entry)?;
         // The agent has seen the machine's configuration, but an edit may end its hold.
         let is_unedited = old.is_some_and(|old| old.patch.spec == proposed.patch.spec);
-        let mut reported = self.machine.status.iter().flat_map(|s| &s.held_changes);
+        let mut reported = self.machine.held_changes().iter();
         let reported = reported.find(|held| {
             (&held.map, &held.key, held.value.as_ref()) == (&entry.map, &entry.key, Some(value))
         });

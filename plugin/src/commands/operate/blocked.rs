@@ -35,7 +35,7 @@ fn is_waivable(check: &PlanCheck) -> bool {
 
 /// Whether the agent has reported that the operation cannot start on its first machine.
 fn cannot_start(operation: &TalosOperation) -> bool {
-    let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+    let mut machines = operation.entries().iter();
     matches!(
         operation.phase(),
         OperationPhase::Pending | OperationPhase::Paused

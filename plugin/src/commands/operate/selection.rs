@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ichor_api::operation::{
-    MachineReference, NodeAction, NodeOperation, RebootMode, RebootOperation,
-};
+use ichor_api::operation::{NodeAction, NodeOperation, RebootMode, RebootOperation};
 use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_rollout::{Change, Kind};
@@ -158,16 +156,8 @@ impl<'a> Selection<'a> {
             ..TalosOperationSpec::default()
         };
         if rest.is_empty() {
-            spec.node = Some(NodeOperation {
-                machine_ref: MachineReference {
-                    name: name.to_owned(),
-                },
-                action,
-                override_rules: overridden,
-                override_reason: None,
-                break_glass_reason: None,
-                mode,
-            });
+            let request = spec.node.insert(NodeOperation::new(name, action, mode));
+            request.override_rules = overridden;
         } else if overridden {
             return Err(Error::Usage(format!(
                 "--override requires exactly one machine, but {} are selected",

@@ -1,6 +1,6 @@
 //! `kubectl ichor reset`: plans and confirms like a removal, then requests a TalosOperation.
 
-use ichor_api::operation::{MachineReference, NodeAction, NodeOperation};
+use ichor_api::operation::{NodeAction, NodeOperation};
 use ichor_api::{TalosMachine, TalosOperationSpec};
 
 use super::{Remove, replaced, require_confirmation};
@@ -72,14 +72,7 @@ async fn request(
         session,
         spec: TalosOperationSpec {
             cluster_ref: machine.spec.cluster_ref.clone(),
-            node: Some(NodeOperation {
-                machine_ref: MachineReference { name: name.clone() },
-                action: NodeAction::Reset,
-                override_rules: false,
-                override_reason: None,
-                break_glass_reason: None,
-                mode: None,
-            }),
+            node: Some(NodeOperation::new(&name, NodeAction::Reset, None)),
             ..TalosOperationSpec::default()
         },
         machines: std::slice::from_ref(&machine),

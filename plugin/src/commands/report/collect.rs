@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use ichor_api::names::{self, AGENT_APP, AGENT_NAMESPACE};
 use ichor_diagnosis::Given;
+use ichor_k8s::json::text;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, LogParams};
 use serde_json::{Value, json};
@@ -196,11 +197,4 @@ async fn logs(session: &Session, pod: &Value) -> Vec<Part> {
         parts.push((format!("agent/{name}{suffix}.log"), log.map(Content::Log)));
     }
     parts
-}
-
-fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
-    value
-        .pointer(pointer)
-        .and_then(Value::as_str)
-        .unwrap_or_default()
 }

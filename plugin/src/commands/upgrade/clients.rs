@@ -26,12 +26,7 @@ pub(super) async fn describe(
     if preview.plan.reboots() == 0 {
         return;
     }
-    let remote = cluster
-        .spec
-        .kubernetes
-        .as_ref()
-        .and_then(|k| k.credentials_secret_ref.as_ref());
-    let cause = if remote.is_some() {
+    let cause = if cluster.kubeconfig_secret().is_some() {
         "the pods are in a remote cluster"
     } else {
         match session

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{Api, PullRequest, text};
+use super::{Api, PullRequest, pull_request};
 
 pub(super) struct Gitea;
 
@@ -21,20 +21,7 @@ impl Api for Gitea {
     fn read(&self, request: &Value) -> Option<PullRequest> {
         let of = |side: &str| request[side]["repo_id"].as_i64();
         (of("head") == of("base")).then_some(())?;
-        Some(PullRequest {
-            closed_at: super::closed_at(request),
-            number: request["number"].as_u64()?,
-            url: text(request, "/html_url"),
-            branch: text(request, "/head/ref"),
-            base: text(request, "/base/ref"),
-            state: match request["state"].as_str()? {
-                _ if request["merged"] == json!(true) => "merged",
-                "open" => "open",
-                _ => "closed",
-            },
-            title: text(request, "/title"),
-            body: text(request, "/body"),
-        })
+        pull_request(request, request["merged"] == json!(true))
     }
 
     fn fields(&self, branch: &str, base: &str, title: &str, body: &str) -> Value {

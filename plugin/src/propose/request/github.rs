@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{Api, PullRequest, text};
+use super::{Api, PullRequest, pull_request};
 use crate::percent::encode;
 
 pub(super) struct GitHub;
@@ -33,20 +33,7 @@ impl Api for GitHub {
         // An organisation may hold forks of its own repository.
         let of = |side: &str| request[side]["repo"]["full_name"].as_str();
         (of("head") == of("base")).then_some(())?;
-        Some(PullRequest {
-            closed_at: super::closed_at(request),
-            number: request["number"].as_u64()?,
-            url: text(request, "/html_url"),
-            branch: text(request, "/head/ref"),
-            base: text(request, "/base/ref"),
-            state: match request["state"].as_str()? {
-                _ if request["merged_at"].is_string() => "merged",
-                "open" => "open",
-                _ => "closed",
-            },
-            title: text(request, "/title"),
-            body: text(request, "/body"),
-        })
+        pull_request(request, request["merged_at"].is_string())
     }
 
     fn fields(&self, branch: &str, base: &str, title: &str, body: &str) -> Value {

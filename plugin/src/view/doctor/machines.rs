@@ -1,6 +1,5 @@
 //! Checks that the approved machines are reachable and healthy.
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_diagnosis::age::Clock;
@@ -13,10 +12,7 @@ use crate::resources::{name_of, namespace_of};
 /// Whether the machine's cluster became Ready so recently that the machine's status may be older.
 fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {
     found.clusters.iter().flatten().flatten().any(|cluster| {
-        let ready = cluster
-            .status
-            .as_ref()
-            .and_then(|s| find_condition(&s.conditions, READY));
+        let ready = cluster.condition(READY);
         cluster.metadata.namespace == machine.metadata.namespace
             && name_of(&cluster.metadata) == machine.spec.cluster_ref.name
             && is_recent(ready.map(|c| &c.last_transition_time), RELOAD, clock)

@@ -2,6 +2,7 @@
 
 use ichor_diagnosis::advice::{EDIT_THE_PATCH, talosctl};
 use ichor_diagnosis::age::Clock;
+use ichor_k8s::conditions::{node_condition, pod_condition};
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -26,8 +27,7 @@ fn of<'f>(found: &'f Found, app: &'f str) -> impl Iterator<Item = &'f Pod> {
 }
 
 fn ready(pod: &Pod) -> Option<&PodCondition> {
-    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|c| c.type_ == "Ready" && c.status == "True")
+    pod_condition(pod, "Ready").filter(|c| c.status == "True")
 }
 
 /// Whether a pod of `app` has only just become ready.
@@ -92,8 +92,5 @@ fn unready_node<'f>(found: &'f Found, pod: &Pod) -> Option<&'f Node> {
         .nodes
         .iter()
         .find(|node| name_of(&node.metadata) == name)?;
-    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
-    conditions
-        .any(|c| c.type_ == "Ready" && c.status != "True")
-        .then_some(node)
+    (node_condition(node, "Ready")?.status != "True").then_some(node)
 }

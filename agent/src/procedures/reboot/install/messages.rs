@@ -10,6 +10,7 @@ use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
 use crate::engine::rollout::Subject;
+use crate::runtime::commands::talosctl;
 
 /// `message` may quote the machine.
 pub fn refusal(reason: InstallReason, message: String) -> Blocked {
@@ -54,10 +55,7 @@ pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
 }
 
 pub fn fell_back(machine: &TalosMachine) -> Blocked {
-    let version = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.talos_version.as_deref());
+    let version = machine.talos_version();
     let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
     let schematic = machine
         .installer_facts()
@@ -69,14 +67,17 @@ pub fn fell_back(machine: &TalosMachine) -> Blocked {
         version.unwrap_or("unknown"),
         schematic.unwrap_or("none"),
         platform.unwrap_or("unknown"),
-        talosctl(machine).words("rollback"),
+        talosctl(&machine.spec.address, "rollback"),
     );
     refusal(InstallReason::FallbackBoot, message)
 }
 
 /// The failure that `record` describes, if any.
 pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Blocked> {
-    let (image, log) = (&record.image, talosctl(machine).words("logs machined"));
+    let (image, log) = (
+        &record.image,
+        talosctl(&machine.spec.address, "logs machined"),
+    );
     Some(match record.state {
         InstallationState::Installed | InstallationState::Booted => return None,
         InstallationState::FellBack => fell_back(machine),
@@ -103,8 +104,4 @@ pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Blocked>
             ),
         ),
     })
-}
-
-fn talosctl(machine: &TalosMachine) -> Command {
-    Command::new("talosctl").flag("-n", ichor_rules::owners::host(&machine.spec.address))
 }

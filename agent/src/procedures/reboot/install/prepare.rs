@@ -112,10 +112,7 @@ fn check_extensions(
     cluster: &TalosCluster,
     target: &Installer,
 ) -> Result<(), Blocker> {
-    let watched = ctx.watched_of(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let watched = ctx.watched_in(cluster);
     let mut members: Vec<&TalosMachine> = watched.iter().map(|m| &**m).collect();
     // The cache has no order, and the message must not change between passes.
     members.sort_by_key(|m| m.name_any());
@@ -129,7 +126,7 @@ fn check_extensions(
 /// Asks every member, because the one that needs the rollback may be down.
 async fn highest_storage_version(ctx: &Context, cluster: &TalosCluster) -> Option<String> {
     let config = &ctx.credentials.talos(cluster).await.ok()?;
-    let mut members = ctx.watched_of(&cluster.namespace()?, &cluster.name_any());
+    let mut members = ctx.watched_in(cluster);
     members.retain(|m| m.is_control_plane() && m.spec.approved);
     let mut reads = Vec::new();
     for member in members {
