@@ -59,7 +59,7 @@ pub fn obeys_schedule(operation: &TalosOperation) -> bool {
     operation.is_automatic() || is_for_configuration(operation)
 }
 
-/// Why a rollout is paused. A resume takes effect once [`apply`] has stored it.
+/// Why a rollout is paused. A resume takes effect once `skips::apply` has stored it.
 pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Hold> {
     if hold(operation).is_some() {
         return Some(Hold::Failed);

@@ -161,7 +161,7 @@ fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
         )
     });
     State::Healthy {
-        // `order` requires a canary for each value.
+        // `ahead` requires a canary for each value.
         proves: true,
         delaying: applied.is_some_and(|c| {
             is_delaying(elapsed(&c.last_transition_time), cluster.rollout().delay())

@@ -227,6 +227,7 @@ impl Survey {
     pub fn fleet(&self, operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Fleet {
         let entries = operation.entries();
         let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
+        let patience = delay.max(gates::WORKLOAD_WAIT.unsigned_abs());
         let last_skip = entries
             .iter()
             .filter(|m| m.skipped)
@@ -245,6 +246,7 @@ impl Survey {
             },
             OperationPhase::Failed | OperationPhase::Paused => State::Failed,
             _ if is_sending(entry) => State::Sending,
+            _ if entry.recovered_at.as_ref().map(elapsed) > Some(patience) => State::Stalled,
             _ if entry.recovered_at.is_some() => State::Recovering,
             // The procedure reports a pause only after the previous boot has ended.
             _ if entry.boot_id.is_some()

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::RolloutReason::RolloutPaused;
 use ichor_api::operation::OperationPhase;
+use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::drain::workloads;
 use ichor_rules::membership::{is_member, may_be_member};
@@ -32,7 +33,7 @@ pub async fn primaries(ctx: &Context, cluster: &TalosCluster) -> Vec<Pod> {
     listed.ok().flatten().unwrap_or_default()
 }
 
-/// Pauses the requested upgrades that `rollback` undoes. The cluster's hold stops an automatic one.
+/// Pauses the requested upgrades to an image that `rollback` undoes. The cluster's hold stops an automatic one.
 async fn pause_upgrades(
     ctx: &Context,
     rollback: &TalosOperation,
@@ -40,9 +41,9 @@ async fn pause_upgrades(
 ) -> Result<(), PassError> {
     let namespace = rollback.namespace().unwrap_or_default();
     for upgrade in operations(ctx, &namespace, &rollback.spec.cluster_ref.name).await? {
+        let to = upgrade.upgrade_request().and_then(UpgradeRequest::to);
         let mut installed = machines.iter().filter_map(|m| m.installation());
-        if installed.any(|last| upgrade.metadata.uid.as_ref() == Some(&last.operation_uid))
-            && upgrade.spec.upgrade.is_some()
+        if to.is_some_and(|to| installed.any(|last| last.image.ends_with(to)))
             && !(upgrade.is_automatic() || upgrade.phase().is_over())
         {
             let message = format!(

@@ -29,17 +29,20 @@ impl Machine {
         self.standing() != Standing::Damaged && self.node_ready == Some(true)
     }
 
+    /// Whether the entry `title` may have damaged this machine, and no user has skipped the machine.
+    pub fn blames(&self, title: &String) -> bool {
+        self.damage()
+            .is_some_and(|r| !r.skipped && r.entries.contains(title))
+    }
+
     /// Whether this machine's damage keeps `edits` from reaching `other`.
     pub fn withholds(&self, edits: &[Edit], other: &Self) -> bool {
-        let Some(record) = self.damage().filter(|record| !record.skipped) else {
-            return false;
-        };
         let may_fix = |Edit { title, .. }: &Edit| {
             let mut own = other.record.iter().filter(|_| !other.is_intact());
             own.any(|own| own.entries.contains(title) || own.later_entries.contains_key(title))
         };
         let spreads = |edit: &Edit| {
-            let shared = record.shared_with(&edit.title);
+            let shared = self.damage().and_then(|r| r.shared_with(&edit.title));
             let has_value = shared.map_or(edit.has_same_value, |all| all.contains(&other.name));
             // The damaged machine tries an edit first, if it can. A health check may keep failing
             // until every machine has the edit.
@@ -47,7 +50,7 @@ impl Machine {
                 || !other.is_intact()
                 || (shared.is_some() && self.blocking_loss().is_none());
             let is_gated = edit.is_gated && other.node_ready == Some(true);
-            record.entries.contains(&edit.title) && !(is_gated || (has_value && is_turn))
+            self.blames(&edit.title) && !(is_gated || (has_value && is_turn))
         };
         edits.iter().any(spreads) && !edits.iter().any(may_fix)
     }

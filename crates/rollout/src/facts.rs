@@ -135,6 +135,8 @@ pub enum State {
     Booting,
     /// The machine is healthy and uncordoned, and its DaemonSet pods are not Ready yet.
     Recovering,
+    /// The same, after `spec.rollout.delay` and the wait for evicted workloads would have ended.
+    Stalled,
     Healthy {
         /// It finished after the last skip, so it counts as a canary.
         proves: bool,
@@ -149,7 +151,7 @@ impl State {
     pub(crate) fn is_sent(self) -> bool {
         matches!(
             self,
-            Self::Sending | Self::Leaving | Self::Booting | Self::Recovering
+            Self::Sending | Self::Leaving | Self::Booting | Self::Recovering | Self::Stalled
         )
     }
 

@@ -161,7 +161,7 @@ impl Fleet {
         // Pods that an undo has not fixed on one machine may need the undo on the others.
         let is_passed = |m: &Machine| {
             !awaits_pods
-                && m.state == State::Recovering
+                && m.state == State::Stalled
                 && m.node_ready == Some(true)
                 && m.has_older_loss()
                 && self.change.undoes(machine)

@@ -210,7 +210,7 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
         }));
     }
     lines.push(
-        "A running upgrade stops. Automatic upgrades are then held until the target version changes or you resume them."
+        "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them."
             .to_owned(),
     );
     lines

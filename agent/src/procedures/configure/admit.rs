@@ -89,7 +89,7 @@ impl Start<'_> {
         safeguards.check(ctx, Disruption::Restart).await
     }
 
-    /// A change that restarts nothing is followed only on its canaries and on damaged machines.
+    /// A change that restarts nothing is followed only on its canaries and on machines with a record.
     async fn baseline(
         &self,
         ctx: &Context,
@@ -104,8 +104,8 @@ impl Start<'_> {
             (is_sent && own.boot_id.is_none()) || (!is_live && is_disruptive(own))
         };
         let new: Vec<_> = plan.entries.iter().filter(is_new).collect();
-        let damage = machine.damage();
-        let is_followed = || damage.is_some() || super::queue::is_canary(machine, &new, self.all);
+        let (damage, is_proven) = (machine.damage(), machine.recovery().is_none());
+        let is_followed = || !is_proven || super::queue::is_canary(machine, &new, self.all);
         if is_live && !(plan.effect == Effect::Live && is_followed()) {
             return Ok(None);
         }

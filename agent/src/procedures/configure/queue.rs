@@ -51,6 +51,13 @@ fn is_removal_proven<'m>(
     })
 }
 
+/// A machine that joins or leaves neither delays a change nor proves it.
+fn is_peer(other: &TalosMachine, machine: &TalosMachine) -> bool {
+    !other.is_being_deleted()
+        && other.condition(JOINING).is_none()
+        && other.metadata.uid != machine.metadata.uid
+}
+
 /// The machine that has to finish before `machine` receives `changes`.
 pub fn ahead<'m>(
     machine: &TalosMachine,
@@ -61,11 +68,7 @@ pub fn ahead<'m>(
     let (own, facts) = (entries(machine), Machine::reported(machine));
     // Two control planes never change at the same time, even with different entries.
     let begins = machine.is_control_plane() && !own.iter().any(ConfigurationEntry::is_open);
-    let others = others.iter().copied().filter(|other| {
-        !other.is_being_deleted()
-            && other.condition(JOINING).is_none()
-            && other.metadata.uid != machine.metadata.uid
-    });
+    let others = others.iter().copied().filter(|m| is_peer(m, machine));
     let own_open = RecordIndex::new(own.iter().filter(|own| own.is_open()));
     let changed: BTreeSet<_> = changes
         .iter()
@@ -150,9 +153,10 @@ pub fn is_canary(
     all: &[&TalosMachine],
 ) -> bool {
     let facts = Machine::reported(machine);
-    let others = all.iter().copied().filter(|m| {
-        m.metadata.uid != machine.metadata.uid && Machine::reported(m).vouches_for(&facts)
-    });
+    let others = all
+        .iter()
+        .copied()
+        .filter(|m| is_peer(m, machine) && Machine::reported(m).vouches_for(&facts));
     let (removed, set): (Vec<&ConfigurationEntry>, Vec<_>) = entries
         .iter()
         .partition(|own| own.patch.is_empty() && facts.is_intact());

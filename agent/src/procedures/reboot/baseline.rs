@@ -21,8 +21,9 @@ pub(super) async fn read(
     let (operation, mut step) = (&observed.operation, Step::default());
     let staged = on_record(machine).iter().filter(|e| e.boot_id.is_some());
     step.entries = staged.map(|own| title(&own.map, &own.key)).collect();
-    // Only a rollout evaluates the health checks.
-    if operation.is_rollout() {
+    let is_ready = observed.snapshot.node_ready == Some(true);
+    // Only a rollout evaluates the health checks, and not for a repair.
+    if operation.is_rollout() && is_ready {
         step.checks = passed_checks(ctx, cluster);
     }
     if machine.pending_installation().is_some() {
@@ -30,6 +31,5 @@ pub(super) async fn read(
         step.talos_target = planned.or_else(|| Some(cluster.target_id(Component::Talos)));
     }
     let node = observed.kubernetes.as_ref().zip(observed.node.as_ref());
-    let is_ready = observed.snapshot.node_ready == Some(true);
     baseline(ctx, machine, node.filter(|_| is_ready), step).await
 }

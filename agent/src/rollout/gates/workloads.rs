@@ -20,7 +20,7 @@ use kube::{Client, ResourceExt as _};
 use crate::engine::Blocked;
 
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
-const LIMIT: SignedDuration = SignedDuration::from_mins(5);
+pub const WORKLOAD_WAIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// A field selector for pods.
 pub(super) const NOT_TERMINATED: &str = "status.phase!=Succeeded,status.phase!=Failed";
@@ -104,11 +104,11 @@ pub async fn replacements(
     let Some(cause) = cause else {
         return Replacements::Ready;
     };
-    let (name, minutes) = (&machine.name, LIMIT.as_mins());
+    let (name, minutes) = (&machine.name, WORKLOAD_WAIT.as_mins());
     if machine
         .finished_at
         .as_ref()
-        .is_some_and(|at| now.duration_since(at.0) < LIMIT)
+        .is_some_and(|at| now.duration_since(at.0) < WORKLOAD_WAIT)
     {
         let message = format!(
             "waiting up to {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"

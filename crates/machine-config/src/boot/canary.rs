@@ -9,8 +9,8 @@ use ichor_api::conditions::READY;
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rollout::Machine;
 use ichor_rollout::stored::undoes;
-use ichor_rollout::{Machine, canary::Edit};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text::shell::Command;
@@ -197,19 +197,8 @@ pub fn hold(
         return None;
     }
     let titles = group.iter().map(|change| title(&change.map, &change.key));
-    let edit = |title| Edit {
-        title,
-        ..Edit::default()
-    };
-    let edits: Vec<_> = titles.clone().map(edit).collect();
-    // The pods of a rebooted machine are lost for a moment, which must not withdraw a staged value.
-    let mut damaged = all.iter().copied().filter(|m| {
-        !is_staged
-            && m.damage().is_some()
-            && Machine::reported(m).withholds(&edits, &Machine::reported(machine))
-    });
     if !undoes(machine, titles)
-        && let Some(canary) = booted_with(group, machine, all).next().or(damaged.next())
+        && let Some(canary) = booted_with(group, machine, all).next()
     {
         return Some(Hold::Canary(canary.name_any()));
     }
@@ -281,8 +270,8 @@ fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]
         || booted_with(group, machine, all).any(|peer| !is_recovering_from(group, peer))
 }
 
-/// The Ready peers that run the values that `group` leads to. Whole settings are compared, because
-/// values such as etcd's timeouts are valid only in combination.
+/// The Ready or damaged peers that run the values that `group` leads to. Whole settings are compared,
+/// because values such as etcd's timeouts are valid only in combination.
 fn booted_with<'m>(
     group: &'m [BootChange],
     machine: &'m TalosMachine,
@@ -303,8 +292,9 @@ fn booted_with<'m>(
         own.map != *map
             || (!was_found && (own.previous.is_some() || own.state == EntryState::Applied))
     };
+    let is_damaged = |peer, c: &BootChange| Machine::reported(peer).blames(&title(&c.map, &c.key));
     peers(machine, all).filter(move |peer| {
-        is_ready(peer)
+        (is_ready(peer) || group.iter().any(|c| is_damaged(peer, c)))
             && on_record(peer).iter().all(is_evidence)
             && working_values(peer, map) == goal
     })

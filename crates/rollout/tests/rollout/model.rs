@@ -114,7 +114,12 @@ fn check_undo(world: &World) -> Verdict {
         }
         while !due(&undone).is_empty() {
             if !undone.step([id])? {
-                return Err(Violation::UndoBlocked);
+                // The pods of the previous machine get five minutes.
+                undone.minute += 5;
+                undone
+                    .step([id])?
+                    .then_some(())
+                    .ok_or(Violation::UndoBlocked)?;
             }
         }
     }

@@ -4,9 +4,10 @@ use serde_json::{Value, json};
 
 use super::{BAD, broken_pods, configured_with, kubelet, rolled_back, upgrade, with_network_check};
 use crate::api::resources::{MACHINE, OPERATION, PATCH};
+use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::alerts::{alerts, set_check};
-use crate::scenarios::steps::{delete, on_workers, orphan_osd, prints};
+use crate::scenarios::steps::{bind_local_volume, delete, on_workers, orphan_osd, prints};
 use crate::world::Topology::AllPurpose;
 use crate::world::World;
 
@@ -137,19 +138,23 @@ fn a_change_stays_unproven_while_its_node_is_down() {
 #[test]
 fn a_later_change_does_not_block_the_rollback_of_an_unproven_upgrade() {
     for is_patch in [true, false] {
-        on_workers(0, async |world| {
+        on_workers(1, async |world| {
             set_check(world, true);
-            world.create(OPERATION, "up", json!({"upgrade": {"talos": BAD}}));
+            world.create(
+                OPERATION,
+                "up",
+                json!({"upgrade": {"talos": BAD, "target": {"role": "worker"}}}),
+            );
             world.end_of("up").await;
             if is_patch {
-                world.create_patch("harmless", "cp-1", &kubelet("max-pods"));
+                world.create_patch("harmless", "worker", &kubelet("max-pods"));
             } else {
                 world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
             }
             world.settle().await;
             set_check(world, false);
             clock::minutes(2).await;
-            world.types("kubectl ichor rollback cp-1").await;
+            world.types("kubectl ichor rollback worker-1").await;
             rolled_back(world).await;
         });
     }
@@ -210,5 +215,31 @@ fn a_patch_ignores_the_osd_of_a_node_that_was_deleted_without_ichor() {
         world
             .until(8, "the trial runs", || !world.trials().is_empty())
             .await;
+    });
+}
+
+#[test]
+fn a_damaged_canary_that_is_being_removed_proves_nothing() {
+    on_workers(4, async |world| {
+        let canary = damage(world, "worker", "user.bad", &sysctl("user.bad")).await;
+        bind_local_volume(world, &canary);
+        remove(world, &canary);
+        clock::minutes(8).await;
+        assert_eq!(configured_with(world, "user.bad"), 2);
+    });
+}
+
+#[test]
+fn a_live_value_is_a_possible_cause_on_every_unproven_machine() {
+    on_workers(2, async |world| {
+        world.create_patch("first", "worker-1", &sysctl("user.later"));
+        world.types("kubectl ichor reboot worker-2 -w").await;
+        world.settle().await;
+        world.create_patch("second", "worker-2", &sysctl("user.later"));
+        world.settle().await;
+        assert_eq!(
+            record(world, "worker-2")["entries"],
+            json!(["machine.sysctls[user.later]"])
+        );
     });
 }

@@ -97,6 +97,32 @@ fn a_rollback_pauses_a_requested_upgrade_that_shows_no_damage() {
         world.types("kubectl ichor rollback worker-1").await;
         clock::minutes(12).await;
         assert_eq!(world.calls("Upgrade"), ["worker-1"; 2]);
-        prints(world, "kubectl ichor why", 4, &["rolls back"]).await;
+        prints(world, "kubectl ichor why", 0, &["rolls back"]).await;
     });
+}
+
+#[test]
+fn a_rollback_of_damaged_machines_keeps_the_delay_even_if_it_fixes_no_pod() {
+    for is_fixed in [true, false] {
+        on_workers(2, async |world| {
+            world.create(
+                OPERATION,
+                "up",
+                json!({"upgrade": {"talos": BAD, "target": {"role": "worker"}}}),
+            );
+            world.end_of("up").await;
+            break_network(world, Some(BAD));
+            world.faults().network_fails_with = (!is_fixed).then_some("machine:");
+            world.edit_cluster(json!({"rollout": {"delay": "7m"}}));
+            clock::minutes(2).await;
+            world.types("kubectl ichor rollback --all").await;
+            clock::minutes(7).await;
+            assert_eq!(world.calls("Upgrade").len(), 3);
+            world
+                .until(3, "the second machine follows", || {
+                    world.calls("Upgrade").len() == 4
+                })
+                .await;
+        });
+    }
 }

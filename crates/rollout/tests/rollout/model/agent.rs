@@ -202,7 +202,15 @@ impl World {
                 .awaited_by
                 .is_some_and(|by| (by.0, by.1) == (id, own.is_undone))
             {
-                machine.state = State::Recovering;
+                let is_late = host
+                    .memory
+                    .awaited_by
+                    .is_some_and(|by| self.minute > by.2 + 5);
+                machine.state = if is_late {
+                    State::Stalled
+                } else {
+                    State::Recovering
+                };
             }
         }
         let mut fleet = Fleet {
@@ -260,7 +268,7 @@ impl World {
         let mut ahead = self
             .others(at)
             .filter(|&other| !self.has_same_value(id, at, other));
-        if change.kind == Type::Live && !is_damaged && ahead.any(vouches) {
+        if change.kind == Type::Live && own.record.is_none() && ahead.any(vouches) {
             return;
         }
         let is_patch = matches!(change.kind, Type::Live | Type::Restart | Type::Boot);
