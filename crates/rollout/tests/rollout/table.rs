@@ -11,23 +11,23 @@ fn row(gate: Gate) -> String {
         Gate::Pause => "`spec.rollout.paused`",
         Gate::Window => "[Maintenance windows](#maintenance-windows)",
         Gate::Pace => "[The order, `delay`, zones and `maxUnavailable`](#order-and-concurrency)",
-        Gate::Pods => "Ready machines that await [DaemonSets](#daemonsets) for other work",
+        Gate::Pods => "Another operation awaits the [DaemonSets](#daemonsets) of a Ready machine",
         Gate::Losses => "[Losses](#recovery) of other machines",
         Gate::HealthChecks => "[Health checks](#health-checks)",
         Gate::Storage => "[Replicated storage](#replicated-storage)",
         Gate::Workloads => "[Evicted workloads](#evicted-workloads)",
         Gate::LastNode => {
-            "[The last control plane that accepts pods](#clusters-that-cannot-avoid-downtime)"
+            "[Only this one of several control planes accepts pods](#clusters-that-cannot-avoid-downtime)"
         }
     };
     let cells =
         [Automatic, Requested, Correction, Undo, Repair].map(|purpose| match gate.rule(purpose) {
             Rule::Waits => "Waits",
-            Rule::Passes => "Passes",
+            Rule::Passes => "Proceeds",
             Rule::IfAutomatic => "Waits if automatic",
             Rule::IfAutomaticReboot => "Only an automatic reboot waits",
-            Rule::UnlessRollback => "Only a rollback passes",
-            Rule::UnlessFixed => "Passes [the failures that it fixes](#undo-a-damaging-change)",
+            Rule::UnlessRollback => "Waits, except a rollback",
+            Rule::UnlessFixed => "Ignores [the failures that it fixes](#undo-a-damaging-change)",
         });
     format!("| {title} | {} |", cells.join(" | "))
 }

@@ -78,6 +78,7 @@ fn a_rollback_pauses_a_requested_upgrade() {
             world.object(OPERATION, "up").unwrap()["status"]["phase"],
             "Paused"
         );
+        prints(world, "kubectl ichor why", 4, &["was rolled back"]).await;
         break_network(world, None);
         world.types("kubectl ichor resume up").await;
         assert!(world.end_of("up").await.starts_with("Complete"));

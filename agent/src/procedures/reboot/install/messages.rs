@@ -55,6 +55,11 @@ pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
 }
 
 pub fn fell_back(machine: &TalosMachine) -> Blocked {
+    if ichor_upgrade::rollback::is_rolled_back(machine) {
+        let message = "the machine was rolled back. Delete this operation, because a resume installs its image again";
+        return refusal(InstallReason::FallbackBoot, message.to_owned());
+    }
+
     let version = machine.talos_version();
     let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
     let schematic = machine
