@@ -45,7 +45,7 @@ prepare() {
   export ICHOR_AGENT=$PWD/target/debug/ichor-agent KUBECTL_ICHOR=$PWD/target/debug/kubectl-ichor
   case $1 in
   beds) tests/support/go/build.sh etcd-3.7 ;;
-  release) tests/releases/build.sh "$(<tests/releases/latest)" ;;
+  release) for release in e004a3ce "$(<tests/releases/latest)"; do tests/releases/build.sh "$release"; done ;;
   stores) for server in garage minio; do tests/support/go/fetch-s3-server.sh $server; done ;;
   prometheus) for program in promtool prometheus; do tests/support/go/build.sh $program; done ;;
   gitops) make gitops ;;

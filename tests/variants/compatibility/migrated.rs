@@ -1,4 +1,4 @@
-//! A cluster that the previous release's plugin imported, and whose values its agent adopted.
+//! A cluster that an earlier release's plugin imported, and whose values its agent adopted.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -10,9 +10,11 @@ use ichor_bed::shared::SharedBed;
 use ichor_talos::ApplyMode;
 use ichor_test_env::TestEnv;
 use ichor_test_env::compatibility::fixture::upgrade;
-use ichor_test_env::compatibility::previous::directory;
+use ichor_test_env::compatibility::previous::build;
 use serde_json::{Value, json};
 
+/// The last release whose import left patched settings in the base configuration.
+const RELEASE: &str = "e004a3ce";
 const LAUNCHER: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent");
 const READY: &str = "kubectl wait tcp --all --for=condition=Ready --timeout=5m";
 
@@ -27,7 +29,7 @@ fn select(agent: &Path) {
 }
 
 fn options() -> BedOptions {
-    select(&directory().join("ichor-agent"));
+    select(&build(RELEASE).join("ichor-agent"));
     let mut options = super::previous::current();
     options.agent_program = Some(LAUNCHER.into());
     // The scaled trial of six seconds can expire on a busy host.
@@ -54,7 +56,7 @@ fn the_upgrade_sends_nothing_and_the_advice_of_doctor_cleans_the_join_secret() {
             std::fs::write(folder.path().join(format!("{name}.yaml")), &text).unwrap();
             node.reconfigure(text, ApplyMode::Now);
         }
-        run(&format!("{}/kubectl-ichor config import --rendered . --of demo --base-dir base | kubectl apply -f - && {READY}", directory().display())).await;
+        run(&format!("{}/kubectl-ichor config import --rendered . --of demo --base-dir base | kubectl apply -f - && {READY}", build(RELEASE).display())).await;
         for command in docs::section("docs/add-machine.md", "Create the join Secret").unwrap() {
             run(&command).await;
         }
