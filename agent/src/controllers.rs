@@ -21,9 +21,10 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_k8s::decode::Checked;
 use ichor_lock::LeaseKey;
 use kube::api::{Api, DynamicObject};
-use kube::core::{DeserializeGuard, PartialObjectMeta};
+use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{self, Action, Config, Controller};
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
@@ -130,10 +131,10 @@ fn machine_changed(machine: &TalosMachine) -> Option<u64> {
 /// Drops an event whose object cannot be deserialized, for example because another release wrote
 /// it. One such object must not block the others.
 fn readable<K: kube::Resource<DynamicType = ()>>(
-    event: watcher::Event<DeserializeGuard<K>>,
+    event: watcher::Event<Checked<K>>,
 ) -> Option<watcher::Event<K>> {
     use watcher::Event::{Apply, Delete, Init, InitApply, InitDone};
-    let read = |object: DeserializeGuard<K>| {
+    let read = |object: Checked<K>| {
         object
             .0
             .inspect_err(|bad| {
@@ -173,7 +174,7 @@ where
     let (store, writer) = reflector::store();
     // Use small pages and drop the unused managedFields to save memory in large clusters.
     let stream = watcher(
-        Api::<DeserializeGuard<K>>::all(ctx.client.clone()),
+        Api::<Checked<K>>::all(ctx.client.clone()),
         watcher::Config::default().page_size(100),
     )
     .default_backoff()

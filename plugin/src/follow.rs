@@ -8,11 +8,13 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use ichor_diagnosis::age::seconds_between;
+use ichor_k8s::decode::Buffered;
 use ichor_text::printable;
 use ichor_text::wrap::columns;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;
+use kube::core::NamespaceResourceScope;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
@@ -89,8 +91,17 @@ pub fn changes<K>(
     namespace: Option<&str>,
 ) -> impl Stream<Item = Result<Change<K>, Error>> + use<K>
 where
-    K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Send
+        + 'static,
 {
+    let api: Api<Buffered<K>> = match api.namespace().map(str::to_owned) {
+        Some(namespace) => Api::namespaced(api.into_client(), &namespace),
+        None => Api::all(api.into_client()),
+    };
     let list = Request::many("list", resource, namespace);
     let watch = Request::many("watch", resource, namespace);
     let mut listed: Vec<K> = Vec::new();
@@ -104,12 +115,12 @@ where
                     None
                 }
                 Ok(watcher::Event::InitApply(object)) => {
-                    listed.push(object);
+                    listed.push(object.0);
                     None
                 }
                 Ok(watcher::Event::InitDone) => Some(Ok(Change::All(std::mem::take(&mut listed)))),
-                Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object))),
-                Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object))),
+                Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object.0))),
+                Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object.0))),
                 // A restarted API server cannot resume a watch. The watcher lists again.
                 Err(watcher::Error::WatchError(status)) if status.code == 410 => None,
                 Err(error) => Some(match trouble(error, &list, &watch) {

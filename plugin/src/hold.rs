@@ -4,7 +4,6 @@ use ichor_api::machine::DrainPodStatus;
 use ichor_diagnosis::advice::Hold;
 use ichor_rules::drain::{Operator, controller, is_ready};
 use k8s_openapi::api::core::v1::Pod;
-use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::error::Request;
@@ -40,7 +39,7 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
         get("/api/v1", "pods", &pod.name),
     );
     let (budget, pod) = (budget?, pod?);
-    let typed = Pod::deserialize(&pod).ok()?;
+    let typed: Pod = serde_json::from_value(pod.clone()).ok()?;
     match Operator::of(&typed) {
         Some(Operator::Longhorn) => {
             return Some(Hold::Longhorn(last_replicas(session, &typed).await));

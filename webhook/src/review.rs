@@ -210,7 +210,7 @@ impl Request {
         };
         match value.filter(|v| !v.is_null()) {
             None => Err(unreadable(&"is missing")),
-            Some(value) => T::deserialize(value).map_err(|e| {
+            Some(value) => serde_json::from_value(value.clone()).map_err(|e| {
                 unreadable(&format!(
                     "does not match the schema of this Ichor version: {e}"
                 ))

@@ -14,9 +14,9 @@ use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
 use ichor_api::overrides::Urgent;
 use ichor_diagnosis::findings::patch::problem;
+use ichor_k8s::decode::Checked;
 use ichor_machine_config::{ParsedPatch, depends_on_status};
 use kube::api::Api;
-use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
 use tokio::time::MissedTickBehavior;
 
@@ -35,7 +35,7 @@ fn keep_unusable<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPat
 
 /// Watches patches for one term of leadership.
 pub async fn run(ctx: &Context) {
-    let api = Api::<DeserializeGuard<TalosConfigPatch>>::all(ctx.client.clone());
+    let api = Api::<Checked<TalosConfigPatch>>::all(ctx.client.clone());
     let config = watcher::Config::default().page_size(100);
     // Batch the events: many patches may be applied at once, and each batch merges all again.
     let mut events = watcher(api, config)
@@ -89,7 +89,7 @@ pub async fn run(ctx: &Context) {
         for event in events {
             let event = match event {
                 // An object that cannot be deserialized can still be deleted.
-                Ok(watcher::Event::Delete(DeserializeGuard(Err(gone)))) => {
+                Ok(watcher::Event::Delete(Checked(Err(gone)))) => {
                     let gone = found.remove(&gone.metadata.uid.unwrap_or_default());
                     if let Some(gone) = &gone {
                         note(gone, false);

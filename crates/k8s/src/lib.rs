@@ -2,6 +2,7 @@
 
 pub mod conditions;
 pub mod connect;
+pub mod decode;
 pub mod event;
 pub mod json;
 pub mod reader;

@@ -1,12 +1,12 @@
 //! Drops the `managedFields` of listed TalosMachines, which take more memory than the rest of the
 //! object and which nothing reads.
 
-use std::borrow::Cow;
-
 use ichor_api::TalosMachine;
 use kube::Resource;
-use kube::core::{NamespaceResourceScope, ObjectMeta};
+use kube::core::ObjectMeta;
 use serde::Deserialize;
+
+use crate::decode::same_kind_as;
 
 /// A TalosMachine that loses its `managedFields` before the next item of the list is parsed. The
 /// API server keeps the stored `managedFields` if an update omits them.
@@ -22,24 +22,7 @@ impl From<TalosMachine> for ListedMachine {
 }
 
 impl Resource for ListedMachine {
-    type DynamicType = ();
-    type Scope = NamespaceResourceScope;
-
-    fn kind(dt: &()) -> Cow<'_, str> {
-        TalosMachine::kind(dt)
-    }
-
-    fn group(dt: &()) -> Cow<'_, str> {
-        TalosMachine::group(dt)
-    }
-
-    fn version(dt: &()) -> Cow<'_, str> {
-        TalosMachine::version(dt)
-    }
-
-    fn plural(dt: &()) -> Cow<'_, str> {
-        TalosMachine::plural(dt)
-    }
+    same_kind_as!(TalosMachine);
 
     fn meta(&self) -> &ObjectMeta {
         self.0.meta()
