@@ -351,11 +351,12 @@ fn every_field_is_accepted_unless_it_is_documented_as_refused() {
 async fn random_patches_merge_as_in_talos_and_are_undone() {
     let (accepted, _) = fields(schema::newest());
     compare_with_talos(7, accepted.len() / 4).await;
+    if std::env::var_os("ICHOR_LONG").is_some() {
+        compare_fifty_thousand_stacks();
+    }
 }
 
-#[test]
-#[ignore = "make proof: 50,000 stacks take minutes"]
-fn fifty_thousand_stacks_of_patches_merge_as_in_talos() {
+fn compare_fifty_thousand_stacks() {
     // Planning never yields, so each half needs a runtime of its own.
     std::thread::scope(|scope| {
         for seed in [10, 11] {

@@ -2,8 +2,6 @@
 //! configurations, and compares the results with them.
 
 mod changes;
-#[path = "../../crates/import/tests/import/history/model.rs"]
-mod history;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -316,11 +314,11 @@ async fn after_a_history_machines_equal_what_talos_merges_from_the_base_and_the_
     let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
     let mut stacks = Vec::new();
     for minor in [13, 14].into_iter().cycle().take(count) {
-        let history = history::histories(minor)
+        let history = ichor_test_histories::histories(minor)
             .new_tree(&mut runner)
             .unwrap()
             .current();
-        let cluster = history::Cluster::run(&history, |minor, role| {
+        let cluster = ichor_test_histories::Cluster::run(&history, |minor, role| {
             generated[role][usize::from(minor - 12)].clone()
         })
         .unwrap();

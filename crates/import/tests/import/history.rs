@@ -1,10 +1,8 @@
 //! After any history of changes in Git, each machine equals `config render`.
 
-mod model;
-
+use ichor_test_histories::{Change, Cluster, History, Order, Topic, histories};
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
 
-use self::model::{Change, Cluster, History, Order, Topic};
 use crate::render::generated;
 
 fn run_random(seed: u8) {
@@ -22,7 +20,7 @@ fn run_random(seed: u8) {
         config,
         TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]),
     )
-    .run(&model::histories(seed), |history| {
+    .run(&histories(seed), |history| {
         Cluster::run(&history, generated)
             .map(drop)
             .map_err(TestCaseError::fail)

@@ -1,5 +1,7 @@
 //! An imported cluster, its patches in Git, and an agent whose every change succeeds.
 
+#![allow(missing_docs, clippy::unwrap_used, reason = "test helpers")]
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosMachine;
