@@ -10,12 +10,13 @@ TEST_FLAGS ?=
 # The shards to run, instead of all: make proof SHARDS='backups manual'
 SHARDS ?=
 
-.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
+.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended playground demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
 help:
 	@echo "make demo          Replace a control plane, override Git and upgrade, in a local test cluster"
+	@echo "make playground    Build that cluster for manual use (see docs/quickstart.md)"
 	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, contract, simulation and e2e"
 	@echo "make TIER          Run one of those tiers, or variants or real. FILTER=TEXT selects tests by name"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
@@ -47,6 +48,7 @@ gitops:
 
 # The simulation runs in virtual time, so it can use the CPU while the other tiers wait.
 test:
+	@.ci/prerequisites.sh
 	@MAKE="$(MAKE)" .ci/tiers.sh fmt lint build +simulation unit talos-api contract e2e
 
 fmt:
@@ -127,8 +129,10 @@ real: programs gitops
 sim: talos-api
 extended: real
 
-demo: control-plane
-	$(PROGRAMS) --bin demo --bin playground
+playground:
+	@tests/tools/build-playground.sh
+
+demo: playground
 	target/debug/demo
 
 proof:

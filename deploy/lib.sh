@@ -4,6 +4,7 @@ set -euo pipefail
 export LC_ALL=C
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 target_dir=${CARGO_TARGET_DIR:-$root/target}
+cargo=${CARGO:-cargo}
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
 # A fork publishes under its own name.
 repository=${GITHUB_REPOSITORY:-maesh-dev/ichor}
@@ -14,6 +15,11 @@ die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
 has_docker() { docker info >/dev/null 2>&1 && docker buildx version >/dev/null 2>&1; }
 size() { echo $(($(wc -c <"$1"))); }
+
+require_compilers() {
+  has "$cargo" || die "nothing was built, because cargo is not installed. Install rustup: https://rustup.rs"
+  has cc || die "nothing was built, because no C compiler is installed. On Debian or Ubuntu, run: apt-get install build-essential"
+}
 
 sha256() {
   if has sha256sum; then sha256sum <"$1"; else shasum -a 256 <"$1"; fi | cut -d ' ' -f 1

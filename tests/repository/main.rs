@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod dependencies;
+mod first_run;
 mod proof;
 mod tiers;

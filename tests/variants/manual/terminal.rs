@@ -103,10 +103,7 @@ fn aliases(playground: &Playground) -> Vec<(String, String)> {
         ("https://s3.example.com", &ready["backups"]["endpoint"]),
     ];
     let fixed = [
-        (
-            "cargo run --bin playground --",
-            env!("CARGO_BIN_EXE_playground"),
-        ),
+        ("target/debug/playground", env!("CARGO_BIN_EXE_playground")),
         ("/tmp/ichor", playground.state.as_path().to_str().unwrap()),
     ];
     let urls = urls

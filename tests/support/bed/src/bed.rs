@@ -28,6 +28,7 @@ use crate::controlplane::users::{Context, kubeconfig_with_token};
 use crate::controlplane::{ControlPlane, ControlPlaneOptions, Storage};
 use crate::egress::Egress;
 use crate::error::{BedError, Result};
+#[cfg(feature = "real")]
 use crate::gitops::real::RealGitOps;
 use crate::gitops::{self, GitOps, Manager, Parts};
 use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
@@ -38,7 +39,7 @@ use crate::sim::{NamedWorker, Role, SimCluster, SimOptions, TalosVersion};
 use crate::wait::until;
 
 use objects::Machine;
-pub use options::{AgentPlacement, BedOptions, EtcdMode, Progress};
+pub use options::{AgentPlacement, BedOptions, EtcdMode, Progress, RealNodes};
 
 /// The Node for the agent's pods, unless they run on the managed machines.
 pub const AGENT_NODE: &str = "agents";
@@ -54,6 +55,7 @@ pub struct Bed {
     // The fields are declared in drop order.
     agents: Option<Agents>,
     publisher: Option<Process>,
+    #[cfg(feature = "real")]
     real_gitops: Option<RealGitOps>,
     tasks: Vec<AbortOnDropHandle<()>>,
     kubelets: Arc<Kubelets>,
@@ -217,7 +219,9 @@ impl Bed {
             .map_or(nodes, |(_, real)| real.clone());
         let (spare, pending): (Vec<_>, Vec<_>) =
             aside.into_iter().partition(|node| node.name == spare_name);
-        let (mut gitops, mut real_gitops) = (None, None);
+        let mut gitops = None;
+        #[cfg(feature = "real")]
+        let mut real_gitops = None;
         let manager = options.gitops;
         if manager != Manager::None {
             say("starting the Git host and creating the GitOps resources");
@@ -227,6 +231,7 @@ impl Bed {
                 Parts::StandIn => {
                     gitops = Some(GitOps::start(manager, &plane, &client, &tracked).await?);
                 }
+                #[cfg(feature = "real")]
                 Parts::Real => {
                     let real = RealGitOps::start(
                         manager,
@@ -246,6 +251,7 @@ impl Bed {
         let mut bed = Self {
             agents: None,
             publisher: None,
+            #[cfg(feature = "real")]
             real_gitops,
             tasks: vec![scheduler, longhorn],
             kubelets,
@@ -302,7 +308,8 @@ impl Bed {
             ));
         }
         if let Some((real, _)) = &self.options.real {
-            self.tasks.push(real.follow(Arc::clone(&self.kubelets)));
+            self.tasks
+                .push(Arc::clone(real).follow(Arc::clone(&self.kubelets)));
         } else if self.options.agent_placement == AgentPlacement::Nodes {
             let (nodes, faults) = (self.sim.nodes().to_vec(), Arc::clone(self.proxy.faults()));
             self.tasks.push(api_service::follow(nodes, faults));
@@ -403,17 +410,15 @@ impl Bed {
         let pending = self.spare.iter().map(|node| machine(node, false));
         let machines: Vec<Machine> = approved.chain(pending).collect();
         (self.options.progress)("creating the TalosCluster and its TalosMachines");
-        let (count, spec) = (
-            self.options.declared_count(),
-            self.gitops
-                .as_ref()
-                .map(GitOps::spec)
-                .or_else(|| self.real_gitops.as_ref().map(RealGitOps::spec)),
-        );
+        let count = self.options.declared_count();
+        let spec = self.gitops.as_ref().map(GitOps::spec);
+        #[cfg(feature = "real")]
+        let spec = spec.or_else(|| self.real_gitops.as_ref().map(RealGitOps::spec));
         objects::create_cluster(client, count, spec, &machines).await?;
         if let Some(gitops) = &self.gitops {
             gitops.sync().await?;
         }
+        #[cfg(feature = "real")]
         if let Some(real) = &mut self.real_gitops {
             (self.options.progress)(
                 "starting the GitOps controller and waiting for its first sync",
@@ -549,6 +554,7 @@ impl Bed {
     }
 
     /// The real Git host and GitOps controllers. Fails if the test bed has none.
+    #[cfg(feature = "real")]
     pub fn real_gitops(&self) -> Result<&RealGitOps> {
         self.real_gitops.as_ref().ok_or_else(|| {
             BedError::Refused("neither Argo CD nor Flux itself runs in this bed".to_owned())
@@ -588,10 +594,13 @@ impl Bed {
         command.env("KUBECONFIG", &self.kubeconfig);
         command.env("ICHOR_FACTORY", self.factory_url());
         let stand_in = self.gitops.as_ref();
-        let stand_in = stand_in.map(|git| (git.token(), git.host_url(), git.host().git_config()));
-        let real = self.real_gitops.as_ref().map(RealGitOps::gitea);
-        let real = real.map(|git| (git.token(), git.url().to_owned(), git.git_config()));
-        if let Some((token, host, config)) = stand_in.or(real) {
+        let git = stand_in.map(|git| (git.token(), git.host_url(), git.host().git_config()));
+        #[cfg(feature = "real")]
+        let git = git.or_else(|| {
+            let git = self.real_gitops.as_ref()?.gitea();
+            Some((git.token(), git.url().to_owned(), git.git_config()))
+        });
+        if let Some((token, host, config)) = git {
             command.env("GITEA_TOKEN", token).env("GITEA_HOST", host);
             // `GIT_SSL_CAINFO` would override the CA in the Git configuration.
             command

@@ -7,6 +7,7 @@ mod argocd;
 mod crds;
 mod documents;
 mod flux;
+#[cfg(feature = "real")]
 pub mod real;
 mod sync;
 
@@ -88,6 +89,7 @@ pub enum Parts {
     #[default]
     StandIn,
     /// [`real::RealGitOps`]: the controllers sync automatically.
+    #[cfg(feature = "real")]
     Real,
 }
 

@@ -7,6 +7,7 @@
 pub mod agents;
 pub mod backups;
 pub mod bed;
+#[cfg(feature = "real")]
 pub mod cluster;
 pub mod controlplane;
 pub mod egress;
@@ -16,6 +17,7 @@ pub mod net;
 pub mod parts;
 pub mod playground;
 pub mod proxy;
+#[cfg(feature = "real")]
 pub mod real_talos;
 pub mod s3;
 pub mod scheduler;

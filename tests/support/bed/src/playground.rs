@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use crate::assets::own_program;
+use crate::assets::sibling_program;
 use crate::bed::{Bed, BedOptions, NodeInfo};
 use crate::error::{BedError, Result};
 
@@ -76,12 +76,13 @@ pub struct Playground {
 impl Playground {
     /// Starts a test bed in `options.state`, installs the plugin next to kubectl, and listens for
     /// commands.
-    pub async fn up(options: BedOptions) -> Result<Self> {
-        let progress = Arc::clone(&options.progress);
-        let plugin = own_program("kubectl-ichor", "KUBECTL_ICHOR", |line| {
-            progress(line);
-        })
-        .await?;
+    pub async fn up(mut options: BedOptions) -> Result<Self> {
+        let progress = &*options.progress;
+        let plugin = sibling_program("kubectl-ichor", "KUBECTL_ICHOR", progress).await?;
+        if options.agent_program.is_none() {
+            options.agent_program =
+                Some(sibling_program("ichor-agent", "ICHOR_AGENT", progress).await?);
+        }
         Self::on(Arc::new(Bed::start(options).await?), &plugin).await
     }
 

@@ -363,3 +363,17 @@ async fn run(command: Command) -> Result<()> {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+impl crate::bed::RealNodes for RealTalos {
+    fn talosconfig(&self) -> Result<String> {
+        Self::talosconfig(self)
+    }
+
+    fn configuration(&self) -> Result<String> {
+        Self::configuration(self)
+    }
+
+    fn follow(self: Arc<Self>, kubelets: Arc<Kubelets>) -> AbortOnDropHandle<()> {
+        Self::follow(&self, kubelets)
+    }
+}

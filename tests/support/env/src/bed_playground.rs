@@ -150,9 +150,9 @@ impl Session {
         let path = format!("{}:{path}", self.ready["path"].as_str().unwrap());
         for command in docs::section(page, heading).unwrap() {
             let line = command
-                .replace("cargo run --bin playground --", program().to_str().unwrap())
+                .replace("target/debug/playground", program().to_str().unwrap())
                 .replace("/tmp/ichor", self.state.to_str().unwrap());
-            if line.contains(" up --state ") {
+            if line == "make playground" || line.contains(" up --state ") {
                 continue;
             }
             if line.starts_with("export ") {

@@ -100,6 +100,19 @@ async fn run_script(script: &Path, what: &str, progress: impl Fn(&str)) -> Resul
     }
 }
 
+/// Like [`own_program`], but uses a binary in the running program's directory without running cargo.
+pub async fn sibling_program(
+    package: &str,
+    override_by: &str,
+    progress: impl Fn(&str),
+) -> Result<PathBuf> {
+    let sibling = profile_dir()?.join(package);
+    if std::env::var_os(override_by).is_none() && sibling.is_file() {
+        return Ok(sibling);
+    }
+    own_program(package, override_by, progress).await
+}
+
 /// Builds one of this workspace's binaries with the running program's profile.
 ///
 /// Always runs cargo, so that a test never uses a stale binary. `override_by` names an environment

@@ -3,13 +3,24 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::controlplane::users::User;
+use crate::error::Result;
 use crate::gitops::{Manager, Parts};
-use crate::kubelet::KubeletOptions;
-use crate::real_talos::RealTalos;
+use crate::kubelet::{KubeletOptions, Kubelets};
 
 use super::NodeInfo;
+
+/// Talos nodes that run outside the test bed.
+pub trait RealNodes: std::fmt::Debug + Send + Sync {
+    /// An administrator's talosconfig.
+    fn talosconfig(&self) -> Result<String>;
+    /// The configuration of a control plane.
+    fn configuration(&self) -> Result<String>;
+    /// Runs a simulated kubelet for each node while the node is up.
+    fn follow(self: Arc<Self>, kubelets: Arc<Kubelets>) -> AbortOnDropHandle<()>;
+}
 
 /// Where the API server stores its objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -43,7 +54,7 @@ pub struct BedOptions {
     pub workers: usize,
     /// Real Talos nodes, and the subset that has approved TalosMachines. Set `control_planes` and
     /// `workers` to 0 to run no simulated machines.
-    pub real: Option<(Arc<RealTalos>, Vec<NodeInfo>)>,
+    pub real: Option<(Arc<dyn RealNodes>, Vec<NodeInfo>)>,
     /// The Talos release that the nodes behave like: `1.13` or `1.14`.
     pub talos: String,
     /// Which etcd the API server uses.
@@ -146,7 +157,9 @@ impl BedOptions {
             .iter()
             .map(|user| (&user.name, &user.groups))
             .collect();
-        let real = real.as_ref().map(|(lab, nodes)| (Arc::as_ptr(lab), nodes));
+        let real = real
+            .as_ref()
+            .map(|(lab, nodes)| (Arc::as_ptr(lab).addr(), nodes));
         let machines = (control_planes, workers, real, talos, kubelet, timings);
         let kubernetes = (etcd, node_monitor_grace, users, gitops, gitops_parts);
         let agents = (
