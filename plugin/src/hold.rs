@@ -45,17 +45,11 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
             return Some(Hold::Longhorn(last_replicas(session, &typed).await));
         }
         Some(Operator::CloudNativePg) => {
-            let pods = session
-                .reader()
-                .list::<Pod>(namespace, None)
-                .await
-                .unwrap_or_default();
-            let instances = pods
-                .iter()
-                .filter(|other| controller(other) == controller(&typed));
+            let instance = |other: Pod| (controller(&other) == controller(&typed)).then_some(());
+            let instances = session.reader().select(Some(namespace), instance).await;
             return Some(Hold::Database(
                 controller(&typed)?.name.clone(),
-                instances.count(),
+                instances.unwrap_or_default().len(),
             ));
         }
         None if let Some(owned) = owned(&budget) => return Some(owned),

@@ -1,5 +1,7 @@
 //! The drain's API server requests, each with a timeout.
 
+use ichor_k8s::reader::SMALL_PAGE;
+use ichor_rules::drain::budgets_of;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -9,9 +11,6 @@ use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 
 use super::{DrainError, DrainLimits};
-
-/// Objects per page of a list.
-const PAGE: u32 = 500;
 
 /// Runs `call` with the timeout `limit`. `what` completes "failed to …".
 pub(super) async fn bounded<T>(
@@ -63,22 +62,23 @@ pub async fn is_only_node(
         && matches!(&page.items[..], [only] if only.metadata.name.as_deref() == Some(name)))
 }
 
-/// Reads every page of a list. Also returns the list's resourceVersion.
+/// Reads every page of a list, and collects the objects that `keep` returns. Also returns the list's
+/// resourceVersion.
 pub(super) async fn list<K>(
     api: &Api<K>,
     what: &str,
-    fields: Option<String>,
+    params: ListParams,
     limit: Duration,
+    keep: &mut (dyn FnMut(K) -> Option<K> + Send),
 ) -> Result<(Vec<K>, Option<String>), DrainError>
 where
     K: Resource + Clone + DeserializeOwned + std::fmt::Debug,
 {
-    let mut params = ListParams::default().limit(PAGE);
-    params.field_selector = fields;
+    let mut params = params.limit(SMALL_PAGE);
     let mut items = Vec::new();
     loop {
         let page = bounded(|| format!("list {what}"), limit, api.list(&params)).await?;
-        items.extend(page.items);
+        items.extend(page.items.into_iter().filter_map(&mut *keep));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => params.continue_token = Some(token),
             None => return Ok((items, page.metadata.resource_version)),
@@ -95,8 +95,12 @@ pub async fn pods_on(
     let (mut pods, version) = list::<Pod>(
         &Api::all(client.clone()),
         &format!("the pods of Node {node}"),
-        Some(format!("spec.nodeName={node}")),
+        ListParams::default().fields(&format!("spec.nodeName={node}")),
         limit,
+        &mut |mut pod| {
+            pod.metadata.managed_fields = None;
+            Some(pod)
+        },
     )
     .await?;
     pods.sort_by(|a, b| {
@@ -105,17 +109,35 @@ pub async fn pods_on(
     Ok((pods, version))
 }
 
-/// The PodDisruptionBudgets of one namespace, or of all namespaces.
+/// The PodDisruptionBudgets that cover one of `pods`.
 pub(super) async fn budgets(
     client: &Client,
-    namespace: Option<&str>,
+    pods: &[&Pod],
     limit: Duration,
 ) -> Result<Vec<PodDisruptionBudget>, DrainError> {
+    let first = pods
+        .first()
+        .and_then(|pod| pod.metadata.namespace.as_deref());
+    let namespace = first.filter(|_| {
+        pods.iter()
+            .all(|pod| pod.metadata.namespace.as_deref() == first)
+    });
     let api: Api<PodDisruptionBudget> = match namespace {
         Some(namespace) => Api::namespaced(client.clone(), namespace),
         None => Api::all(client.clone()),
     };
-    let (mut budgets, _) = list(&api, "PodDisruptionBudgets", None, limit).await?;
+    let mut keep = |budget| {
+        let is_covered = |pod: &&Pod| !budgets_of(pod, std::slice::from_ref(&budget)).is_empty();
+        pods.iter().any(is_covered).then_some(budget)
+    };
+    let (mut budgets, _) = list(
+        &api,
+        "PodDisruptionBudgets",
+        ListParams::default(),
+        limit,
+        &mut keep,
+    )
+    .await?;
     budgets.sort_by(|a, b| {
         (&a.metadata.namespace, &a.metadata.name).cmp(&(&b.metadata.namespace, &b.metadata.name))
     });

@@ -9,6 +9,7 @@ use ichor_rules::drain::{
 };
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 
 use super::calls::{budgets, list, pods_on};
@@ -23,10 +24,8 @@ pub async fn lasting_blocker(
     agent_namespace: &str,
 ) -> Result<Option<DrainPodStatus>, DrainError> {
     let (policy, limits) = (DrainPolicy::new(options)?, DrainLimits::default());
-    let ((pods, _), budgets) = tokio::try_join!(
-        pods_on(client, node, limits.read),
-        budgets(client, None, limits.read)
-    )?;
+    let (pods, _) = pods_on(client, node, limits.read).await?;
+    let budgets = budgets(client, &Vec::from_iter(&pods), limits.read).await?;
     for pod in pods
         .iter()
         .filter(|pod| !is_agent_pod(pod, agent_namespace))
@@ -46,7 +45,16 @@ pub async fn lasting_blocker(
             }
             (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) => {
                 let api = Api::namespaced(client.clone(), &namespace);
-                let (others, _) = list(&api, "pods", None, limits.read).await?;
+                // One pod that could release this one is enough.
+                let mut is_found = false;
+                let mut keep = |other| {
+                    let releases =
+                        !is_found && !outlasts_cordon(pod, budget, std::slice::from_ref(&other));
+                    is_found |= releases;
+                    releases.then_some(other)
+                };
+                let (others, _) =
+                    list(&api, "pods", ListParams::default(), limits.read, &mut keep).await?;
                 // A webhook that denies the eviction may move the pod itself.
                 if !(outlasts_cordon(pod, budget, &others)
                     || guards_last_replica(client, pod, node).await?)

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::names;
 use ichor_k8s::conditions::pod_condition;
-use ichor_rules::drain::workloads::{TEMPLATE_HASH, is_serving, node_of};
+use ichor_rules::drain::workloads::{TEMPLATE_HASH, is_serving, node_of, outline};
 use ichor_rules::drain::{budgets_of, controller};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 
-use super::calls::{bounded, node};
+use super::calls::{list, node};
 use super::{DrainError, DrainRequest};
 
 /// The UIDs of those of `pods` that are not evicted in this pass.
@@ -68,7 +68,10 @@ pub(super) async fn kept(
     Ok(kept)
 }
 
-/// All pods of the ReplicaSet of `pod`.
+/// A ReplicaSet with more pods does not fit on the Nodes that drain together.
+const MOST_REPLICAS: usize = 1000;
+
+/// All pods of the ReplicaSet of `pod`, or none if it exceeds [`MOST_REPLICAS`].
 async fn replicas(
     client: &Client,
     pod: &Pod,
@@ -83,15 +86,18 @@ async fn replicas(
         ..ListParams::default()
     };
     let api: Api<Pod> = Api::namespaced(client.clone(), &namespace);
-    let mut pods = bounded(
-        || format!("list the pods in namespace {namespace}"),
-        request.limits.read,
-        api.list(&params),
-    )
-    .await?
-    .items;
-    pods.retain(|other| controller(other) == controller(pod));
-    Ok(pods)
+    let (what, mut count) = (format!("the pods in namespace {namespace}"), 0);
+    let mut keep = |other: Pod| {
+        let is_replica = controller(&other) == controller(pod);
+        count += usize::from(is_replica);
+        (is_replica && count <= MOST_REPLICAS).then(|| outline(other))
+    };
+    let (pods, _) = list(&api, &what, params, request.limits.read, &mut keep).await?;
+    Ok(if count > MOST_REPLICAS {
+        Vec::new()
+    } else {
+        pods
+    })
 }
 
 /// The pod to keep, if the ReplicaSet has or just had several Ready pods and can replace one.

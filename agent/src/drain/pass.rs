@@ -188,15 +188,7 @@ pub(super) async fn run(
         first.to_evict(request)
     };
     if !to_evict.is_empty() {
-        let namespaces: BTreeSet<_> = to_evict
-            .iter()
-            .filter_map(|p| p.metadata.namespace.as_deref())
-            .collect();
-        let only = namespaces
-            .first()
-            .copied()
-            .filter(|_| namespaces.len() == 1);
-        known = budgets(client, only, limits.read).await?;
+        known = budgets(client, &to_evict, limits.read).await?;
         kept = last_replica::kept(client, &to_evict, &known, request).await?;
         to_evict.retain(|pod| pod.uid().is_none_or(|uid| !kept.contains(&uid)));
         let answers = send(
@@ -215,7 +207,7 @@ pub(super) async fn run(
             .iter()
             .any(|a| matches!(a, Sent::Answered(Answer::Admitted | Answer::Gone)));
         if has_stale_numbers(&to_evict, &answers, &known) {
-            known = budgets(client, only, limits.read).await?;
+            known = budgets(client, &to_evict, limits.read).await?;
         }
         sent = to_evict
             .iter()

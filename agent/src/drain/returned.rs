@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use ichor_api::names::CORDONED_BY;
 use ichor_rules::drain::{Forecast, blocked_by, budgets_of, cordoned_at, forecast, is_ready};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 
 use super::calls::{budgets, list, pods_on};
@@ -19,15 +20,16 @@ pub(super) async fn protected<'p>(
     pods: &[&'p Pod],
     request: &DrainRequest<'_>,
 ) -> Result<Vec<Left<'p>>, DrainError> {
-    let known = budgets(client, None, request.limits.read).await?;
+    let known = budgets(client, pods, request.limits.read).await?;
     // A dry run uses up no disruption, but the pods stop together, also with those of the Nodes
     // that this rollout drains in parallel.
     let mut used = HashMap::new();
     let (nodes, _) = list(
         &Api::all(client.clone()),
         "Nodes",
-        None,
+        ListParams::default(),
         request.limits.read,
+        &mut |node: Node| node.annotations().contains_key(CORDONED_BY).then_some(node),
     )
     .await?;
     for node in drained_earlier(&nodes, request.node, request.operation_uid) {

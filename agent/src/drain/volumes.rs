@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Client;
 use kube::api::Api;
+use kube::api::ListParams;
 
 use super::calls::{bounded, list, pods_on};
 use super::{DrainError, DrainLimits};
@@ -21,17 +22,14 @@ pub async fn volume_attachments(
     limits: &DrainLimits,
 ) -> Result<Vec<String>, DrainError> {
     let policy = DrainPolicy::new(options)?;
-    let (attachments, _) = list::<VolumeAttachment>(
+    let (mut here, _) = list::<VolumeAttachment>(
         &Api::all(client.clone()),
         "VolumeAttachments",
-        None,
+        ListParams::default(),
         limits.read,
+        &mut |attachment| (attachment.spec.node_name == node).then_some(attachment),
     )
     .await?;
-    let mut here: Vec<VolumeAttachment> = attachments
-        .into_iter()
-        .filter(|a| a.spec.node_name == node)
-        .collect();
     if here.is_empty() {
         return Ok(Vec::new());
     }

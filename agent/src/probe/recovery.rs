@@ -7,6 +7,7 @@ use ichor_k8s::{DirectReader, conditions::pod_condition};
 use ichor_rollout::standing::{self, PodState, Step, Timing, is_lasting, is_same};
 use ichor_rules::drain::{controller, workloads::is_serving};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
@@ -48,9 +49,10 @@ pub async fn read(
     let mut expected = machine.recovery().into_iter().flat_map(|r| &r.daemon_sets);
     if expected.any(|set| !pods.iter().any(|(pod, _)| is_same(pod, set))) {
         // The missing pod may wait to be scheduled, for example because it no longer fits.
-        let (mut unbound, _) = Box::pin(pods_on(client, "", limit)).await?;
-        unbound.retain(|pod| intended_node(pod) == Some(name));
-        pods.extend(unbound.iter().filter_map(facts));
+        let unbound = ListParams::default().fields("spec.nodeName=");
+        let mut add =
+            |pod: Pod| pods.extend(facts(&pod).filter(|_| intended_node(&pod) == Some(name)));
+        Box::pin(reader.scan(None, unbound, &mut add)).await?;
     }
     Ok(Some(standing::Node {
         name: name.to_owned(),

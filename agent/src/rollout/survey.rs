@@ -107,16 +107,15 @@ impl Survey {
             self.nodes = Some(nodes);
             return Ok(client);
         }
-        let nodes: Vec<Node> = reader.list_all().await.map_err(|e| unreadable(&e))?;
-        let facts = nodes.iter().map(|node| {
+        let facts = reader.select(None, |node: Node| {
             let listed = ListedNode {
-                is_ready: is_ready(node),
-                accepts_pods: schedulable(node) == SchedulableReason::AcceptsPods,
+                is_ready: is_ready(&node),
+                accepts_pods: schedulable(&node) == SchedulableReason::AcceptsPods,
                 zone: gates::zone(node.labels()).map(str::to_owned),
             };
-            (node.name_any(), listed)
+            Some((node.name_any(), listed))
         });
-        let nodes: Nodes = facts.collect();
+        let nodes = Nodes::from_iter(facts.await.map_err(|e| unreadable(&e))?);
         *last.lock().await = Some((ctx.clock.now(), nodes.clone()));
         self.nodes = Some(nodes);
         Ok(client)

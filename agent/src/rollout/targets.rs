@@ -4,6 +4,7 @@ use ichor_api::conditions::RolloutReason::RolloutPaused;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_k8s::DirectReader;
 use ichor_rules::drain::workloads;
 use ichor_rules::membership::{is_member, may_be_member};
 use k8s_openapi::api::core::v1::Pod;
@@ -25,9 +26,14 @@ use crate::status::write;
 /// The database primaries of a cluster. Any order is safe, so a failed read does not block the rollout.
 pub async fn primaries(ctx: &Context, cluster: &TalosCluster) -> Vec<Pod> {
     let read = async {
-        let pods = Api::all(ctx.credentials.kubernetes(cluster).await.ok()?);
+        let reader = DirectReader::new(ctx.credentials.kubernetes(cluster).await.ok()?);
         let params = ListParams::default().labels(workloads::PRIMARIES);
-        Some(pods.list(&params).await.ok()?.items)
+        let mut pods = Vec::new();
+        reader
+            .scan(None, params, &mut |pod| pods.push(workloads::outline(pod)))
+            .await
+            .ok()?;
+        Some(pods)
     };
     let listed = tokio::time::timeout(ctx.settings.send_within, read).await;
     listed.ok().flatten().unwrap_or_default()

@@ -1,6 +1,7 @@
 //! Uncached reads from the API server, which every safety decision is based on.
 
 mod listed;
+mod scan;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use ichor_text::printable;
 
 use self::listed::ListedMachine;
+pub use self::scan::SMALL_PAGE;
 
 /// The page size for lists, large enough for the machines of a large cluster.
 const PAGE: u32 = 1000;
@@ -207,16 +209,22 @@ impl DirectReader {
 
     /// Lists a foreign kind in all namespaces. The list is empty if the kind is not served. The
     /// version is discovered as in [`DirectReader::get_foreign`].
-    pub async fn list_foreign(&self, kind: &ForeignKind) -> Result<Vec<Value>, ReadError> {
+    /// `trim` removes the unneeded parts of each object before the next page is read.
+    pub async fn list_foreign(
+        &self,
+        kind: &ForeignKind,
+        trim: fn(&mut Value),
+    ) -> Result<Vec<Value>, ReadError> {
         let mut root = kind.root(kind.version);
         let mut asked_version = false;
         let mut items = Vec::new();
         let mut more = String::new();
         loop {
-            let path = format!("{root}/{}?limit={PAGE}{more}", kind.plural);
+            let path = format!("{root}/{}?limit={SMALL_PAGE}{more}", kind.plural);
             match self.get_path(path, format!("all {}", kind.plural)).await? {
                 Foreign::Found(mut page) => {
                     if let Some(found) = page["items"].as_array_mut() {
+                        found.iter_mut().for_each(trim);
                         items.append(found);
                     }
                     match page["metadata"]["continue"].as_str() {

@@ -9,6 +9,7 @@ mod assessment;
 mod drivers;
 mod read;
 mod stores;
+mod trim;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::affinity::{Here, claim_of, is_anywhere, only_on, sole_node, use_of};
 use crate::drivers::{Location, driver, location};
 use crate::stores::{Placement, STORES, Store, longhorn};
+use crate::trim;
 use crate::{Answer, Assessment, Kept, Seen};
 
 /// Assesses every volume for the wipe of the machine with this Node name and identity. Resources
@@ -39,9 +40,8 @@ struct Reads<'r> {
 
 impl Reads<'_> {
     async fn run(&mut self, node: &str, identity: &MachineIdentity) -> Result<(), ReadError> {
-        let volumes = self.reader.list_all::<PersistentVolume>().await;
+        let volumes = self.reader.select(None, trim::volume).await;
         let mut volumes = self.allowed(volumes, "persistentvolumes")?;
-        volumes.retain(|volume| claim_of(volume).is_some());
         if volumes.is_empty() {
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl Reads<'_> {
         volumes: &[&PersistentVolume],
     ) -> Option<Vec<Value>> {
         let what = format!("{}.{}", kind.plural, kind.group);
-        match self.reader.list_foreign(kind).await {
+        match self.reader.list_foreign(kind, trim::object).await {
             Ok(found) => return Some(found),
             Err(error) if error.is_forbidden() => self.seen.unseen.push(not_allowed(&what)),
             Err(error) => {
@@ -178,7 +178,7 @@ impl Reads<'_> {
 
     async fn pods_in(&mut self, namespace: &str) -> Result<&[Pod], ReadError> {
         if !self.pods.contains_key(namespace) {
-            let found = self.reader.list::<Pod>(namespace, None).await;
+            let found = self.reader.select(Some(namespace), trim::pod).await;
             let found = self.allowed(found, &format!("pods in namespace {namespace}"))?;
             self.pods.insert(namespace.to_owned(), found);
         }

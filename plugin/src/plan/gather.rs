@@ -15,6 +15,7 @@ use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::{DrainPolicy, Operator};
+use ichor_rules::drain::{controller, workloads::outline};
 use ichor_rules::membership::is_member;
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage::{self as local_data, Seen as Kept};
@@ -505,7 +506,9 @@ async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
     let (operator, reader) = (Operator::of(pod)?, session.reader());
     let (node, others) = tokio::join!(
         reader.get_cluster::<Node>(pod.spec.as_ref()?.node_name.as_deref()?),
-        reader.list::<Pod>(pod.metadata.namespace.as_deref()?, None),
+        reader.select(Some(pod.metadata.namespace.as_deref()?), |other| {
+            (controller(&other) == controller(pod)).then(|| outline(other))
+        }),
     );
     let is_cordoned = node
         .ok()

@@ -6,8 +6,8 @@ use ichor_api::TalosCluster;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::is_agent_pod;
 use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
 
-use super::workloads::NOT_TERMINATED;
 use crate::runtime::context::Context;
 
 /// The zone of the Node that has these labels.
@@ -26,7 +26,13 @@ pub async fn agent_nodes(
         return Ok(BTreeSet::new());
     }
     let namespace = &ctx.instance.pod_namespace;
-    let pods: Vec<Pod> = ctx.reader.list(namespace, Some(NOT_TERMINATED)).await?;
-    let replicas = pods.into_iter().filter(|pod| is_agent_pod(pod, namespace));
-    Ok(replicas.filter_map(|pod| pod.spec?.node_name).collect())
+    let mut nodes = BTreeSet::new();
+    let mut add = |pod: Pod| {
+        if is_agent_pod(&pod, namespace) {
+            nodes.extend(pod.spec.and_then(|spec| spec.node_name));
+        }
+    };
+    let params = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
+    ctx.reader.scan(Some(namespace), params, &mut add).await?;
+    Ok(nodes)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosMachine;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use kube::ResourceExt as _;
 use serde::Serialize;
 
@@ -24,15 +24,40 @@ pub fn is_serving(pod: &Pod) -> bool {
     is_ready(pod) && pod.metadata.deletion_timestamp.is_none()
 }
 
+/// Whether [`PRIMARIES`] selects `pod`.
+pub fn is_primary(pod: &Pod) -> bool {
+    PRIMARIES
+        .split_once('=')
+        .is_some_and(|(key, role)| pod.labels().get(key).is_some_and(|value| value == role))
+}
+
+/// The pod without its containers and annotations, which are most of its size.
+pub fn outline(mut pod: Pod) -> Pod {
+    (pod.metadata.managed_fields, pod.metadata.annotations) = (None, None);
+    pod.spec = pod.spec.map(|mut spec| {
+        if let Some(volumes) = &mut spec.volumes {
+            volumes.retain(|v| v.persistent_volume_claim.is_some() || v.ephemeral.is_some());
+            volumes.shrink_to_fit();
+        }
+        PodSpec {
+            node_name: spec.node_name,
+            node_selector: spec.node_selector,
+            volumes: spec.volumes,
+            ..PodSpec::default()
+        }
+    });
+    pod.status = pod.status.map(|status| PodStatus {
+        phase: status.phase,
+        conditions: status.conditions,
+        ..PodStatus::default()
+    });
+    pod
+}
+
 /// How many of `pods` are database primaries on `machine`. Machines with fewer are drained first,
 /// so that a primary moves only once.
 pub fn primaries(pods: &[Pod], machine: &TalosMachine) -> usize {
     let node = machine.identity().node_name;
-    let is_primary = |pod: &Pod| {
-        PRIMARIES
-            .split_once('=')
-            .is_some_and(|(key, role)| pod.labels().get(key).is_some_and(|value| value == role))
-    };
     pods.iter()
         .filter(|pod| node.is_some() && node_of(pod) == node.as_deref() && is_primary(pod))
         .count()
@@ -49,29 +74,51 @@ pub enum Interruption {
     Switchover,
 }
 
-/// The workloads that are interrupted if the pods that `is_evicted` selects are evicted in turn.
-pub fn interruptions(
-    pods: &[Pod],
-    is_evicted: impl Fn(&Pod) -> bool,
-) -> BTreeMap<Interruption, BTreeSet<String>> {
-    let mut ready = BTreeMap::<String, usize>::new();
-    for pod in pods.iter().filter(|pod| is_serving(pod)) {
-        *ready.entry(workload(pod)).or_default() += 1;
-    }
-    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-    for pod in pods.iter().filter(|pod| is_evicted(pod)) {
+/// Finds the workloads that are interrupted if pods are evicted in turn, without keeping the pods.
+#[derive(Default)]
+pub struct Interruptions {
+    ready: BTreeMap<String, usize>,
+    /// Each interruption that applies, unless it depends on the number of Ready pods.
+    possible: BTreeSet<(Interruption, String)>,
+}
+
+impl Interruptions {
+    /// Call this for every pod of the cluster.
+    pub fn add(&mut self, pod: &Pod, is_evicted: bool) {
         let name = workload(pod);
-        let kind = match Operator::of(pod) {
-            _ if controller(pod).is_some_and(|owner| owner.kind == "Job") => Interruption::Job,
-            // Each Node has its own instance manager.
-            Some(Operator::Longhorn) => continue,
-            _ if is_serving(pod) && ready.get(&name) == Some(&1) => Interruption::SingleReplica,
-            Some(Operator::CloudNativePg) => Interruption::Switchover,
-            None => continue,
+        *self.ready.entry(name.clone()).or_default() += usize::from(is_serving(pod));
+        let mut note = |kind| {
+            self.possible
+                .extend(is_evicted.then(|| (kind, name.clone())))
         };
-        found.entry(kind).or_default().insert(name);
+        match Operator::of(pod) {
+            _ if controller(pod).is_some_and(|owner| owner.kind == "Job") => {
+                return note(Interruption::Job);
+            }
+            // Each Node has its own instance manager.
+            Some(Operator::Longhorn) => return,
+            Some(Operator::CloudNativePg) => note(Interruption::Switchover),
+            None => {}
+        }
+        if is_serving(pod) {
+            note(Interruption::SingleReplica);
+        }
     }
-    found
+
+    /// The names of the workloads, by their interruption.
+    pub fn finish(self) -> BTreeMap<Interruption, BTreeSet<String>> {
+        let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+        for (kind, name) in &self.possible {
+            let is_single = self.ready[name] == 1
+                && self
+                    .possible
+                    .contains(&(Interruption::SingleReplica, name.clone()));
+            if is_single == (*kind == Interruption::SingleReplica) {
+                found.entry(*kind).or_default().insert(name.clone());
+            }
+        }
+        found
+    }
 }
 
 /// Such as `Deployment default/web`.

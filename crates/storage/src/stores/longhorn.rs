@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::{Store, claim_name, handle, text};
 use crate::affinity::Here;
+use crate::trim;
 use crate::{Answer, Assessment, Kept, Seen};
 
 pub(crate) const NODES: ForeignKind = ForeignKind {
@@ -44,7 +45,7 @@ pub(super) fn copies<'r>(
 
 /// The volumes for which Longhorn blocks the drain of `node`, because their last healthy replica is there.
 pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<String>, ReadError> {
-    let settings = reader.list_foreign(&SETTINGS).await?;
+    let settings = reader.list_foreign(&SETTINGS, trim::object).await?;
     let policy = settings
         .iter()
         .find(|s| text(s, "/metadata/name") == "node-drain-policy");
@@ -52,7 +53,9 @@ pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<Str
     if policy.is_some_and(|policy| policy["value"] != "block-if-contains-last-replica") {
         return Ok(Vec::new());
     }
-    let replicas = reader.list_foreign(&Store::Longhorn.kind()).await?;
+    let replicas = reader
+        .list_foreign(&Store::Longhorn.kind(), trim::object)
+        .await?;
     let volumes = |is_here: bool| -> BTreeSet<_> {
         let healthy = replicas
             .iter()
@@ -64,7 +67,7 @@ pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<Str
     let mut blockers = &volumes(true) - &volumes(false);
     // Longhorn builds a new replica of such a volume beside its evicted pod.
     for volume in reader
-        .list_foreign(&super::recovery::LONGHORN_VOLUMES)
+        .list_foreign(&super::recovery::LONGHORN_VOLUMES, trim::object)
         .await?
     {
         if text(&volume, "/spec/dataLocality") == "best-effort"

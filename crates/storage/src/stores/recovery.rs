@@ -15,6 +15,7 @@ use super::ceph::{self, host_of};
 use super::longhorn::{copies, is_healthy};
 use super::{STORES, Store, claim_name, full_name, handle, pool_status, text};
 use crate::affinity::{claim_of, names_of, phase_of};
+use crate::trim;
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 
 pub(super) const LONGHORN_VOLUMES: ForeignKind = ForeignKind {
@@ -103,25 +104,27 @@ pub struct Recovery {
 impl Recovery {
     /// Reads the storage systems that provide at least one PersistentVolume.
     pub async fn read(reader: &DirectReader) -> Result<Self, ReadError> {
-        let mut all = reader.list_all::<PersistentVolume>().await?;
-        // A released volume can outlive its storage system.
-        all.retain(|volume| {
-            claim_of(volume).is_some()
-                && !matches!(phase_of(volume), Some("Released" | "Available"))
-        });
+        let replicated = |volume: PersistentVolume| {
+            // A released volume can outlive its storage system.
+            claim_of(&volume)
+                .filter(|_| !matches!(phase_of(&volume), Some("Released" | "Available")))?;
+            let store = STORES.into_iter().find(|store| store.made(&volume))?;
+            Some((store, handle(&volume).to_owned(), claim_name(&volume)))
+        };
+        let all = reader.select(None, replicated).await?;
         let mut recovery = Self::default();
         for store in STORES {
-            let made = all.iter().filter(|volume| store.made(volume));
+            let made = all.iter().filter(|(own, ..)| *own == store);
             let claims: Vec<_> = made
-                .map(|volume| (handle(volume), claim_name(volume)))
+                .map(|(_, handle, claim)| (handle.as_str(), claim.clone()))
                 .collect();
             if claims.is_empty() {
                 continue;
             }
-            let found = reader.list_foreign(&store.kind()).await?;
+            let found = reader.list_foreign(&store.kind(), trim::object).await?;
             match store {
                 Store::Longhorn => {
-                    let volumes = reader.list_foreign(&LONGHORN_VOLUMES).await?;
+                    let volumes = reader.list_foreign(&LONGHORN_VOLUMES, trim::object).await?;
                     recovery.add_longhorn(&claims, &volumes, &found);
                 }
                 Store::Ceph => {
@@ -130,7 +133,7 @@ impl Recovery {
                         .filter(|c| c["spec"]["external"]["enable"] != true)
                     {
                         let pods = reader
-                            .list::<Pod>(text(cluster, "/metadata/namespace"), None)
+                            .select(Some(text(cluster, "/metadata/namespace")), trim::pod)
                             .await?;
                         let orphans = orphans(reader, cluster, &pods).await?;
                         recovery.add_ceph(cluster, &pods, &orphans, ichor_clock::now());

@@ -7,6 +7,7 @@ use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, Select
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_rollout::{Change, Kind};
 use ichor_rules::drain::workloads::PRIMARIES;
+use ichor_rules::drain::workloads::outline;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, ListParams};
@@ -80,12 +81,12 @@ impl<'a> Selection<'a> {
         }
         let local = cluster.as_ref().filter(|cluster| cluster.is_local());
         if local.is_some() {
-            let (api, params) = (
-                Api::<Pod>::all(session.client()),
-                ListParams::default().labels(PRIMARIES),
-            );
-            let listed = session.bounded(Request::many("list", "pods", None), api.list(&params));
-            pods.extend(listed.await.into_iter().flatten());
+            // Without the primaries, only the order differs.
+            let params = ListParams::default().labels(PRIMARIES);
+            let _ = session
+                .reader()
+                .scan(None, params, &mut |pod| pods.push(outline(pod)))
+                .await;
         }
         change.sort(&mut found, cluster.as_ref(), &pods);
         if (change.kind == Kind::Rollback || self.target(&found).machines.is_some())

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_rules::drain::workloads::{interruptions, node_of};
+use ichor_k8s::reader::ReadError;
+use ichor_rules::drain::workloads::{Interruptions, is_primary, node_of, outline};
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, classify};
 use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
@@ -29,11 +30,8 @@ pub(super) async fn describe(
     let cause = if cluster.kubeconfig_secret().is_some() {
         "the pods are in a remote cluster"
     } else {
-        match session
-            .list::<Pod, Pod>(Request::many("list", "pods", None), "/api/v1/pods", "")
-            .await
-        {
-            Ok(pods) => return describe_drains(preview, cluster, machines, &pods),
+        match describe_drains(session, preview, cluster, machines).await {
+            Ok(()) => return,
             Err(error) if error.is_forbidden() => {
                 "you lack permission to list pods in all namespaces"
             }
@@ -54,13 +52,12 @@ fn sort(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine]
     }
 }
 
-fn describe_drains(
+async fn describe_drains(
+    session: &Session,
     preview: &mut Preview,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
-    pods: &[Pod],
-) {
-    sort(preview, cluster, machines, pods);
+) -> Result<(), ReadError> {
     let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
     let mut drained = BTreeSet::from_iter(preview.plan.staged_reboots.clone());
     for hop in preview
@@ -81,7 +78,7 @@ fn describe_drains(
             ))
         })
         .collect();
-    preview.interruptions = interruptions(pods, |pod| {
+    let is_evicted = |pod: &Pod| {
         let is_own = pod.metadata.namespace.as_deref() == Some(names::AGENT_NAMESPACE);
         let policy = node_of(pod)
             .filter(|_| !is_own)
@@ -89,7 +86,16 @@ fn describe_drains(
         policy.is_some_and(|policy| {
             classify(pod, policy, DrainContext { node_dead: false }) == Disposition::Evict
         })
-    });
+    };
+    let mut interruptions = Interruptions::default();
+    let keep = |pod: Pod| {
+        interruptions.add(&pod, is_evicted(&pod));
+        is_primary(&pod).then(|| outline(pod))
+    };
+    let primaries = session.reader().select(None, keep).await?;
+    sort(preview, cluster, machines, &primaries);
+    preview.interruptions = interruptions.finish();
+    Ok(())
 }
 
 fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine]) {
