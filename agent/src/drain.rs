@@ -14,6 +14,7 @@ mod forecast;
 mod last_replica;
 mod pass;
 mod report;
+mod retry;
 mod returned;
 mod settle;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use cordon::{Uncordon, uncordon};
 pub use event::{announce_blocked, blocked_note};
 pub use forecast::lasting_blocker;
 pub use pass::{delete_agent_pod, pass};
+pub use retry::is_released;
 pub use settle::settle;
 pub use volumes::volume_attachments;
 

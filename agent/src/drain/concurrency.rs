@@ -61,8 +61,9 @@ pub(super) async fn run_adaptively<F: Future>(
         let time = starts
             .remove(&index)
             .map_or(Duration::ZERO, |at| at.elapsed());
-        if adapts && succeeded(&result) {
-            adapts_until = Instant::now() + WITHOUT_SUCCESS;
+        // A success that itself took that long shows a slow server, and not an eviction that hangs.
+        if succeeded(&result) && (adapts || time >= WITHOUT_SUCCESS) {
+            adapts_until = Instant::now() + WITHOUT_SUCCESS.max(time * 2);
             fastest = Some(fastest.unwrap_or(time).min(time));
             if is_slow(time, fastest) {
                 concurrency -= 1;

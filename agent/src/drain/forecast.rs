@@ -16,12 +16,14 @@ use super::calls::{budgets, list, pods_on};
 use super::evict::{Answer, dry_run};
 use super::{DrainError, DrainLimits};
 
-/// The first such pod on `node`. Its `since` is not set.
+/// The first such pod on `node`. Its `since` is not set. With `only_ready`, a PodDisruptionBudget
+/// counts only for Ready pods.
 pub async fn lasting_blocker(
     client: &Client,
     node: &str,
     options: &DrainOptions,
     agent_namespace: &str,
+    only_ready: bool,
 ) -> Result<Option<DrainPodStatus>, DrainError> {
     let (policy, limits) = (DrainPolicy::new(options)?, DrainLimits::default());
     let (pods, _) = pods_on(client, node, limits.read).await?;
@@ -43,7 +45,7 @@ pub async fn lasting_blocker(
             (Disposition::Refuse(why), _) if restarts.is_none_or(|policy| policy == "Always") => {
                 (why.as_str(), None, why.explain().to_owned())
             }
-            (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) => {
+            (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) || !only_ready => {
                 let api = Api::namespaced(client.clone(), &namespace);
                 // One pod that could release this one is enough.
                 let mut is_found = false;

@@ -1,6 +1,7 @@
 //! Runs one pass of a drain: cordons the Node, evicts pods and reports those that remain.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use ichor_lock::HeldLock;
@@ -99,7 +100,8 @@ impl<'p> Scene<'p> {
     }
 
     /// Pods to evict, by namespace and name. Those that failed in the previous pass come last, so
-    /// that a hanging eviction does not delay the rest.
+    /// that a hanging eviction does not delay the rest. The status names only some of the failed pods,
+    /// so after a failure each pass has another order.
     fn to_evict(&self, request: &DrainRequest<'_>) -> Vec<&'p Pod> {
         let failed: HashSet<(&str, &str)> = request
             .previous
@@ -114,13 +116,15 @@ impl<'p> Scene<'p> {
             .filter(|(_, d)| *d == Disposition::Evict)
             .map(|(pod, _)| *pod)
             .collect();
-        pods.sort_by_key(|pod| {
-            let meta = &pod.metadata;
-            failed.contains(&(
-                meta.namespace.as_deref().unwrap_or_default(),
-                meta.name.as_deref().unwrap_or_default(),
-            ))
-        });
+        if !failed.is_empty() {
+            pods.sort_by_cached_key(|pod| {
+                let [namespace, name] = [&pod.metadata.namespace, &pod.metadata.name]
+                    .map(|text| text.as_deref().unwrap_or_default());
+                let place =
+                    BuildHasherDefault::<DefaultHasher>::new().hash_one((name, request.elapsed));
+                (failed.contains(&(namespace, name)), place)
+            });
+        }
         pods
     }
 

@@ -4,17 +4,15 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::operation::OperationPhase::{Failed, Paused};
+use ichor_api::rules_version::UNDO;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_k8s::DirectReader;
+use ichor_rollout::Machine;
 use jiff::SignedDuration;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
 use super::survey::Survey;
 use super::{gates, requests};
-use crate::drain::{lasting_blocker, pods_on};
-use crate::engine::drain::limits;
+use crate::drain::{self, lasting_blocker};
 use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -51,7 +49,15 @@ pub async fn is_due(
         };
         let may_succeed = *options != digest(cluster, machine)
             || is_in_later_window(operation, cluster)
-            || is_released(ctx, cluster, machine, entry.blocking_pod.as_ref()).await == Some(true);
+            || is_released(
+                ctx,
+                operation,
+                cluster,
+                machine,
+                entry.blocking_pod.as_ref(),
+            )
+            .await
+                == Some(true);
         if !may_succeed {
             return false;
         }
@@ -74,9 +80,10 @@ fn is_in_later_window(operation: &TalosOperation, cluster: &TalosCluster) -> boo
     })
 }
 
-/// Whether the pod has left the Node, or its PodDisruptionBudget allows the eviction. `None` if unknown.
+/// Whether the pod no longer blocks the drain. `None` if unknown.
 async fn is_released(
     ctx: &Context,
+    operation: &TalosOperation,
     cluster: &TalosCluster,
     machine: &TalosMachine,
     pod: Option<&DrainPodStatus>,
@@ -85,7 +92,16 @@ async fn is_released(
     let managed = ctx.credentials.kubernetes(cluster).await.ok()?;
     if is_forecast(pod) {
         let options = cluster.drain_options(machine);
-        let blocker = lasting_blocker(&managed, &node, &options, own_namespace(ctx, Some(cluster)));
+        let facts = Machine::reported(machine);
+        let only_ready =
+            requests::change(operation, None).undoes(&facts) || facts.node_ready != Some(true);
+        let blocker = lasting_blocker(
+            &managed,
+            &node,
+            &options,
+            own_namespace(ctx, Some(cluster)),
+            only_ready,
+        );
         return Some(
             Box::pin(blocker)
                 .await
@@ -93,24 +109,6 @@ async fn is_released(
                 .is_none_or(|now| (&now.namespace, &now.name) != (&pod.namespace, &pod.name)),
         );
     }
-    let (pods, _) = pods_on(&managed, &node, limits(ctx).read).await.ok()?;
-    if !pods.iter().any(|own| {
-        own.name_any() == pod.name && own.metadata.namespace.as_ref() == Some(&pod.namespace)
-    }) {
-        return Some(true);
-    }
-    let name = &pod.budget.as_ref()?.name;
-    let budgets: Vec<PodDisruptionBudget> = DirectReader::new(managed)
-        .list(&pod.namespace, None)
-        .await
-        .ok()?;
-    let budget = budgets
-        .iter()
-        .find(|budget| budget.metadata.name.as_ref() == Some(name));
-    Some(budget.is_none_or(|budget| {
-        budget
-            .status
-            .as_ref()
-            .is_some_and(|s| s.disruptions_allowed > 0)
-    }))
+    let released = drain::is_released(&managed, &node, pod, operation.has_rules(UNDO));
+    Box::pin(released).await.ok()
 }

@@ -84,11 +84,35 @@ impl Advice {
         reader: impl Into<Reader<'r>>,
     ) -> Self {
         match matter.subject {
-            // The agent retries such a drain itself.
             Subject::Operation(operation)
-                if operation.entries().iter().any(|m| m.paused_drain.is_some()) =>
+                if let Some(entry) = operation
+                    .entries()
+                    .iter()
+                    .find(|m| m.paused_drain.is_some()) =>
             {
-                self
+                // Without `since`, the drain has not begun, and starts as soon as the cause is gone.
+                let Some(pod) = entry
+                    .blocking_pod
+                    .as_ref()
+                    .filter(|pod| pod.since.is_some())
+                else {
+                    return self;
+                };
+                let condition = match pod.budget {
+                    Some(_) => {
+                        "the pod leaves or its PodDisruptionBudget is relaxed, but not when more pods become healthy"
+                    }
+                    None => "the pod leaves or its eviction no longer fails",
+                };
+                let text = format!(
+                    "The agent is not retrying the drain. It retries in the next maintenance window, or when {condition}. To retry now:"
+                );
+                let resume = Advisor::new(group, reader.into())
+                    .run(text, ichor("resume", name_of(&operation.metadata)));
+                let mut fix = self;
+                let mut steps = std::mem::take(&mut fix.steps);
+                steps.push(fix);
+                Self { steps, ..resume }
             }
             Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
                 Advisor::new(group, reader.into()).resume(operation, Some(self))

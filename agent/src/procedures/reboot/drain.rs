@@ -63,8 +63,10 @@ pub(super) async fn forecast(
         return Ok(None);
     }
     let options = cluster.drain_options(machine);
-    let Some(pod) =
-        drain::lasting_blocker(client, node, &options, own_namespace(ctx, Some(cluster))).await?
+    // An undo or a repair may be the fix for a pod that is not Ready.
+    let only_ready = observed.orders.is_undo || observed.snapshot.node_ready != Some(true);
+    let namespace = own_namespace(ctx, Some(cluster));
+    let Some(pod) = drain::lasting_blocker(client, node, &options, namespace, only_ready).await?
     else {
         return Ok(None);
     };
@@ -139,7 +141,7 @@ pub(super) async fn drain(
     let blocked_for = observed.orders.blocked_since.as_ref().map(elapsed);
     if observed.subject().has_drain_limit() && blocked_for >= Some(limit) {
         let message = format!(
-            "the Node was uncordoned after its drain was blocked for {}. The agent retries when the cause changes, or in the next maintenance window: {message}",
+            "the Node was uncordoned after its drain was blocked for {}: {message}",
             minutes(limit)
         );
         run.state.drain.fact = DrainFact::TimedOut { message };

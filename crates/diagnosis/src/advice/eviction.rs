@@ -32,7 +32,8 @@ pub enum Hold {
 
 /// How to unblock the eviction of `pod`.
 pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>>) -> Advice {
-    let here = reader.into().given.named(&pod.namespace);
+    let reader: Reader<'_> = reader.into();
+    let here = reader.given.named(&pod.namespace);
     let run = |text: &str, command| Advice::run(text, command, &here);
     let Some(budget) = &pod.budget else {
         return match pod.reason.as_str() {
@@ -46,7 +47,31 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                     .object("pod", &pod.name)
                     .words("-o yaml"),
             ),
-            _ => Advice::note("The agent keeps retrying the drain."),
+            "Terminating" => Advice {
+                steps: vec![run(
+                    "The kubelet has not stopped the pod. To see its events:",
+                    Command::new("kubectl describe").object("pod", &pod.name),
+                )],
+                ..run(
+                    "A forced deletion lets the drain continue, but the containers may run beside their replacement until the machine stops. If the application tolerates that:",
+                    Command::new("kubectl delete")
+                        .object("pod", &pod.name)
+                        .words("--force --grace-period=0"),
+                )
+            },
+            "SeveralBudgets" => run(
+                "Change the PodDisruptionBudgets so that only one selects the pod. To list them:",
+                Command::new("kubectl get pdb"),
+            ),
+            "Error" | "Throttled" | "Denied" => Advice::run(
+                "Check the API server, and any admission webhook for pods/eviction. To list the webhooks:",
+                Command::new("kubectl get validatingwebhookconfigurations"),
+                &reader.given.flags(),
+            ),
+            _ => run(
+                "To inspect the pod:",
+                Command::new("kubectl describe").object("pod", &pod.name),
+            ),
         };
     };
     let name = &budget.name;
@@ -70,6 +95,15 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
             Command::new("kubectl patch")
                 .object("pdb", name)
                 .merge_patch(&json!({"spec": {"maxUnavailable": 1, "minAvailable": null}})),
+        ),
+        // Before the cordon, the replacement of a deleted pod could return to the Node.
+        Hold::Down if pod.since.is_none() && !pod.reason.is_empty() => run(
+            &format!(
+                "The pod is not Ready, but PodDisruptionBudget {name} still protects it. Fix the pod, or wait if it is starting. To allow the eviction of pods that are not Ready:"
+            ),
+            Command::new("kubectl patch")
+                .object("pdb", name)
+                .merge_patch(&json!({"spec": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}})),
         ),
         Hold::Down => run(
             &format!(

@@ -131,10 +131,26 @@ pub fn forecast<'b>(pod: &Pod, budgets: &'b [PodDisruptionBudget]) -> Forecast<'
     }
 }
 
+/// Whether `budget` allows the eviction of `pod` because it requires less than `before`. More healthy
+/// pods do not count, because the end of a drain can cause them.
+pub fn is_relaxed(budget: &PodDisruptionBudget, before: &BudgetStatus, pod: &Pod) -> bool {
+    let policy = budget
+        .spec
+        .as_ref()
+        .and_then(|s| s.unhealthy_pod_eviction_policy.as_deref());
+    let requires_less = blocked_by(budget).desired < before.desired
+        || (policy == Some("AlwaysAllow") && !is_ready(pod));
+    requires_less
+        && !matches!(
+            forecast(pod, std::slice::from_ref(budget)),
+            Forecast::Blocked(_)
+        )
+}
+
 /// Like [`explain`], but never suggests relaxing a PodDisruptionBudget that an operator manages.
 pub fn explain_for(pod: &Pod, budget: &PodDisruptionBudget) -> String {
     let Some(operator) = Operator::of(pod) else {
-        return explain(budget);
+        return explain_cause(budget, is_ready(pod));
     };
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let name = blocked_by(budget).name;
@@ -148,6 +164,10 @@ pub fn explain_for(pod: &Pod, budget: &PodDisruptionBudget) -> String {
 /// Why `budget` blocks its pods, with its counts and the remedy. The text follows "blocked by" and
 /// has no final period.
 pub fn explain(budget: &PodDisruptionBudget) -> String {
+    explain_cause(budget, true)
+}
+
+fn explain_cause(budget: &PodDisruptionBudget, is_pod_ready: bool) -> String {
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let status = budget.status.clone().unwrap_or_default();
     let numbers = blocked_by(budget);
@@ -178,6 +198,11 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
             "{head}, which {} {} manages",
             printable(&owner.kind),
             printable(&owner.name)
+        );
+    }
+    if !is_pod_ready {
+        return format!(
+            "{head}, which also protects pods that are not Ready: fix the pod, or set unhealthyPodEvictionPolicy to AlwaysAllow"
         );
     }
     if never_allows(budget) {

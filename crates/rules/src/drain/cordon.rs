@@ -107,7 +107,7 @@ pub fn outlasts_cordon(pod: &Pod, budget: &PodDisruptionBudget, others: &[Pod]) 
     budget.owner_references().is_empty()
         && owner.is_none_or(|owner| owner.api_version == "apps/v1")
         && siblings.all(|other| !budgets_of(other, std::slice::from_ref(budget)).is_empty())
-        && never_allows(budget)
+        && (never_allows(budget) || !is_ready(pod))
 }
 
 fn role(pod: &Pod) -> Option<&str> {
