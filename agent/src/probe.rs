@@ -14,6 +14,7 @@ pub mod owner;
 pub mod peers;
 pub mod recovery;
 pub mod volumes;
+pub mod workloads;
 
 use std::pin::pin;
 use std::time::Duration;

@@ -76,6 +76,8 @@ pub struct Safeguards<'a> {
     pub symptoms: Symptoms,
     /// Whether the only control plane, or the last worker, may go down.
     pub allows_downtime: bool,
+    /// Whether a Node without a TalosMachine counts as a worker.
+    pub counts_foreign_nodes: bool,
     /// False for a machine whose rollout applies the limits itself.
     pub waits_for_others: bool,
     /// The UID of the object that requests the disruption.
@@ -103,6 +105,7 @@ impl<'a> Safeguards<'a> {
             peers: Some(peers),
             symptoms: Symptoms::default(),
             allows_downtime: false,
+            counts_foreign_nodes: false,
             waits_for_others: false,
             requester: "",
             lists_clusters: false,
@@ -144,6 +147,19 @@ impl<'a> Safeguards<'a> {
             .await
             .map_err(|error| error.to_string());
         }
+        let mut foreign_worker = None;
+        if let Ok(hosts) = &hosts
+            && self.counts_foreign_nodes
+            && !ichor_rules::workers::last_worker(
+                hosts,
+                self.machine,
+                cluster.spec.schedulable,
+                self.allows_downtime,
+            )
+            .passes()
+        {
+            foreign_worker = Box::pin(last_worker::foreign(ctx, cluster)).await;
+        }
         let duplicate = if disruption != Disruption::Remove || !self.machine.is_control_plane() {
             reported_duplicate(cluster).map(str::to_owned)
         } else if let Some(members) = members.filter(|_| self.lists_clusters) {
@@ -181,6 +197,7 @@ impl<'a> Safeguards<'a> {
             contested: self.etcd.map_or(&[], |etcd| &etcd.contested),
             peers: self.peers,
             hosts: hosts.as_deref().map_err(String::as_str),
+            foreign_worker: foreign_worker.as_deref(),
             allows_downtime: self.allows_downtime,
             duplicate: duplicate.as_deref(),
             company: self.waits_for_others.then(|| Company {

@@ -5,6 +5,7 @@
 
 pub mod gather;
 pub mod judge;
+pub mod nodes;
 pub mod pods;
 pub mod render;
 pub mod reset;

@@ -168,6 +168,18 @@ impl Session {
         path: &str,
         query: &str,
     ) -> Result<Vec<T>, Error> {
+        self.select(request, path, query, |item: D| Some(item.into()))
+            .await
+    }
+
+    /// Like [`Self::list`], and collects only the results of `keep`.
+    pub async fn select<D: DeserializeOwned, T>(
+        &self,
+        request: Request,
+        path: &str,
+        query: &str,
+        keep: impl Fn(D) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
         let mut items: Vec<T> = Vec::new();
         let mut next = String::new();
         loop {
@@ -177,7 +189,7 @@ impl Session {
                     self.fetch(&format!("{path}?limit=500{query}{next}")),
                 )
                 .await?;
-            items.extend(page.items.into_iter().map(T::from));
+            items.extend(page.items.into_iter().filter_map(&keep));
             match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => next = format!("&continue={}", encode(&token)),
                 None => return Ok(items),

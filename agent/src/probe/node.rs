@@ -4,6 +4,7 @@ use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, Schedulabl
 use ichor_api::{Condition, TalosCluster, names};
 pub use ichor_k8s::conditions::is_ready;
 use ichor_k8s::reader::ReadError;
+use ichor_rules::nodes::schedulable;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::runtime::context::Context;
@@ -68,38 +69,6 @@ pub(crate) async fn node(
             .map(|i| i.kubelet_version)
             .unwrap_or_default(),
     }))
-}
-
-/// The conditions that keep new pods off a Ready Node.
-pub fn pressure(node: &Node) -> impl Iterator<Item = &str> {
-    const TYPES: [&str; 4] = [
-        "DiskPressure",
-        "MemoryPressure",
-        "PIDPressure",
-        "NetworkUnavailable",
-    ];
-    let conditions = node.status.iter().flat_map(|s| &s.conditions).flatten();
-    let present = conditions
-        .filter(|c| c.status == "True")
-        .map(|c| c.type_.as_str());
-    present.filter(|type_| TYPES.contains(type_))
-}
-
-pub fn schedulable(node: &Node) -> SchedulableReason {
-    let mut taints = node.spec.iter().flat_map(|spec| &spec.taints).flatten();
-    // Kubernetes' own taints mirror the cordon and the Node's conditions, and lag behind them.
-    let is_tainted = taints.any(|taint| {
-        taint.effect != "PreferNoSchedule" && !taint.key.starts_with("node.kubernetes.io/")
-    });
-    if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
-        SchedulableReason::Cordoned
-    } else if pressure(node).next().is_some() {
-        SchedulableReason::UnderPressure
-    } else if is_tainted {
-        SchedulableReason::Tainted
-    } else {
-        SchedulableReason::AcceptsPods
-    }
 }
 
 /// Sets both conditions, or removes those that are unknown.

@@ -1,18 +1,23 @@
 //! Reads the facts on which a machine's standing is judged.
 
+use ichor_api::machine::ConfigurationEntry;
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::{DirectReader, conditions::pod_condition};
 use ichor_rollout::standing::{self, PodState, Step, Timing, is_lasting, is_same};
+use ichor_rollout::stored;
+use ichor_rollout::workloads::{self, Census};
 use ichor_rules::drain::{controller, workloads::is_serving};
+use ichor_rules::nodes::pressure;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
 use super::health::digest;
-use super::node::{self, pressure};
+use super::node;
+use super::workloads::{Pods, owner, resources};
 use crate::drain::{DrainLimits, pods_on};
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -45,7 +50,13 @@ pub async fn read(
         return Ok(None);
     };
     let facts = |pod: &Pod| Some((describe(pod)?, state(ctx, pod)));
-    let mut pods: Vec<_> = pods?.0.iter().filter_map(facts).collect();
+    let (pods, _) = pods?;
+    let owners = pods
+        .iter()
+        .filter(|pod| is_running(pod))
+        .filter_map(owner)
+        .collect();
+    let mut pods: Vec<_> = pods.iter().filter_map(facts).collect();
     let mut expected = machine.recovery().into_iter().flat_map(|r| &r.daemon_sets);
     if expected.any(|set| !pods.iter().any(|(pod, _)| is_same(pod, set))) {
         // The missing pod may wait to be scheduled, for example because it no longer fits.
@@ -58,6 +69,8 @@ pub async fn read(
         name: name.to_owned(),
         is_expected: machine.spec.node_name.as_deref() == Some(name),
         conditions: pressure(&node).map(str::to_owned).collect(),
+        resources: resources(&node),
+        owners,
         boot_id: node.status.and_then(|s| Some(s.node_info?.boot_id)),
         pods,
     }))
@@ -70,12 +83,39 @@ pub async fn baseline(
     node: Option<(&Client, &String)>,
     step: Step,
 ) -> Result<Option<Box<Recovery>>, PassError> {
+    let (client, timing) = (node.map(|(client, _)| client), timing(ctx));
     let node = match node {
         Some((client, name)) => Box::pin(read(ctx, client, machine, name)).await?,
         None => None,
     };
-    let earlier = machine.recovery();
-    Ok(standing::begin(earlier, step, node.as_ref(), &timing(ctx)))
+    let mut followed = machine.workload_record().cloned().map(Box::new);
+    if !step.is_live {
+        let (record, mut resources) = (followed.get_or_insert_default(), Vec::new());
+        // After a drain, these are only the pods that it has skipped.
+        if let Some((client, node)) = client.zip(node.as_ref()) {
+            let census = Pods::new(ctx, client)
+                .count(Census::of(node.owners.clone()))
+                .await?;
+            workloads::expect(record, census.baseline());
+            resources.clone_from(&node.resources);
+        }
+        workloads::begin(record, &step, resources, &timing.now);
+    }
+    let unproven = standing::begin(machine.recovery(), step, node.as_ref(), &timing);
+    Ok(stored::recovery(machine, unproven, followed, &timing.now))
+}
+
+/// An item of [`Step::entries`].
+pub fn step_entry(entry: &ConfigurationEntry) -> (String, String) {
+    let value = if entry.patch.is_empty() {
+        ""
+    } else {
+        &entry.value
+    };
+    (
+        stored::title(&entry.map, &entry.key),
+        format!("{:.16x}", Sha256::digest(value)),
+    )
 }
 
 /// The health checks that a rollout has just seen pass. It may have ignored those that were lost earlier.

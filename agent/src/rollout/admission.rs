@@ -11,6 +11,7 @@ use super::stages::Stages;
 use super::survey::{Reads, Survey, unreadable};
 use super::{gates, requests};
 use crate::engine::Blocked;
+use crate::probe::workloads::Pods;
 use crate::probe::{health, recovery};
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -137,6 +138,10 @@ impl<'a> Admission<'a> {
         let failed = failed.unwrap_or_default();
         fleet.failing_checks = failed.iter().map(|c| c.stored.digest.clone()).collect();
         fleet.storage = storage.state;
+        if fleet.needs_census(at) && fleet.check_health(at).is_ok() {
+            let census = Box::pin(Pods::new(self.ctx, managed).census(&fleet.machines)).await;
+            fleet.census = census.map_err(|e| unreadable(&e))?;
+        }
         decision(fleet).map_err(|wait| match (&wait, storage.closed) {
             (Wait::HealthCheck(index), _) => Blocked::from(&failed[*index]),
             (Wait::Storage, Some(closed)) => closed,
@@ -192,6 +197,7 @@ pub fn refusal(cluster: &TalosCluster, operation: Option<&TalosOperation>, wait:
             return missed_windows(operation, closed);
         }
         (Wait::Loss { .. }, _) => Reason::NotRecovered,
+        (Wait::Workload { .. }, _) => Reason::WorkloadsNotReady,
         (Wait::LastNode(_), _) => Reason::LastWorker,
         (Wait::ZeroLimit | Wait::Unavailable(_), _) => Reason::MaxUnavailable,
         (_, None) => Reason::Waiting,

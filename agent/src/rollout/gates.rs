@@ -10,4 +10,4 @@ mod workloads;
 pub use placement::{agent_nodes, zone};
 pub use storage::Storage;
 pub use windows::{next_opening, schedule};
-pub use workloads::{Replacements, WORKLOAD_WAIT, replacements, workloads_on};
+pub use workloads::{Replacements, WORKLOAD_WAIT, evicted, replacements};

@@ -20,6 +20,7 @@ use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Progress, Rollout, Subject};
 use crate::engine::state::Slot;
 use crate::error::PassError;
+use crate::probe::workloads::Pods;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
@@ -133,7 +134,8 @@ impl Rollout for OperationState {
             *target.gated_at.lock().await = Some(time::stamp());
             let node = admission.survey.node_of(name);
             let workloads = match node.filter(|_| !is_repair && reason == Reason::Drain) {
-                Some(node) => gates::workloads_on(&admission.managed, &node)
+                Some(node) => Pods::new(ctx, &admission.managed)
+                    .running_on(&node)
                     .await
                     .map_err(|e| unreadable(&e))?,
                 None => Vec::new(),
@@ -144,6 +146,10 @@ impl Rollout for OperationState {
             Ok(checked) => checked,
             Err(refusal) => return Ok(Err(refusal)),
         };
+        let evicted = workloads.iter().map(gates::evicted).collect();
+        if let Some(machine) = subject.machine.filter(|_| !workloads.is_empty()) {
+            Box::pin(super::recovery::expect(ctx, machine, workloads)).await?;
+        }
         let is_valid = |latest: &TalosOperation| {
             is_unchanged(subject, latest) && admission.fleet(latest).may_start(at).is_ok()
         };
@@ -152,7 +158,7 @@ impl Rollout for OperationState {
             apply(status, subject, new);
             // An earlier attempt has already evicted some of them.
             if status.machines[at].workloads.is_empty() {
-                status.machines[at].workloads = workloads;
+                status.machines[at].workloads = evicted;
             }
         })
         .await?;
@@ -295,11 +301,9 @@ impl Rollout for OperationState {
         let is_valid = |latest: &TalosOperation| is_unchanged(subject, latest);
         let stored =
             ledger::update(ctx, self, operation, is_valid, |s| apply(s, subject, new)).await?;
-        // The machine's record has to show which health checks pass after its return.
+        // The machine's record has to show when it returned, and which health checks pass then.
         if let Some(machine) = subject.machine.filter(|_| new.phase.is_over())
-            && machine
-                .recovery()
-                .is_some_and(|r| !r.health_checks.is_empty())
+            && machine.recovery().is_some()
         {
             ctx.wake(machine);
         }

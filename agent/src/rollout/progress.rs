@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::{PROGRESSING, RolloutReason};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
-use ichor_api::rules_version::AUTOMATIC_RESUME;
+use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
@@ -171,6 +171,9 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     status.progress = Some(format!("{done}/{}", machines.len()));
 
     if !is_rollout {
+        if status.phase.is_none() {
+            status.rules_version = Some(CURRENT);
+        }
         status.finished_at = phase.is_over().then_some(now);
         describe(status, operation, phase, reason.as_str(), &message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {

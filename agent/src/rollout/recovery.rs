@@ -1,18 +1,20 @@
 //! Keeps the standing of each changed machine up to date.
 
 use ichor_api::operation::OperationPhase::Running;
-use ichor_api::recovery::{LossKind, Recovery};
-use ichor_api::{TalosMachine, TalosOperation};
+use ichor_api::recovery::{ExpectedWorkload, LossKind, Recovery, WorkloadRecord};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::is_restarting;
-use ichor_rollout::Machine;
 use ichor_rollout::standing::{Standing, is_suspect, observe};
+use ichor_rollout::workloads::{self, Census, Interest};
+use ichor_rollout::{Machine, stored};
 use ichor_rules::availability::reported_node_ready;
 use kube::ResourceExt as _;
 
 use crate::probe::health;
 use crate::probe::recovery::{read, timing};
+use crate::probe::workloads::Pods;
 use crate::runtime::context::Context;
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{elapsed, stamp};
 use crate::status::write;
 
 /// Updates `status.recovery`.
@@ -29,7 +31,69 @@ pub async fn follow(ctx: &Context, machine: TalosMachine) -> kube::Result<TalosM
     {
         next = None;
     }
+    let workloads = Box::pin(judge_workloads(ctx, &machine, &operations)).await;
+    let next = stored::recovery(&machine, next, workloads, &stamp());
     write(&ctx.client, &machine, |status| status.recovery = next).await
+}
+
+/// Records the workloads that the drain of `machine` is about to evict.
+pub async fn expect(
+    ctx: &Context,
+    machine: &TalosMachine,
+    running: Vec<ExpectedWorkload>,
+) -> kube::Result<TalosMachine> {
+    let facts = Machine::reported(machine);
+    let mut record = facts.workloads.unwrap_or_default();
+    workloads::expect(&mut record, running);
+    record.watched_since = None;
+    let next = stored::recovery(machine, facts.record, Some(record), &stamp());
+    write(&ctx.client, machine, |status| status.recovery = next).await
+}
+
+async fn judge_workloads(
+    ctx: &Context,
+    machine: &TalosMachine,
+    operations: &[&TalosOperation],
+) -> Option<Box<WorkloadRecord>> {
+    let stored = machine.workload_record()?;
+    let (namespace, name) = (machine.namespace()?, machine.name_any());
+    // With an empty cache, the rollout would seem to have ended.
+    let cluster = ctx.watched_cluster(&namespace, &machine.spec.cluster_ref.name);
+    let Some(cluster) = cluster.filter(|_| ctx.has_listed_operations()) else {
+        return Some(Box::new(stored.clone()));
+    };
+    let others = ctx.watched_in(&cluster);
+    let others = others
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|m: &&TalosMachine| m.metadata.name != machine.metadata.name);
+    let facts = |m| Machine::of(m, reported_node_ready(m), operations.iter().copied());
+    let machines: Vec<_> = std::iter::once(machine).chain(others).map(facts).collect();
+    let timing = timing(ctx);
+    let census = match workloads::interest(&machines, 0, &timing) {
+        Interest::None => None,
+        interest => census(ctx, &cluster, &machines, interest).await,
+    };
+    let is_unfinished = operations.iter().any(|o| {
+        !o.phase().is_over() && o.entry(&name).is_some_and(|own| own.started_at.is_some())
+    });
+    workloads::observe(&machines, 0, census.as_ref(), is_unfinished, &timing)
+}
+
+/// The census for the first of `machines`, if it is needed and can be read.
+async fn census(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[Machine],
+    interest: Interest,
+) -> Option<Census> {
+    let pods = Pods::new(ctx, &ctx.credentials.kubernetes(cluster).await.ok()?);
+    if interest == Interest::OwnNode {
+        let local = pods.on_node(machines[0].node.as_ref()?).await.ok()?.owners;
+        workloads::watched(machines)
+            .find(|owner| local.get(owner).is_some_and(|own| !own.unready.is_empty()))?;
+    }
+    pods.census(machines).await.ok()
 }
 
 /// Updates `record`, unless the Node cannot be read or has yet to reboot.

@@ -143,6 +143,7 @@ fn fleet(
     let own = &mut fleet.machines[0];
     (own.health, own.entries) = (Health::Available, entries.to_vec());
     own.record = machine.recovery().cloned().map(Box::new);
+    own.workloads = machine.workload_record().cloned().map(Box::new);
     fleet
 }
 

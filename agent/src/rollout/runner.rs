@@ -27,6 +27,7 @@ use crate::engine::procedure::drive;
 use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
 use crate::error::PassError;
+use crate::probe::workloads::Pods;
 use crate::procedures::kubernetes::UpgradeComponents;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
@@ -528,7 +529,7 @@ async fn await_workloads(
         if machine.phase != Complete || machine.workloads.is_empty() {
             continue;
         }
-        match gates::replacements(managed, machine, time::now()).await {
+        match gates::replacements(&Pods::new(ctx, managed), machine, time::now()).await {
             Replacements::Ready => {}
             Replacements::Waiting(closed) => return Err(closed),
             Replacements::TimedOut(note) => {

@@ -6,6 +6,7 @@ use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::availability::is_off;
 
 use super::requests::{applies_configuration, is_pause_requested, is_resumed};
 use super::{progress, supersede};
@@ -35,6 +36,9 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
         _ if operation.skips(name) => return Some(skipped_by_user(name)),
         None => "its TalosMachine does not exist in this cluster",
         Some(machine) if machine.is_being_deleted() => "it is being removed",
+        Some(machine) if is_off(machine) && entry.phase == Pending && is_unsent => {
+            "it is powered off"
+        }
         Some(machine) if is_superseded && !is_committed(operation, entry, machine) => {
             "the upgrade is held or its target has changed"
         }

@@ -6,7 +6,7 @@ use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::boot::is_reverting;
-use ichor_rollout::stored::undoes_at_boot;
+use ichor_rollout::stored::{restores_workloads_at_boot, undoes_at_boot};
 use kube::ResourceExt as _;
 
 use super::requests::is_for_configuration;
@@ -92,7 +92,9 @@ fn is_corrected(operation: &TalosOperation, machines: &[TalosMachine]) -> bool {
 
 /// Whether a reboot of the machine would undo the change that has damaged it.
 pub fn awaits_undo(machine: &TalosMachine) -> bool {
-    undoes_at_boot(machine) && !is_unreachable(machine) && !machine.is_being_deleted()
+    (undoes_at_boot(machine) || restores_workloads_at_boot(machine))
+        && !is_unreachable(machine)
+        && !machine.is_being_deleted()
 }
 
 /// A reboot of such a machine could only be skipped, and would then be requested again.

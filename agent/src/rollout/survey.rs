@@ -9,12 +9,13 @@ use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
 use ichor_rollout::{Change, Fleet, Gate, Health, Hold, Machine, State};
+use ichor_rules::nodes::schedulable;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
 use super::{gates, requests};
 use crate::engine::Blocked;
-use crate::probe::node::{is_ready, schedulable};
+use crate::probe::node::is_ready;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::observations::{ListedNode, Nodes};

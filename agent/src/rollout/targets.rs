@@ -10,7 +10,7 @@ use ichor_rules::membership::{is_member, may_be_member};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use kube::api::{Api, ListParams};
+use kube::api::ListParams;
 
 use super::progress::describe;
 use super::requests::{change, is_for_configuration, target};

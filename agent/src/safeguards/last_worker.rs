@@ -4,6 +4,8 @@
 
 use ichor_api::conditions::{BlockedReason, READY, SCHEDULABLE};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_k8s::DirectReader;
+use ichor_rules::nodes::{NodeSummary, foreign_worker};
 use ichor_rules::{Check, Rule, workers};
 use kube::ResourceExt as _;
 
@@ -51,6 +53,18 @@ pub(crate) async fn hosts(
     }
     let all = ctx.reader.machines_of(&namespace, &name).await?;
     with_nodes(ctx, cluster, &all, target, is_enough).await
+}
+
+/// A Node without a TalosMachine that is known to accept pods.
+pub(super) async fn foreign(ctx: &Context, cluster: &TalosCluster) -> Option<String> {
+    let reader = DirectReader::new(ctx.credentials.kubernetes(cluster).await.ok()?);
+    let nodes = reader.select(None, NodeSummary::of).await.ok()?;
+    let machines = ctx
+        .reader
+        .machines_of(&cluster.namespace()?, &cluster.name_any())
+        .await
+        .ok()?;
+    foreign_worker(&nodes, &machines)
 }
 
 /// Sorts the machines that most likely accept pods first.

@@ -14,6 +14,7 @@ use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pendi
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::reader::ReadError;
+use ichor_rules::availability::is_off;
 use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -47,8 +48,8 @@ struct Upgrade<'a> {
     version: Version,
     /// Control planes first.
     machines: Vec<TalosMachine>,
-    /// The machines that are being removed. Their Nodes exist until the removal ends.
-    removed: Vec<TalosMachine>,
+    /// The machines that are being removed or may be off. Their Nodes still exist.
+    absent: Vec<TalosMachine>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +99,7 @@ pub async fn advance(
                 cluster,
                 version,
                 machines: Vec::new(),
-                removed: Vec::new(),
+                absent: Vec::new(),
             };
             return match ctx
                 .stopping
@@ -213,11 +214,15 @@ impl Upgrade<'_> {
             self.cluster.name_any(),
         );
         let all = self.ctx.reader.machines_of(&namespace, &name).await?;
-        self.machines = all.iter().filter(|m| may_be_member(m)).cloned().collect();
-        requests::change(&self.operation, None).sort(&mut self.machines, None, &[]);
-        self.removed = all
+        self.machines = all
             .iter()
-            .filter(|m| m.is_being_deleted())
+            .filter(|m| may_be_member(m) && !is_off(m))
+            .cloned()
+            .collect();
+        requests::change(&self.operation, None).sort(&mut self.machines, None, &[]);
+        self.absent = all
+            .iter()
+            .filter(|m| m.is_being_deleted() || is_off(m))
             .cloned()
             .collect();
         Ok(())
@@ -274,7 +279,7 @@ impl Upgrade<'_> {
         };
         let may_serve =
             |m: &&TalosMachine| m.is_control_plane() && membership(m) == Membership::Leaving;
-        if let Some(machine) = self.removed.iter().filter(may_serve).find(is_outdated) {
+        if let Some(machine) = self.absent.iter().filter(may_serve).find(is_outdated) {
             let message = format!(
                 "waiting for the removal of control plane {}, because every API server must run {} before any other component",
                 machine.name_any(),

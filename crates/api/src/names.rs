@@ -82,6 +82,8 @@ pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configurati
 /// TalosMachine annotation: accept the losses in `status.recovery` (the token that `why` prints;
 /// setting it needs `override`).
 pub const ACCEPT_LOSS: &str = "ichor.maesh.dev/accept-loss";
+/// TalosMachine annotation: `"true"` lets rollouts pass over this worker while it is powered off.
+pub const MAY_BE_OFF: &str = "ichor.maesh.dev/may-be-off";
 /// TalosCluster annotation: drop an entry of `notWiped` or `abandoned` (the hardware UUID, or for
 /// `abandoned` also the UID of the deleted TalosMachine).
 pub const FORGET: &str = "ichor.maesh.dev/forget";

@@ -1,11 +1,14 @@
 //! The record of whether a machine can run the same workloads as before its last change.
 
+mod workloads;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::workloads::{ExpectedWorkload, WorkloadLoss, WorkloadRecord};
 use crate::rollout::AwaitedDaemonSet;
 use crate::{TalosMachine, names};
 
@@ -57,6 +60,12 @@ pub struct Recovery {
     /// Whether a user with the RBAC verb `override` skipped the machine, so that its losses block no other machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
+    /// Whether the machine itself has no unproven change, so that only `workloads` applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proven: bool,
+    /// The applications that the change may affect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workloads: Option<Box<WorkloadRecord>>,
 }
 
 /// The part of a damaging change that has reached the same other machines.
@@ -136,6 +145,8 @@ impl Recovery {
             losses: Vec::new(),
             healthy_since: None,
             skipped: false,
+            proven: false,
+            workloads: None,
         }
     }
 
@@ -196,8 +207,26 @@ impl Recovery {
 }
 
 impl TalosMachine {
-    /// The value of `status.recovery`, unless a user has accepted its losses.
+    /// The record of a change that is not proven yet, unless a user has accepted its losses.
     pub fn recovery(&self) -> Option<&Recovery> {
+        self.unaccepted_recovery().filter(|record| !record.proven)
+    }
+
+    /// The value of `status.recovery.workloads`, unless a user has accepted the losses or skipped the machine.
+    pub fn workload_record(&self) -> Option<&WorkloadRecord> {
+        self.unaccepted_recovery()
+            .filter(|record| !record.skipped)?
+            .workloads
+            .as_deref()
+    }
+
+    /// The losses in [`Self::workload_record`].
+    pub fn workload_losses(&self) -> &[WorkloadLoss] {
+        self.workload_record().map_or(&[], |record| &record.losses)
+    }
+
+    /// The value of `status.recovery`, unless a user has accepted its losses.
+    pub fn unaccepted_recovery(&self) -> Option<&Recovery> {
         let record = self.status.as_ref()?.recovery.as_deref()?;
         (self.annotation(names::ACCEPT_LOSS) != Some(&record.token())).then_some(record)
     }

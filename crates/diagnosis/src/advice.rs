@@ -18,6 +18,7 @@ use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_rules::availability::is_off;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::Resource;
@@ -98,14 +99,23 @@ impl Advice {
                 else {
                     return self;
                 };
-                let condition = match pod.budget {
-                    Some(_) => {
-                        "the pod leaves or its PodDisruptionBudget is relaxed, but not when more pods become healthy"
+                let condition = match pod.reason.as_str() {
+                    "Budget" => {
+                        " or its PodDisruptionBudget is relaxed, but not when more pods become healthy"
                     }
-                    None => "the pod leaves or its eviction no longer fails",
+                    "Error" | "Throttled" | "SeveralBudgets" => " or its eviction no longer fails",
+                    _ => "",
+                };
+                let has_windows = group
+                    .cluster
+                    .is_some_and(|c| !c.rollout().windows.is_empty());
+                let window = if has_windows {
+                    "in the next maintenance window, or "
+                } else {
+                    ""
                 };
                 let text = format!(
-                    "The agent is not retrying the drain. It retries in the next maintenance window, or when {condition}. To retry now:"
+                    "The agent is not retrying the drain. It retries {window}when the pod leaves{condition}. To retry now:"
                 );
                 let resume = Advisor::new(group, reader.into())
                     .run(text, ichor("resume", name_of(&operation.metadata)));
@@ -256,6 +266,9 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         }
         Subject::Cluster => advisor.cluster(&matter.on.reason),
         Subject::Machine(machine) if machine.is_being_deleted() => advisor.removal(machine),
+        Subject::Machine(machine) if is_off(machine) => {
+            Advice::note("No action is needed. The machine catches up when it is powered on.")
+        }
         Subject::Machine(machine) => advisor.unready(machine),
         Subject::PowerOn(machine) => advisor.power_on(machine),
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),

@@ -7,6 +7,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::recovery::LossKind;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosConfigPatch, TalosMachine, TalosOperation, reason};
+use ichor_rollout::{stored::is_slow_start, workloads};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
@@ -116,18 +117,23 @@ impl Finding<'_> {
         if self.is_overdue(group) {
             return true;
         }
-        // Waiting does not bring a Node name back.
-        if let Subject::Damaged(machine) = self.subject
-            && machine.damage().is_some_and(|record| {
-                record
-                    .losses
-                    .iter()
-                    .any(|loss| loss.kind == LossKind::NodeName)
-            })
-        {
-            return true;
+        let age = |since: &Time| group.age(Some(since));
+        if let Subject::Damaged(machine) = self.subject {
+            let mut own = machine
+                .damage()
+                .into_iter()
+                .flat_map(|record| &record.losses);
+            // Waiting does not bring a Node name back.
+            return own.any(|loss| {
+                loss.kind == LossKind::NodeName
+                    || reason::needs_action(&self.on.reason, age(&loss.since))
+            }) || machine
+                .workload_losses()
+                .iter()
+                .any(|loss| workloads::needs_action(loss, age(&loss.since)));
         }
-        let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()));
+        let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()))
+            && !is_slow_start(&self.on.reason, group.machines.iter().copied(), age);
         let Subject::Operation(operation) = self.subject else {
             return !self.on.moving && needs_action;
         };

@@ -11,6 +11,7 @@ impl Fleet {
         self.check_time(at)?;
         self.may_start(at)?;
         let (purpose, machine) = (self.check_health(at)?, &self.machines[at]);
+        self.check_suspects(at)?;
         let drains = !matches!(self.change.kind, Kind::Patch | Kind::Kubernetes(_));
         if drains && machine.is_last_node && self.applies(Gate::LastNode, at) {
             return Err(Wait::LastNode(machine.name.clone()));
@@ -31,6 +32,7 @@ impl Fleet {
             let (machine, loss) = (self.machines[other].name.clone(), loss.message.clone());
             return Err(Wait::Loss { machine, loss });
         }
+        self.check_lost_workloads(at)?;
         if let Some(index) = self.blocking_checks(at).next() {
             return Err(Wait::HealthCheck(index));
         }

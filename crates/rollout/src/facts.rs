@@ -1,8 +1,10 @@
 //! The input of every decision.
 
-use ichor_api::recovery::Recovery;
+use ichor_api::recovery::{Recovery, WorkloadRecord};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::workloads::Census;
 use crate::{Gate, Health};
 
 /// One change, and the cluster that it is to reach. Methods take an index into `machines`.
@@ -21,6 +23,7 @@ pub struct Fleet {
     /// The digests of the health checks that do not pass.
     pub failing_checks: Vec<String>,
     pub storage: Storage,
+    pub census: Census,
     pub now: Timestamp,
 }
 
@@ -90,7 +93,12 @@ pub struct Machine {
     pub state: State,
     pub work: Work,
     pub health: Health,
+    pub node: Option<String>,
     pub node_ready: Option<bool>,
+    /// Since when the Node is Ready.
+    pub ready_since: Option<Time>,
+    /// It is off, as its annotation `may-be-off` allows.
+    pub is_off: bool,
     /// The Node's `topology.kubernetes.io/zone` label.
     pub zone: Option<String>,
     /// It holds replicated storage or runs an agent replica.
@@ -99,6 +107,8 @@ pub struct Machine {
     pub is_last_node: bool,
     /// See [`crate::standing`].
     pub record: Option<Box<Recovery>>,
+    /// See [`crate::workloads`].
+    pub workloads: Option<Box<WorkloadRecord>>,
     /// The configuration entries that the change sets or removes on this machine.
     pub entries: Vec<String>,
     pub talos_version: Option<String>,

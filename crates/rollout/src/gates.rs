@@ -22,6 +22,8 @@ pub enum Gate {
     /// Ready machines that await their DaemonSet pods.
     Pods,
     Losses,
+    /// The applications that fail on changed machines.
+    LostWorkloads,
     HealthChecks,
     Storage,
     /// The workloads that earlier drains have evicted.
@@ -35,6 +37,8 @@ pub enum Rule {
     Passes,
     IfAutomatic,
     IfAutomaticReboot,
+    /// Only automatic work waits, and not a revert or a correction of the suspected change.
+    IfAutomaticUnlessFix,
     UnlessRollback,
     /// Passes only the failures that the change is meant to fix.
     UnlessFixed,
@@ -51,6 +55,13 @@ impl Gate {
             Self::Pace | Self::Workloads => [Waits, Waits, Waits, Waits, Passes],
             Self::Pods => [Waits, UnlessRollback, UnlessRollback, Passes, Passes],
             Self::Losses | Self::HealthChecks => [Waits, Waits, UnlessFixed, Passes, Passes],
+            Self::LostWorkloads => [
+                IfAutomaticUnlessFix,
+                Passes,
+                IfAutomaticUnlessFix,
+                Passes,
+                Passes,
+            ],
             Self::Storage => [Waits, Waits, Waits, UnlessFixed, Passes],
         };
         row[purpose as usize]

@@ -14,6 +14,7 @@ mod purpose;
 mod schedule;
 pub mod standing;
 pub mod stored;
+pub mod workloads;
 
 pub use facts::{Change, Fleet, Hold, Kind, Machine, Rules, State, Storage, Work};
 pub use gates::{Gate, Purpose};

@@ -27,12 +27,14 @@ pub struct Rank {
 impl Change {
     /// The part of the order that the gates depend on. A user's order yields only to an undo.
     pub fn rank(&self, machine: &Machine) -> Rank {
-        let damage = machine.damage();
+        let (damage, lost) = (machine.damage(), machine.lost_workloads());
         let (is_version, is_canary) = match self.kind {
-            Kind::Talos(_) | Kind::Rollback => {
-                (true, damage.is_some_and(|r| r.talos_target.is_some()))
-            }
-            Kind::Kubernetes(_) => (true, damage.is_some()),
+            Kind::Talos(_) | Kind::Rollback => (
+                true,
+                damage.is_some_and(|r| r.talos_target.is_some())
+                    || lost.is_some_and(|r| r.talos_target.is_some()),
+            ),
+            Kind::Kubernetes(_) => (true, damage.is_some() || lost.is_some()),
             Kind::Patch | Kind::Reboot | Kind::PendingReboot => (false, false),
         };
         Rank {

@@ -41,7 +41,7 @@ impl Fleet {
             _ if gate == Gate::Pods && change.rules == Rules::Earlier => true,
             Rule::Waits | Rule::UnlessFixed => true,
             Rule::Passes => false,
-            Rule::IfAutomatic => change.automatic,
+            Rule::IfAutomatic | Rule::IfAutomaticUnlessFix => change.automatic,
             Rule::IfAutomaticReboot => change.automatic && change.kind != Kind::Patch,
             Rule::UnlessRollback => change.kind != Kind::Rollback,
         }
@@ -88,6 +88,6 @@ impl Fleet {
     }
 }
 
-fn minor(version: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn minor(version: &str) -> impl Iterator<Item = &str> {
     version.trim_start_matches('v').split('.').take(2)
 }

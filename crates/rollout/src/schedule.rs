@@ -42,6 +42,8 @@ pub enum Wait {
     Closed,
     #[error("waiting for {machine} to recover from its last change: {loss}")]
     Loss { machine: String, loss: String },
+    #[error("waiting for the workloads of {machine}: {cause}")]
+    Workload { machine: String, cause: String },
     /// The index in [`Fleet::failing_checks`].
     #[error("waiting for a health check")]
     HealthCheck(usize),

@@ -1,6 +1,7 @@
 //! Follows a machine from a change until the change is proven. [`begin`] records every change in
 //! `status.recovery`, and [`observe`] judges it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ichor_api::reason::{Reason, needs_action};
@@ -30,6 +31,10 @@ pub struct Node {
     pub boot_id: Option<String>,
     /// Its pressure and network conditions.
     pub conditions: Vec<String>,
+    /// The extended resources of which it has any.
+    pub resources: Vec<String>,
+    /// The workloads that have a Ready pod on it.
+    pub owners: Vec<crate::workloads::Owner>,
     pub pods: Vec<(AwaitedDaemonSet, PodState)>,
 }
 
@@ -63,7 +68,8 @@ pub struct Timing {
 /// The part of a change that one machine gets.
 #[derive(Default)]
 pub struct Step {
-    pub entries: Vec<String>,
+    /// The title of each configuration entry, with a digest of its new value.
+    pub entries: BTreeMap<String, String>,
     pub talos_target: Option<String>,
     pub kubernetes_target: Option<String>,
     /// It restarts nothing.
@@ -103,10 +109,10 @@ pub fn begin(
         (record.boot_id, record.shared) = (None, Vec::new());
     }
     // An undo or a correction may have passed a failing check.
-    if record.losses.is_empty() || step.entries.iter().any(|e| !record.entries.contains(e)) {
+    if record.losses.is_empty() || step.entries.keys().any(|e| !record.entries.contains(e)) {
         merge(&mut record.health_checks, step.checks);
     }
-    for entry in step.entries {
+    for entry in step.entries.into_keys() {
         if !record.entries.contains(&entry) {
             record.later_entries.insert(entry, timing.now.clone());
         }
@@ -223,7 +229,7 @@ fn attribute(record: &mut Recovery) {
     later.retain(|_, _| newest.is_some());
 }
 
-fn merge(all: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+pub(crate) fn merge(all: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
     all.extend(more);
     all.sort();
     all.dedup();
@@ -263,7 +269,7 @@ fn full_name(set: &AwaitedDaemonSet) -> String {
     [&set.namespace, "/", &set.name].concat()
 }
 
-fn age(time: &Time, now: Timestamp) -> Duration {
+pub(crate) fn age(time: &Time, now: Timestamp) -> Duration {
     now.duration_since(time.0).try_into().unwrap_or_default()
 }
 

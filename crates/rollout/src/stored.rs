@@ -1,13 +1,17 @@
 //! Decodes Ichor's objects into facts, for the agent and the plugin alike.
 
 use ichor_api::common::one_line;
+use ichor_api::conditions::NODE_READY;
 use ichor_api::installation::InstallReason::FallbackBoot;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::OperationPhase::{Paused, Running};
+use ichor_api::reason::Reason;
+use ichor_api::recovery::{Recovery, WorkloadRecord};
 use ichor_api::rules_version::UNDO;
 use ichor_api::{TalosMachine, TalosOperation};
-use ichor_rules::availability::reported_node_ready;
+use ichor_rules::availability::{is_off, reported_node_ready};
 use ichor_text::printable;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::standing::is_undone_by;
 use crate::{Change, Health, Kind, Machine, Rules, Work};
@@ -68,8 +72,23 @@ impl Machine {
                 _ => Work::Idle,
             });
         }
+        let is_followed = stays && !record.as_ref().is_some_and(|record| record.skipped);
+        let ready = machine
+            .condition(NODE_READY)
+            .filter(|_| machine.is(NODE_READY));
         Self {
             name: name.to_owned(),
+            node: machine
+                .status
+                .as_ref()
+                .and_then(|s| s.identity.as_ref()?.node_name.clone()),
+            ready_since: ready.map(|condition| condition.last_transition_time.clone()),
+            is_off: is_off(machine),
+            workloads: machine
+                .workload_record()
+                .filter(|_| is_followed)
+                .cloned()
+                .map(Box::new),
             control_plane: machine.is_control_plane(),
             work,
             health: Health::of(machine, node_ready),
@@ -81,6 +100,30 @@ impl Machine {
             ..Self::default()
         }
     }
+}
+
+/// The `status.recovery` of `machine`. `unproven` is the record of its standing.
+pub fn recovery(
+    machine: &TalosMachine,
+    unproven: Option<Box<Recovery>>,
+    workloads: Option<Box<WorkloadRecord>>,
+    now: &Time,
+) -> Option<Box<Recovery>> {
+    let mut record = unproven.or_else(|| {
+        workloads.as_ref()?;
+        // The token of `accept-loss` stays the same.
+        let changed_at = machine
+            .unaccepted_recovery()
+            .map_or(now, |stored| &stored.changed_at);
+        let mut record = Recovery::new(
+            machine.identity().node_name.unwrap_or_default(),
+            changed_at.clone(),
+        );
+        record.proven = true;
+        Some(Box::new(record))
+    })?;
+    record.workloads = workloads;
+    Some(record)
 }
 
 pub(crate) fn name_of(machine: &TalosMachine) -> &str {
@@ -110,6 +153,13 @@ pub fn undoes_at_boot(machine: &TalosMachine) -> bool {
     undoes(machine, boot_entries(machine))
 }
 
+/// Whether the machine's next boot replaces a value that may have caused its lost workloads.
+pub fn restores_workloads_at_boot(machine: &TalosMachine) -> bool {
+    machine.workload_record().is_some_and(|record| {
+        boot_entries(machine).any(|entry| record.suspected_entries.contains_key(&entry))
+    })
+}
+
 fn boot_entries(machine: &TalosMachine) -> impl Iterator<Item = String> {
     let staged = staged(machine).map(|own| title(&own.map, &own.key));
     let pending = machine.pending_boot_changes().iter();
@@ -122,4 +172,20 @@ pub fn staged(machine: &TalosMachine) -> impl Iterator<Item = &ConfigurationEntr
     let ended = machine.recovery().and_then(|r| r.boot_id.as_ref());
     let all = machine.status.iter().flat_map(|s| &s.configuration);
     all.filter(move |own| own.boot_id.is_some() && own.boot_id.as_ref() != ended)
+}
+
+/// Whether `reason` is a wait for pods that may only be slow to start, and so needs no action yet.
+pub fn is_slow_start<'m>(
+    reason: &str,
+    machines: impl Iterator<Item = &'m TalosMachine> + Clone,
+    age: impl Fn(&Time) -> std::time::Duration,
+) -> bool {
+    let mut losses = machines
+        .clone()
+        .flat_map(TalosMachine::workload_losses)
+        .peekable();
+    reason == Reason::NotRecovered.as_str()
+        && losses.peek().is_some()
+        && !losses.any(|loss| crate::workloads::needs_action(loss, age(&loss.since)))
+        && machines.into_iter().all(|m| m.blocking_loss().is_none())
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use ichor_api::cluster::EtcdMemberStatus;
+use ichor_api::conditions::MachineReadyReason;
 use ichor_api::conditions::NODE_READY;
+use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use jiff::Timestamp;
 
@@ -21,6 +23,28 @@ pub fn has_failed(member: &EtcdMemberStatus, now: Timestamp) -> bool {
 /// Whether the machine's Node was Ready at the agent's last report, if that is known.
 pub fn reported_node_ready(machine: &TalosMachine) -> Option<bool> {
     Some(machine.condition(NODE_READY)?.status == ConditionStatus::True)
+}
+
+/// Whether `machine` is a worker that may be off, and went down without an unproven or unfinished change.
+pub fn is_off(machine: &TalosMachine) -> bool {
+    let mut entries = machine
+        .status
+        .iter()
+        .flat_map(|status| &status.configuration);
+    machine.consents(ichor_api::names::MAY_BE_OFF)
+        && !(machine.is_control_plane() || machine.is_being_deleted())
+        && machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
+        && reported_node_ready(machine) == Some(false)
+        && machine.recovery().is_none()
+        && machine
+            .workload_record()
+            .is_none_or(|r| r.watched_since.is_some() && r.losses.is_empty())
+        && machine.intent().is_none()
+        && machine.pending_installation().is_none()
+        && machine
+            .boot_failure()
+            .is_none_or(|failure| failure.reverted)
+        && !entries.any(ConfigurationEntry::is_open)
 }
 
 /// The facts that can make a disruption a repair.
@@ -85,11 +109,13 @@ pub enum Health {
 impl Health {
     /// The health of a machine on which Ichor is not working.
     pub fn of(machine: &TalosMachine, node_ready: Option<bool>) -> Self {
-        // A machine that has not joined, or is leaving, is not missing from the cluster.
-        if !matches!(
-            membership(machine),
-            Membership::Member | Membership::Unconfigured
-        ) {
+        // A machine that has not joined, is leaving or may be off is not missing from the cluster.
+        if is_off(machine)
+            || !matches!(
+                membership(machine),
+                Membership::Member | Membership::Unconfigured
+            )
+        {
             Self::Available
         } else if Symptoms::of_node(node_ready).repair().is_some() {
             Self::Unavailable

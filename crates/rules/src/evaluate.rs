@@ -33,6 +33,8 @@ pub struct Facts<'a> {
     pub peers: Option<&'a Peers>,
     /// The machines that may take over the pods, or why their Nodes cannot be read.
     pub hosts: Result<&'a [TalosMachine], &'a str>,
+    /// A Node without a TalosMachine that accepts pods. Set it only if the machine will return.
+    pub foreign_worker: Option<&'a str>,
     /// Whether a user lets the only control plane, or the last worker, go down.
     pub allows_downtime: bool,
     /// Describes another TalosCluster that manages the same etcd.
@@ -91,7 +93,17 @@ impl Facts<'_> {
                 let causes: Vec<_> = self.peers?.blocking().map(|c| c.message.clone()).collect();
                 etcd::nobody_else_leaves(name, &causes)
             }
-            Safeguard::LastWorker => self.last_worker(),
+            Safeguard::LastWorker => match (self.last_worker(), self.foreign_worker) {
+                (check, Some(node))
+                    if check.reason == Some(BlockedReason::LastWorker) && !is_removal =>
+                {
+                    let message = format!(
+                        "Node {node}, which has no TalosMachine, is available without {name}"
+                    );
+                    Check::proceed(Rule::LastWorker, Some((2, 1)), message)
+                }
+                (check, _) => check,
+            },
             Safeguard::Duplicate => duplicate(self.duplicate?.to_owned()),
             Safeguard::Alone => self.alone(is_removal)?,
         })

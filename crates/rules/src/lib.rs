@@ -14,6 +14,7 @@ pub mod etcd;
 mod evaluate;
 pub mod membership;
 pub mod mode;
+pub mod nodes;
 pub mod owners;
 pub mod peers;
 pub mod roles;

@@ -242,6 +242,29 @@ pub fn check_kubernetes<'m>(
     Ok(())
 }
 
+/// Whether Kubernetes supports `kubelet` beside `api_server`: at most three minor versions older.
+pub fn is_within_skew(kubelet: &Version, api_server: &Version) -> bool {
+    kubelet.minor().1.saturating_add(3) >= api_server.minor().1
+}
+
+/// Whether the API servers may go `from` one version `to` another while `node` keeps its `kubelet`.
+pub fn check_kubelet(
+    node: &str,
+    kubelet: &Version,
+    from: &Version,
+    to: &Version,
+) -> Result<(), Blocker> {
+    if from.minor() >= to.minor() || is_within_skew(kubelet, to) {
+        return Ok(());
+    }
+    Err(Blocker::new(
+        Reason::UnsupportedPair,
+        format!(
+            "Kubernetes {to} does not support the kubelet {kubelet} of Node {node}, which this upgrade does not include. Upgrade or remove that Node first"
+        ),
+    ))
+}
+
 /// Whether the backup that a new minor version requires can be taken.
 pub fn check_backup(cluster: &TalosCluster) -> Result<(), Blocker> {
     if cluster.spec.backup.is_some() || !cluster.requires_upgrade_backup() {

@@ -19,7 +19,9 @@ mod tests;
 mod version;
 
 pub use blocker::Blocker;
-pub use checks::{check_backup, check_install, check_kubernetes, check_planned};
+pub use checks::{
+    check_backup, check_install, check_kubelet, check_kubernetes, check_planned, is_within_skew,
+};
 pub use image::{
     EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
     predates_last_upgrade,

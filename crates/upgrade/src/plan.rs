@@ -6,6 +6,7 @@ use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::upgrade::{Component, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::{Change, Kind};
+use ichor_rules::availability::is_off;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
@@ -28,6 +29,9 @@ pub struct Plan {
     /// Whether the first hop is a Talos patch release that can run, because only a later hop is blocked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub talos_is_independent: bool,
+    /// The workers that are upgraded only when they are powered on again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub powered_off: Vec<String>,
 }
 
 /// One upgrade of one component, which becomes one TalosOperation.
@@ -87,6 +91,15 @@ impl Plan {
         self.staged_reboots.len() + talos.map(|hop| hop.machines.len()).sum::<usize>()
     }
 
+    /// Whether every hop supports the `kubelet` of a Node that the plan does not upgrade.
+    pub fn check_kubelet(&self, node: &str, kubelet: &Version) -> Result<(), Blocker> {
+        let mut hops = self
+            .hops
+            .iter()
+            .filter(|hop| hop.component == Component::Kubernetes);
+        hops.try_for_each(|hop| crate::check_kubelet(node, kubelet, &hop.from, &hop.to))
+    }
+
     fn require<T>(&mut self, result: Result<T, Blocker>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
@@ -121,7 +134,11 @@ pub fn plan<'a>(
     if !cluster.manages_versions() {
         return plan;
     }
-    let mut machines: Vec<_> = machines.into_iter().filter(|m| may_be_member(m)).collect();
+    let (off, mut machines): (Vec<_>, Vec<_>) = machines
+        .into_iter()
+        .filter(|m| may_be_member(m))
+        .partition(|m| is_off(m));
+    plan.powered_off = off.iter().map(|m| name(m).to_owned()).collect();
     Change::new(Kind::Talos(String::new()), true).sort(&mut machines, Some(cluster), &[]);
     if !machines.iter().any(|m| m.is_control_plane()) {
         plan.blockers.push(Blocker::new(
@@ -155,6 +172,17 @@ pub fn plan<'a>(
         unusable = unusable.or(ordered.err());
     }
     let mut plan = planner.plan;
+    for machine in off {
+        let checked = running::kubernetes(machine)
+            .ok()
+            .and_then(|(kubelet, _)| plan.check_kubelet(name(machine), &kubelet).err());
+        unusable = unusable.or(checked.map(|blocker| {
+            Blocker::new(
+                blocker.reason,
+                format!("{blocker}. Ichor upgrades the Node when you power it on"),
+            )
+        }));
+    }
     let is_unknown = |blocker: &Blocker| blocker.reason == Reason::MachineUnknown;
     if let Some(cause) = ichor_rules::mode::unknown_effect(cluster)
         && plan.blockers.iter().any(is_unknown)

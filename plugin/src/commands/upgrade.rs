@@ -245,6 +245,19 @@ pub(super) async fn preview(
     ))
     .await;
     preview.notes.extend(differences);
+    if preview
+        .plan
+        .hops
+        .iter()
+        .any(|hop| hop.component == Component::Kubernetes)
+    {
+        preview.add_foreign_nodes(
+            crate::plan::nodes::read(session, Some(cluster))
+                .await
+                .as_deref(),
+            &machines,
+        );
+    }
     Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
     Ok(preview)
 }

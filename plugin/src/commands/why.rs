@@ -80,7 +80,8 @@ pub async fn run(
         all_patches(
             session,
             namespace,
-            name.is_none() || machine.is_some_and(|m| m.damage().is_some())
+            name.is_none()
+                || machine.is_some_and(|m| m.damage().is_some() || !m.workload_losses().is_empty())
         ),
     );
     session.tell(io);

@@ -12,11 +12,13 @@ use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
 use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
+use ichor_rules::availability::is_off;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::{DrainPolicy, Operator};
-use ichor_rules::drain::{controller, workloads::outline};
+use ichor_rules::drain::{budgets_of, controller, workloads::outline};
 use ichor_rules::membership::is_member;
+use ichor_rules::nodes::{NodeSummary, foreign_worker};
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage::{self as local_data, Seen as Kept};
 use ichor_text::shell::Command;
@@ -49,6 +51,8 @@ pub struct Snapshot {
     pub machines: FreshMachines,
     pub(super) operations: Vec<TalosOperation>,
     lock: Lock,
+    /// Read when the first reboot or shutdown is planned.
+    nodes: tokio::sync::OnceCell<Option<Vec<NodeSummary>>>,
 }
 
 impl Snapshot {
@@ -71,6 +75,7 @@ impl Snapshot {
                 listed => listed?,
             },
             lock: lock?,
+            nodes: tokio::sync::OnceCell::new(),
         })
     }
 }
@@ -92,11 +97,16 @@ pub async fn plans_in(
     machines: &[TalosMachine],
     action: NodeAction,
 ) -> Result<Vec<Plan>, Error> {
-    stream::iter(machines.iter().filter(|m| is_member(m)))
-        .map(|machine| plan_in(session, snapshot, machine, Some(action)))
-        .buffered(CONCURRENCY)
-        .try_collect()
-        .await
+    // Only a rollout passes over a machine that is off.
+    stream::iter(
+        machines
+            .iter()
+            .filter(|m| is_member(m) && !(is_off(m) && machines.len() > 1)),
+    )
+    .map(|machine| plan_in(session, snapshot, machine, Some(action)))
+    .buffered(CONCURRENCY)
+    .try_collect()
+    .await
 }
 
 /// Like [`plan_for`], in a cluster that has already been read.
@@ -111,6 +121,7 @@ pub async fn plan_in(
         machines,
         operations,
         lock,
+        nodes,
     } = snapshot;
     let reboot = action.is_some();
     let cluster_name = &machine.spec.cluster_ref.name;
@@ -139,7 +150,17 @@ pub async fn plan_in(
             other => other?,
         });
     }
+    let nodes = match action {
+        Some(_) => nodes
+            .get_or_init(|| super::nodes::read(session, cluster.as_ref()))
+            .await
+            .as_deref()
+            .unwrap_or_default(),
+        None => &[],
+    };
+    let foreign = foreign_worker(nodes, machines).filter(|_| action == Some(NodeAction::Reboot));
     let mut facts = Facts {
+        foreign_worker: foreign.as_deref(),
         cordons: cordons.as_deref(),
         machine,
         cluster: cluster.as_ref(),
@@ -167,6 +188,9 @@ pub async fn plan_in(
     if !reboot && refused_as_last_worker && access::may(session, &review).await.unwrap_or(false) {
         facts.may_override = true;
         checks = judge::checks(&facts);
+    }
+    if let Some(own) = node.as_deref().filter(|_| machine.is_control_plane()) {
+        checks.extend(super::nodes::last_node(nodes, own).map(PlanCheck::from));
     }
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
     let touched = !judge::is_unadopted(machine);
@@ -417,7 +441,7 @@ async fn lock(session: &Session, cluster: &str) -> Result<Lock, Error> {
     }
 }
 
-/// Lists the Node's pods and all PodDisruptionBudgets. Missing permissions are noted, not fatal.
+/// Lists the Node's pods and their PodDisruptionBudgets. Missing permissions are noted, not fatal.
 async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<String>), Error> {
     let Some(node) = node else {
         return Ok((
@@ -429,18 +453,26 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
         "&fieldSelector={}",
         encode(&format!("spec.nodeName={node}"))
     );
-    let (pods, budgets) = tokio::join!(
-        session.list::<Pod, Pod>(
+    let pods = session
+        .list::<Pod, Pod>(
             Request::many("list", "pods", None),
             "/api/v1/pods",
-            &selector
-        ),
-        session.list::<PodDisruptionBudget, PodDisruptionBudget>(
+            &selector,
+        )
+        .await;
+    let covers = |budget: &PodDisruptionBudget| {
+        pods.iter()
+            .flatten()
+            .any(|pod| !budgets_of(pod, std::slice::from_ref(budget)).is_empty())
+    };
+    let budgets = session
+        .select(
             Request::many("list", "poddisruptionbudgets.policy", None),
             "/apis/policy/v1/poddisruptionbudgets",
             "",
-        ),
-    );
+            |budget| covers(&budget).then_some(budget),
+        )
+        .await;
     let mut unseen = Vec::new();
     let mut allowed = |found: Error, what: &str, resource: &str| {
         if found.is_forbidden() {

@@ -54,6 +54,8 @@ pub struct Facts<'a> {
     pub counted: &'a ApprovedControlPlanes,
     /// The other control planes that someone has cordoned, if the plan looks for them.
     pub cordons: Option<&'a [Concern]>,
+    /// A Node without a TalosMachine that counts as a worker.
+    pub foreign_worker: Option<&'a str>,
     /// The cluster lock.
     pub lock: &'a Lock,
     /// Whether the plan is for a reboot instead of a removal.
@@ -241,6 +243,7 @@ fn safeguards(
         contested: &owners_on_record(facts.machines).1,
         peers: Some(&peers),
         hosts: Ok(facts.machines),
+        foreign_worker: facts.foreign_worker,
         allows_downtime: !machine.is_control_plane() && (is_waived || facts.may_override),
         duplicate: reported_duplicate(cluster),
         company: Some(Company {

@@ -8,6 +8,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
 use ichor_rollout::{Change, Fleet, Machine, State, Wait};
 use ichor_rules::Verdict;
+use ichor_rules::availability::is_off;
 use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::{is_member, workers};
 use ichor_text::shell::Command;
@@ -29,6 +30,8 @@ pub struct RolloutPlan {
     machines: Vec<Plan>,
     /// Selected machines that are not members of the cluster.
     skipped: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    powered_off: Vec<String>,
     next: Advice,
     #[serde(skip)]
     notes: Vec<String>,
@@ -44,6 +47,11 @@ fn unavailable_outside<'a>(selected: &[TalosMachine], all: &'a [TalosMachine]) -
         .filter(|m| selected.iter().all(|s| s.metadata.name != m.metadata.name))
         .map(|m| name_of(&m.metadata))
         .collect()
+}
+
+fn powered_off(selected: &[TalosMachine]) -> Vec<String> {
+    let off = selected.iter().filter(|m| is_off(m));
+    off.map(|m| name_of(&m.metadata).to_owned()).collect()
 }
 
 /// Describes the pace of a rollout of `selected`, and the machines that would block it.
@@ -74,9 +82,25 @@ pub fn notes(
                 .to_owned(),
         );
     }
+    let lost = all.iter().flat_map(TalosMachine::workload_losses);
+    let lost = Vec::from_iter(lost.map(|loss| loss.name.as_str()).collect::<BTreeSet<_>>());
+    if !lost.is_empty() {
+        lines.push(format!(
+            "Warning: a rollout that you request does not wait for these failing workloads: {}.",
+            abridged(&lost, 20)
+        ));
+    }
+    let off = powered_off(selected);
+    if !off.is_empty() {
+        lines.push(format!("Skipped (PoweredOff): {}.", abridged(&off, 20)));
+    }
     let mut down: Vec<_> = selected
         .iter()
-        .filter(|m| is_member(m) && m.ready_reason() == Some(MachineReadyReason::NodeUnreachable))
+        .filter(|m| {
+            is_member(m)
+                && !is_off(m)
+                && m.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
+        })
         .map(|m| name_of(&m.metadata))
         .collect();
     if has_workers {
@@ -217,6 +241,7 @@ impl RolloutPlan {
             max_unavailable,
             machines,
             skipped: skipped.map(|m| name_of(&m.metadata).to_owned()).collect(),
+            powered_off: powered_off(selected),
             next,
             notes: notes(selected, cluster, all, here),
             unseen,

@@ -72,6 +72,7 @@ impl Scene {
             .unwrap();
         let counted = counted(&self.machines, target);
         let checks = checks(&Facts {
+            foreign_worker: None,
             machine,
             cluster: self.cluster.as_ref(),
             machines: &self.machines,

@@ -18,6 +18,7 @@ use ichor_diagnosis::operation::{action, is_between_machines, running_operation,
 use ichor_diagnosis::{
     Activity, ETCD_STALE_AFTER, Finding, Group, Subject, findings, reachability,
 };
+use ichor_rules::availability::is_off;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
@@ -58,6 +59,7 @@ fn ready_word(machine: &TalosMachine) -> String {
     match machine.condition(READY) {
         None if !machine.spec.approved => "NotApproved".to_owned(),
         None => "Unknown".to_owned(),
+        Some(_) if is_off(machine) => "PoweredOff".to_owned(),
         Some(ready) if ready.status == ConditionStatus::True => "True".to_owned(),
         Some(ready) => ready.reason.clone(),
     }

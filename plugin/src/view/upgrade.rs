@@ -6,8 +6,10 @@ use ichor_api::conditions::READY;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::Wait;
+use ichor_rules::availability::is_off;
 use ichor_rules::drain::workloads::Interruption;
 use ichor_rules::membership::may_be_member;
+use ichor_rules::nodes::{NodeSummary, foreign};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count, printable};
 use ichor_upgrade::{Hop, Plan};
@@ -78,6 +80,27 @@ impl Preview {
         }
     }
 
+    /// Checks the version skew of the Nodes that have no TalosMachine, if the `nodes` are known.
+    pub fn add_foreign_nodes(&mut self, nodes: Option<&[NodeSummary]>, machines: &[TalosMachine]) {
+        let Some(nodes) = nodes else {
+            return self.notes.push("The Nodes could not be listed, so only the agent checks those without a TalosMachine.".to_owned());
+        };
+        let mut names = Vec::new();
+        for node in foreign(nodes, machines) {
+            let kubelet = node.kubelet.parse().ok();
+            let blocker =
+                kubelet.and_then(|kubelet| self.plan.check_kubelet(&node.name, &kubelet).err());
+            self.plan.blockers.extend(blocker);
+            names.push(format!("{} ({})", node.name, node.kubelet));
+        }
+        if !names.is_empty() {
+            self.notes.push(format!(
+                "These Nodes have no TalosMachine, and keep their kubelet: {}.",
+                abridged(&names, SHOWN)
+            ));
+        }
+    }
+
     /// Whether the upgrade cannot finish until somebody acts.
     pub fn is_blocked(&self) -> bool {
         !self.plan.blockers.is_empty() || !self.holds.is_empty()
@@ -86,8 +109,14 @@ impl Preview {
     /// The verdict, the blockers and the steps.
     pub fn lines(&self, wide: bool) -> Vec<String> {
         let (name, plan) = (&self.cluster, &self.plan);
+        let off = (!plan.powered_off.is_empty()).then(|| {
+            format!(
+                "These machines are PoweredOff, and catch up when they return: {}.",
+                abridged(&plan.powered_off, SHOWN)
+            )
+        });
         if plan.is_up_to_date() {
-            return escaped([format!("{name} is up to date.")]);
+            return escaped([format!("{name} is up to date.")].into_iter().chain(off));
         }
         let shown = if wide { usize::MAX } else { SHOWN };
         let mut steps = Vec::new();
@@ -133,7 +162,7 @@ impl Preview {
             lines.extend(interrupted.iter().map(|line| format!("  {line}")));
         }
         lines.extend((!self.notes.is_empty()).then(String::new));
-        lines.extend(self.notes.iter().cloned());
+        lines.extend(off.into_iter().chain(self.notes.iter().cloned()));
         escaped(lines)
     }
 
@@ -244,7 +273,7 @@ fn holds(
 
 fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
     let rollout = cluster.rollout();
-    let unready = members.iter().filter(|m| !m.is(READY));
+    let unready = members.iter().filter(|m| !m.is(READY) && !is_off(m));
     let unready: Vec<_> = unready.map(|m| name_of(&m.metadata)).collect();
     let waits = format!(
         "The upgrade waits for machines that are not ready: {}.",

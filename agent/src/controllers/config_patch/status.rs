@@ -16,6 +16,7 @@ use ichor_machine_config::{
     DocumentRules, Entries, Entry, ParsedPatch, REJECTED_EARLIER, RecordIndex, Wanted, boot,
     document_rules, on_record, retries, risk,
 };
+use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text as text;
@@ -71,6 +72,12 @@ pub(super) fn of(
 ) -> TalosConfigPatchStatus {
     let stored = patch.status.iter().flat_map(|status| &status.machines);
     let stored: HashMap<&str, _> = stored.map(|m| (m.name.as_str(), m)).collect();
+    // A worker that may be off must not keep the patch, and a GitOps health check, pending.
+    let off = machines
+        .iter()
+        .map(|view| view.machine)
+        .filter(|m| is_off(m) && said.reaches(m));
+    let off: Vec<_> = off.filter_map(|m| m.metadata.name.clone()).collect();
     let mut told: Vec<PatchedMachine> = machines
         .iter()
         .filter_map(|view| {
@@ -95,6 +102,9 @@ pub(super) fn of(
     let staged = count(PatchState::Staged);
     let refused = count(PatchState::Refused);
     let meant = i32::try_from(told.len()).unwrap_or(i32::MAX);
+    let is_deferred = |m: &PatchedMachine| {
+        off.contains(&m.name) && matches!(m.state, PatchState::Pending | PatchState::Staged)
+    };
     let first = |state| {
         let machine = told.iter().find(|machine| machine.state == state);
         machine.map_or_else(String::new, |m| {
@@ -136,6 +146,13 @@ pub(super) fn of(
             (PatchReason::Conflict, told.unwrap_or_default())
         }
         Ok(_) if refused > 0 => (PatchReason::Refused, first(PatchState::Refused)),
+        Ok(_) if applied < meant && told.iter().all(|m| is_applied(m) || is_deferred(m)) => (
+            PatchReason::Applied,
+            format!(
+                "applied to {applied} of {total}; powered off: {}",
+                list(&off)
+            ),
+        ),
         Ok(_) if rebooting > 0 && applied + rebooting == meant => {
             let all: Vec<_> = machines.iter().map(|view| view.machine).collect();
             let command = boot::reboot_command(&all, |machine| {

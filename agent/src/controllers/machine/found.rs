@@ -131,9 +131,12 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
             && !join::has_sent_configuration(status)
         {
             // Local volumes are pinned to the old name, also if Ichor did not cause the reboot.
-            status
+            let mut record = Box::new(Recovery::new(old, stamp()));
+            record.workloads = status
                 .recovery
-                .get_or_insert_with(|| Box::new(Recovery::new(old, stamp())));
+                .take_if(|stored| stored.proven)
+                .and_then(|stored| stored.workloads);
+            status.recovery.get_or_insert(record);
         }
         status.identity = Some(identity);
     }

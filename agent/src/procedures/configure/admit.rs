@@ -4,7 +4,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{has_same_value, is_disruptive};
-use ichor_machine_config::{Effect, Entry, title};
+use ichor_machine_config::{Effect, Entry};
 use ichor_rollout::standing::Step;
 use ichor_rollout::stored::undoes;
 use ichor_rules::disruption::Disruption;
@@ -111,14 +111,14 @@ impl Start<'_> {
         }
         let node = observed.node.as_ref().map(|(client, name)| (client, name));
         let mut step = Step {
-            entries: new.iter().map(|own| title(&own.map, &own.key)).collect(),
+            entries: new.iter().copied().map(recovery::step_entry).collect(),
             checks: recovery::passed_checks(ctx, self.cluster),
             is_live,
             ..Step::default()
         };
         // No gate has evaluated the checks for a live change.
         if is_live
-            && !undoes(machine, step.entries.clone())
+            && !undoes(machine, step.entries.keys().cloned())
             && let Some((client, _)) = node
         {
             let failed = health::failures(client, self.cluster).await;

@@ -2,12 +2,12 @@
 
 use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
-use ichor_machine_config::{on_record, title};
+use ichor_machine_config::on_record;
 use ichor_rollout::standing::Step;
 
 use super::observe::Observed;
 use crate::error::PassError;
-use crate::probe::recovery::{baseline, passed_checks};
+use crate::probe::recovery::{baseline, passed_checks, step_entry};
 use crate::runtime::context::Context;
 
 /// The record to store with the reboot's intent.
@@ -20,7 +20,7 @@ pub(super) async fn read(
     };
     let (operation, mut step) = (&observed.operation, Step::default());
     let staged = on_record(machine).iter().filter(|e| e.boot_id.is_some());
-    step.entries = staged.map(|own| title(&own.map, &own.key)).collect();
+    step.entries = staged.map(step_entry).collect();
     let is_ready = observed.snapshot.node_ready == Some(true);
     // Only a rollout evaluates the health checks, and not for a repair.
     if operation.is_rollout() && is_ready {

@@ -7,6 +7,7 @@ use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
+use ichor_api::rules_version::UNDO;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rollout::Hold;
@@ -408,6 +409,7 @@ async fn probe(
         ) {
             peers.concerns.extend(maintenance(client, found).await);
         }
+        let is_new = operation.status.as_ref().is_none_or(|s| s.phase.is_none());
         let may_be_last = found.consents(names::ALLOW_LAST_WORKER);
         let safeguards = Safeguards {
             cluster: of,
@@ -418,6 +420,7 @@ async fn probe(
             peers: Some(&peers),
             symptoms,
             allows_downtime: request.is_override() || (may_be_last && !found.is_control_plane()),
+            counts_foreign_nodes: !snapshot.shutdown && (is_new || operation.has_rules(UNDO)),
             waits_for_others: !operation.is_rollout(),
             requester: &run.operation.uid,
             lists_clusters: false,

@@ -194,6 +194,7 @@ pub(super) async fn observe(
                 symptoms: Symptoms::of_node(Some(
                     node_down.map_or(machine.is(NODE_READY), |down| !down),
                 )),
+                counts_foreign_nodes: false,
                 waits_for_others: !machine.is_past_leave(),
                 requester: &key.uid,
                 // The final check before a call also appears to have no lock.

@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use futures::FutureExt as _;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::objects::{name_of, namespace_of};
 use ichor_machine_config::ParsedPatch;
@@ -108,6 +109,12 @@ impl Context {
             o.metadata.namespace.as_deref() == Some(namespace) && o.spec.cluster_ref.name == cluster
         });
         operations
+    }
+
+    /// Whether the cache of operations has been filled since this agent became the leader.
+    pub fn has_listed_operations(&self) -> bool {
+        let store = self.cache.operations.get();
+        store.is_some_and(|store| matches!(store.wait_until_ready().now_or_never(), Some(Ok(()))))
     }
 
     /// Whether the watches show other user input than `operation` and `cluster` have, such as a

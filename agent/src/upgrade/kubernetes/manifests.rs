@@ -72,9 +72,9 @@ impl Upgrade<'_> {
             "{workload} has made no progress for {}",
             minutes(settings.configuration_boot)
         );
-        // A DaemonSet cannot finish while a machine is down that was skipped or is being removed.
+        // A DaemonSet cannot finish while a machine is down that the upgrade does not include.
         let is_down = |m: &TalosMachine| m.is_past_leave() || !m.is(NODE_READY);
-        if self.included().count() < self.machines.len() || self.removed.iter().any(is_down) {
+        if self.included().count() < self.machines.len() || self.absent.iter().any(is_down) {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
         let message =

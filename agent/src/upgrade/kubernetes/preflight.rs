@@ -9,11 +9,12 @@ use ichor_api::kubernetes::KubernetesReason::{
 };
 use ichor_api::operation::OperationPhase::Pending;
 use ichor_k8s::DirectReader;
+use ichor_rules::nodes::NodeSummary;
 use ichor_text::shell::Command;
 use ichor_text::{count, printable};
+use ichor_upgrade::check_kubelet;
 use ichor_upgrade::kubernetes::{Component, image_version, removed};
 use ichor_upgrade::{Version, check_kubernetes};
-use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade};
@@ -34,7 +35,8 @@ impl Upgrade<'_> {
         // Each pull is admitted separately.
         drop(self.pass_gates().await?);
         check_kubernetes(self.included(), &self.version).map_err(Blocked::check)?;
-        self.check_control_planes().await?;
+        let nodes = self.read_nodes().await?;
+        self.check_control_planes(&nodes)?;
         let checks: Vec<_> = self
             .included()
             .map(|machine| Box::pin(self.inspect(machine)))
@@ -50,6 +52,12 @@ impl Upgrade<'_> {
             .filter_map(|images| image_version(images.get(&Component::ApiServer)?));
         let from = versions.min().unwrap_or_else(|| self.version.clone());
         self.check_skew(&from.to_string())?;
+        for node in &nodes {
+            if let Ok(kubelet) = node.kubelet.parse() {
+                check_kubelet(&node.name, &kubelet, &from, &self.version)
+                    .map_err(Blocked::check)?;
+            }
+        }
         self.check_apis(first, &from).await?;
         if let Some(note) = dropped_digests(&images, &self.version) {
             let reason = "ImageDigestsDropped";
@@ -139,31 +147,33 @@ impl Upgrade<'_> {
         Blocked::new(why.reason, sentences.join(". "))
     }
 
-    /// An API server that Ichor does not manage would end up older than the kubelets.
-    async fn check_control_planes(&self) -> Result<(), Blocked> {
+    async fn read_nodes(&self) -> Result<Vec<NodeSummary>, Blocked> {
         let client = self
             .ctx
             .credentials
             .kubernetes(self.cluster)
             .await
             .map_err(Blocked::check)?;
-        let nodes: Vec<Node> = DirectReader::new(client)
-            .list_all()
+        DirectReader::new(client)
+            .select(None, NodeSummary::of)
             .await
-            .map_err(Blocked::check)?;
+            .map_err(Blocked::check)
+    }
+
+    /// An API server that Ichor does not manage would end up older than the kubelets.
+    fn check_control_planes(&self, nodes: &[NodeSummary]) -> Result<(), Blocked> {
         let unmanaged = nodes.iter().find(|node| {
-            node.labels()
-                .contains_key("node-role.kubernetes.io/control-plane")
+            node.is_control_plane
                 && self
                     .machines
                     .iter()
-                    .chain(&self.removed)
-                    .all(|m| m.identity().node_name != node.metadata.name)
+                    .chain(&self.absent)
+                    .all(|m| m.identity().node_name.as_ref() != Some(&node.name))
         });
         unmanaged.map_or(Ok(()), |node| {
             Err(Blocked::check(format!(
                 "the control plane Node {} has no approved TalosMachine, so it would not be upgraded. Approve its machine, or delete the Node if the machine is gone",
-                printable(&node.name_any())
+                printable(&node.name)
             )))
         })
     }

@@ -10,6 +10,8 @@ use ichor_api::rules_version::{CORRECTIONS, CURRENT};
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rollout::stored::is_slow_start;
+use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_text::count;
 use ichor_text::shell::Command;
@@ -28,9 +30,6 @@ use std::collections::BTreeSet;
 
 /// The most machines that one TalosOperation can name. The next operation takes the rest.
 const MACHINE_LIMIT: usize = 256;
-/// How many minor versions a kubelet may be older than the API server.
-const KUBELET_SKEW: u64 = 3;
-
 /// The newest Talos that a release without `rulesVersion` could upgrade.
 const LAST_TALOS_WITHOUT_RULES: Minor = Minor(1, 14);
 
@@ -50,6 +49,7 @@ impl Facts<'_> {
         [status.talos_version, status.kubernetes_version] = Component::ALL.map(|component| {
             let lowest = self
                 .members()
+                .filter(|m| !is_off(m))
                 .filter_map(|m| running::version(m, component))
                 .min();
             lowest.map(|version| version.to_string())
@@ -74,7 +74,7 @@ impl Facts<'_> {
         };
         if self.cluster.manages_versions() {
             check.condition = Some(match active {
-                Some(operation) => progress(operation),
+                Some(operation) => progress(operation, self.machines),
                 None => self.next(&mut check),
             });
         }
@@ -147,7 +147,7 @@ impl Facts<'_> {
         let may_stay_behind = |m: &&TalosMachine| {
             let kubelet = running::version(m, Component::Kubernetes);
             !m.is_control_plane()
-                && kubelet.is_some_and(|v| v.minor().1 + KUBELET_SKEW >= hop.to.minor().1)
+                && kubelet.is_some_and(|v| ichor_upgrade::is_within_skew(&v, &hop.to))
         };
         (hold.continues
             && !skipped.is_empty()
@@ -254,10 +254,14 @@ impl Facts<'_> {
         }
         let plan = partial.unwrap_or(plan);
         let Some(hop) = plan.hops.first() else {
-            return (
-                Reason::VersionsMatch,
-                "every machine runs the requested versions".to_owned(),
-            );
+            let message = match &plan.powered_off[..] {
+                [] => "every machine runs the requested versions".to_owned(),
+                off => format!(
+                    "every running machine has the requested versions; powered off: {}",
+                    list(off)
+                ),
+            };
+            return (Reason::VersionsMatch, message);
         };
         check.status.due = true;
         let subject = format!("the upgrade to {} {}", hop.component, hop.to);
@@ -332,7 +336,7 @@ impl Facts<'_> {
             let delete = self.command("kubectl delete talosoperation", failed.name_any());
             return Some((
                 Reason::UpgradeStalled,
-                format!("{}. To retry: {delete}", progress(failed).1),
+                format!("{}. To retry: {delete}", progress(failed, self.machines).1),
             ));
         }
         if let Some(hold) = &status.hold {
@@ -486,7 +490,10 @@ fn is_active(operation: &TalosOperation, status: &UpgradeStatus) -> bool {
         && (!operation.phase().is_over() || (has_finalizer && !is_recorded))
 }
 
-fn progress(operation: &TalosOperation) -> (Reason, String) {
+fn progress(operation: &TalosOperation, machines: &[TalosMachine]) -> (Reason, String) {
+    let needs_action = |reason: &str, age| {
+        needs_action(reason, age) && !is_slow_start(reason, machines.iter(), elapsed)
+    };
     let status = operation.status.as_ref();
     let progressing = status.and_then(|s| find_condition(&s.conditions, PROGRESSING));
     let cause = progressing.and_then(|c| ichor_api::reason::Reason::parse(&c.reason));

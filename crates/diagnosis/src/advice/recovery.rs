@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use ichor_api::installation::InstallationState;
-use ichor_api::recovery::LossKind;
+use ichor_api::recovery::{LossKind, Recovery};
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::boot::is_sole_control_plane;
 use ichor_machine_config::{on_record, title};
+use ichor_rollout::stored::restores_workloads_at_boot;
 use ichor_rollout::stored::undoes_at_boot;
 use ichor_text::shell::Command;
 use serde_json::json;
@@ -17,13 +18,15 @@ use crate::objects::{name_of, namespace_of};
 impl Advisor<'_> {
     /// The advice for the machine whose losses block other machines.
     pub(super) fn not_recovered(&self) -> Advice {
-        let mut machines = self.group.machines.iter();
-        let damaged = machines.find(|m| m.blocking_loss().is_some());
+        let machines = || self.group.machines.iter();
+        let damaged = machines()
+            .find(|m| m.blocking_loss().is_some())
+            .or_else(|| machines().find(|m| !m.workload_losses().is_empty()));
         damaged.map_or_else(|| Advice::note(AUTOMATIC), |machine| self.damaged(machine))
     }
 
     pub(super) fn damaged(&self, machine: &TalosMachine) -> Advice {
-        let (name, Some(record)) = (name_of(&machine.metadata), machine.damage()) else {
+        let (name, Some(record)) = (name_of(&machine.metadata), suspected(machine)) else {
             return Advice::note(AUTOMATIC);
         };
         if let Some(renamed) = record
@@ -42,16 +45,33 @@ impl Advisor<'_> {
                 &self.here,
             );
         }
-        let can_roll_back = record.talos_target.is_some()
-            && machine
-                .installation()
-                .is_some_and(|last| !last.rollback && last.rollback_image().is_some());
-        let rollback = can_roll_back.then(|| {
-            self.run(
-                format!("If the new Talos image is the cause, roll {name} back, which requires the RBAC verb override:"),
-                ichor("rollback", name),
-            )
-        });
+        let has_image = |m: &TalosMachine| {
+            m.installation()
+                .is_some_and(|last| !last.rollback && last.rollback_image().is_some())
+        };
+        let can_roll_back = record.talos_target.is_some() && has_image(machine);
+        // A drain would move the lost workloads to the other machines with that image.
+        let is_exposed = |m: &TalosMachine| {
+            record.losses.is_empty()
+                && has_image(m)
+                && m.workload_record()
+                    .is_some_and(|own| own.talos_target == record.talos_target)
+        };
+        let all = self
+            .group
+            .machines
+            .iter()
+            .filter(|m| name_of(&m.metadata) == name || is_exposed(m));
+        let all: Vec<_> = all.map(|m| name_of(&m.metadata)).collect();
+        let text = format!(
+            "If the new Talos image is the cause, roll {} back, which requires the RBAC verb override:",
+            ichor_text::abridged(&all, 5)
+        );
+        let rollback =
+            can_roll_back.then(|| self.run(text, Command::new("kubectl ichor rollback").args(all)));
+        let lost = machine.workload_losses();
+        let wait = (record.losses.is_empty() && lost.iter().all(|loss| loss.starting))
+            .then(|| Advice::note("The pods run without restarts, so they may still be starting."));
         let boot = machine
             .pending_installation()
             .filter(|next| next.state != InstallationState::Installing)
@@ -70,16 +90,17 @@ impl Advisor<'_> {
             ))
         });
         // Such a check, for example for running backups, can fail without any change.
-        let is_late = record
-            .losses
-            .iter()
-            .all(|loss| record.recovered_checks.contains(&loss.name));
+        let is_late = !record.losses.is_empty()
+            && record
+                .losses
+                .iter()
+                .all(|loss| record.recovered_checks.contains(&loss.name));
         let inspect = (can_roll_back && is_late).then(|| {
             self.show_checks(&format!(
                 "The check passed after {name} was upgraded, so look for another cause first."
             ))
         });
-        Advice { steps: inspect.into_iter().chain(rollback.or(boot))
+        Advice { steps: inspect.or(wait).into_iter().chain(rollback.or(boot))
                 .chain(release)
                 .chain(self.revert(machine))
                 .collect(),
@@ -101,9 +122,9 @@ impl Advisor<'_> {
 
     /// Advice to revert the patches whose last change has damaged `machine`.
     pub(super) fn revert(&self, machine: &TalosMachine) -> Option<Advice> {
-        let changed = &machine.damage()?.entries;
+        let changed = &suspected(machine)?.entries;
         let first = changed.first()?;
-        if undoes_at_boot(machine) {
+        if undoes_at_boot(machine) || restores_workloads_at_boot(machine) {
             let name = name_of(&machine.metadata);
             let mut reboot = ichor("reboot", name);
             if is_sole_control_plane(machine, &self.group.machines) {
@@ -129,10 +150,15 @@ impl Advisor<'_> {
                 Vec::from_iter(patches.clone()).join(" or ")
             )
         };
-        let text = format!(
-            "If {change} is the cause, revert it. On {}, the revert waits for no window or health check.",
-            name_of(&machine.metadata)
-        );
+        let text = match machine.damage() {
+            Some(_) => format!(
+                "If {change} is the cause, revert it. On {}, the revert waits for no window or health check.",
+                name_of(&machine.metadata)
+            ),
+            None => format!(
+                "If {change} is the cause, revert it. Maintenance windows and health checks apply to the revert."
+            ),
+        };
         let only = patches.first().filter(|_| patches.len() == 1);
         let patch = self.group.patches.iter().find(|p| {
             namespace_of(&p.metadata) == self.group.namespace && Some(&name_of(&p.metadata)) == only
@@ -165,4 +191,18 @@ impl Advisor<'_> {
             ),
         })
     }
+}
+
+/// The change that has damaged `machine`. If it has only lost workloads, the result has no losses.
+fn suspected(machine: &TalosMachine) -> Option<Recovery> {
+    let mut record = machine.unaccepted_recovery()?.clone();
+    if record.losses.is_empty() {
+        let own = record
+            .workloads
+            .take()
+            .filter(|own| !own.losses.is_empty())?;
+        (record.talos_target, record.kubernetes_target) = (own.talos_target, own.kubernetes_target);
+        record.entries = own.suspected_entries.into_keys().collect();
+    }
+    Some(record)
 }

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::upgrade::Component;
+use ichor_rules::availability::is_off;
 use ichor_rules::membership::is_member;
 use ichor_text::shell::Command;
 
@@ -62,7 +63,11 @@ impl Advisor<'_> {
         {
             return None;
         }
-        let versions = self.group.machines.iter().filter(|m| is_member(m));
+        let versions = self
+            .group
+            .machines
+            .iter()
+            .filter(|m| is_member(m) && !is_off(m));
         let mut versions = versions.filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
         Some(if versions.all(|version| version == lowest) {
             self.run(

@@ -8,6 +8,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosMachine};
+use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::from_condition;
@@ -99,19 +100,26 @@ pub(super) fn blocked_configuration<'a>(
 
 /// The losses of a machine, once they have lasted longer than those of an ordinary restart.
 pub(super) fn damage<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option<Finding<'a>> {
-    let (record, name) = (machine.damage()?, name_of(&machine.metadata));
-    let losses: Vec<_> = record
-        .losses
+    let name = name_of(&machine.metadata);
+    let own = machine
+        .damage()
+        .into_iter()
+        .flat_map(|record| &record.losses);
+    let workloads = machine
+        .workload_losses()
         .iter()
-        .map(|loss| loss.message.as_str())
-        .collect();
+        .map(|loss| (loss.message.as_str(), &loss.since));
+    let (losses, starts): (Vec<_>, Vec<_>) = own
+        .map(|loss| (loss.message.as_str(), &loss.since))
+        .chain(workloads)
+        .unzip();
     let finding = Finding {
         on: Activity {
             kind: "TalosMachine",
             name: name.to_owned(),
             reason: Reason::NotRecovered.to_string(),
             moving: false,
-            since: record.damaged_since().cloned(),
+            since: Some(starts.into_iter().min()?.clone()),
             message: format!(
                 "{name} has not recovered from its last change: {}",
                 losses.join("; ")
@@ -142,8 +150,16 @@ pub(super) fn unreported_by<'a>(
 pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
     let ready = machine.condition(READY)?;
     let is_healthy = ready.reason == MachineReadyReason::Healthy.as_str();
-    (!is_healthy).then(|| Finding {
-        on: from_condition("TalosMachine", name_of(&machine.metadata), ready, false),
+    let mut on = from_condition("TalosMachine", name_of(&machine.metadata), ready, false);
+    if is_off(machine) {
+        on.reason = Reason::PoweredOff.to_string();
+        on.message = format!(
+            "{} is unreachable, and has the annotation may-be-off",
+            on.name
+        );
+    }
+    (!is_healthy).then_some(Finding {
+        on,
         subject: Subject::Machine(machine),
     })
 }

@@ -58,7 +58,7 @@ impl DirectReader {
     {
         let mut kept = Vec::new();
         self.scan(namespace, ListParams::default(), &mut |object| {
-            kept.extend(keep(object))
+            kept.extend(keep(object));
         })
         .await?;
         Ok(kept)

@@ -11,6 +11,7 @@ use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rollout::Machine;
 use ichor_rollout::stored::undoes;
+use ichor_rules::availability::is_off;
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text::shell::Command;
@@ -197,8 +198,10 @@ pub fn hold(
         return None;
     }
     let titles = group.iter().map(|change| title(&change.map, &change.key));
-    if !undoes(machine, titles)
-        && let Some(canary) = booted_with(group, machine, all).next()
+    // A correction starts where workloads are lost, because any other reboot would wait for that loss.
+    let failing = peers(machine, all).filter(|peer| has_lost_workloads_to(group, peer));
+    if !(undoes(machine, titles) || has_lost_workloads_to(group, machine))
+        && let Some(canary) = booted_with(group, machine, all).chain(failing).next()
     {
         return Some(Hold::Canary(canary.name_any()));
     }
@@ -216,7 +219,7 @@ pub fn hold(
     };
     // A canary that is being removed still counts, because the change may be what broke it.
     let canary = peers(machine, all)
-        .filter(|peer| !is_staged || rank(peer) < rank(machine))
+        .filter(|peer| !is_off(peer) && (!is_staged || rank(peer) < rank(machine)))
         .find(|peer| is_reverting(peer) || has_unproven(peer, &in_flight(on_record(peer))));
     if let Some(canary) = canary {
         return Some(Hold::Canary(canary.name_any()));
@@ -258,11 +261,19 @@ fn peers<'m>(
 /// Whether `machine` has yet to recover from a change to one of the entries of `group`.
 pub fn is_recovering_from(group: &[BootChange], machine: &TalosMachine) -> bool {
     let mut titles = group.iter().map(|change| title(&change.map, &change.key));
-    machine.recovery().is_some_and(|record| {
-        record.healthy_since.is_none()
-            && !record.skipped
-            && titles.any(|title| record.entries.contains(&title))
-    })
+    has_lost_workloads_to(group, machine)
+        || machine.recovery().is_some_and(|record| {
+            record.healthy_since.is_none()
+                && !record.skipped
+                && titles.any(|title| record.entries.contains(&title))
+        })
+}
+
+fn has_lost_workloads_to(group: &[BootChange], machine: &TalosMachine) -> bool {
+    let mut titles = group.iter().map(|change| title(&change.map, &change.key));
+    machine
+        .workload_record()
+        .is_some_and(|record| titles.any(|title| record.suspected_entries.contains_key(&title)))
 }
 
 fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]) -> bool {

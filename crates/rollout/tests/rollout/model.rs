@@ -4,6 +4,7 @@
 //! agent would. A minute passes after each event, in which at most one machine changes.
 
 mod agent;
+mod applications;
 mod world;
 
 use std::collections::HashSet;

@@ -13,6 +13,7 @@ fn row(gate: Gate) -> String {
         Gate::Pace => "[The order, `delay`, zones and `maxUnavailable`](#order-and-concurrency)",
         Gate::Pods => "Another operation awaits the [DaemonSets](#daemonsets) of a Ready machine",
         Gate::Losses => "[Losses](#recovery) of other machines",
+        Gate::LostWorkloads => "[Lost workloads](#lost-workloads)",
         Gate::HealthChecks => "[Health checks](#health-checks)",
         Gate::Storage => "[Replicated storage](#replicated-storage)",
         Gate::Workloads => "[Evicted workloads](#evicted-workloads)",
@@ -26,6 +27,9 @@ fn row(gate: Gate) -> String {
             Rule::Passes => "Proceeds",
             Rule::IfAutomatic => "Waits if automatic",
             Rule::IfAutomaticReboot => "Only an automatic reboot waits",
+            Rule::IfAutomaticUnlessFix => {
+                "Waits if automatic, unless it replaces the suspected change"
+            }
             Rule::UnlessRollback => "Waits, except a rollback",
             Rule::UnlessFixed => "Ignores [the failures that it fixes](#undo-a-damaging-change)",
         });
@@ -34,13 +38,17 @@ fn row(gate: Gate) -> String {
 
 #[test]
 fn reference_is_current() {
-    use Gate::{HealthChecks, LastNode, Losses, Pace, Pause, Pods, Storage, Window, Workloads};
+    use Gate::{
+        HealthChecks, LastNode, Losses, LostWorkloads, Pace, Pause, Pods, Storage, Window,
+        Workloads,
+    };
     let rows = [
         Pause,
         Window,
         Pace,
         Pods,
         Losses,
+        LostWorkloads,
         HealthChecks,
         Storage,
         Workloads,

@@ -89,7 +89,7 @@ impl Interruptions {
         *self.ready.entry(name.clone()).or_default() += usize::from(is_serving(pod));
         let mut note = |kind| {
             self.possible
-                .extend(is_evicted.then(|| (kind, name.clone())))
+                .extend(is_evicted.then(|| (kind, name.clone())));
         };
         match Operator::of(pod) {
             _ if controller(pod).is_some_and(|owner| owner.kind == "Job") => {

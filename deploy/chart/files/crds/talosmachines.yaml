@@ -1202,6 +1202,11 @@ spec:
                   nodeName:
                     description: The name of the Node before the change.
                     type: string
+                  proven:
+                    description: >-
+                      Whether the machine itself has no unproven change, so that only `workloads`
+                      applies.
+                    type: boolean
                   recoveredChecks:
                     description: >-
                       Those of `healthChecks` that have passed again since the machine returned. A
@@ -1242,6 +1247,104 @@ spec:
                       time.
                     nullable: true
                     type: string
+                  workloads:
+                    description: The applications that the change may affect.
+                    nullable: true
+                    properties:
+                      changedAt:
+                        description: >-
+                          When the last change that restarts something began. Absent if the machine was
+                          only drained.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      entries:
+                        additionalProperties:
+                          type: string
+                        description: The configuration entries that changed, each with a digest of its value.
+                        type: object
+                      expected:
+                        description: The workloads that have yet to be judged, or that are lost.
+                        items:
+                          description: The state of a workload before a drain or a change.
+                          properties:
+                            kind:
+                              description: The kind of the pods' controller.
+                              type: string
+                            name:
+                              description: The name of the pods' controller.
+                              type: string
+                            namespace:
+                              description: The namespace of the pods.
+                              type: string
+                            ready:
+                              description: The number of its Ready pods, on all Nodes.
+                              format: int32
+                              type: integer
+                            revisions:
+                              description: The values of the label `controller-revision-hash` on those pods.
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - kind
+                          - name
+                          - namespace
+                          - ready
+                          type: object
+                        type: array
+                      kubernetesTarget:
+                        description: The new Kubernetes version, if a change upgraded the kubelet.
+                        nullable: true
+                        type: string
+                      losses:
+                        description: The workloads and resources that are lost. They stop automatic work.
+                        items:
+                          description: >-
+                            A workload or an extended resource that worked before a change, and does not
+                            work now.
+                          properties:
+                            message:
+                              description: A description of the loss.
+                              type: string
+                            name:
+                              description: The workload as `KIND NAMESPACE/NAME`, or the name of the resource.
+                              type: string
+                            since:
+                              description: When the agent first saw the loss.
+                              format: date-time
+                              type: string
+                            starting:
+                              description: Whether the pods run without restarts, and so may only be slow to start.
+                              type: boolean
+                          required:
+                          - message
+                          - name
+                          - since
+                          type: object
+                        type: array
+                      resources:
+                        description: The same for the extended resources that the Node had, such as `nvidia.com/gpu`.
+                        items:
+                          type: string
+                        type: array
+                      suspectedEntries:
+                        additionalProperties:
+                          type: string
+                        description: The value of `entries` when the first of the losses began.
+                        type: object
+                      talosTarget:
+                        description: Identifies the cluster's Talos target, if a change installed Talos.
+                        nullable: true
+                        type: string
+                      watchedSince:
+                        description: >-
+                          The start of the five-minute wait for pods. Absent until the machine has
+                          returned.
+                        format: date-time
+                        nullable: true
+                        type: string
+                    type: object
                 required:
                 - changedAt
                 - nodeName

@@ -9,7 +9,7 @@ use ichor_rollout::{Change, Kind};
 use ichor_rules::drain::workloads::PRIMARIES;
 use ichor_rules::drain::workloads::outline;
 use ichor_text::shell::Command;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 
 use crate::cli::SelectionArgs;

@@ -11,7 +11,6 @@ use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::error::Request;
 use crate::resources::name_of;
 use crate::session::Session;
 use crate::view::upgrade::{ApiInterruption, Preview};

@@ -4,6 +4,7 @@ use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{advice, reachability};
+use ichor_rules::availability::is_off;
 use ichor_text::shell::Command;
 
 use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
@@ -49,6 +50,14 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             checks.push(check(title, State::Unknown, "not yet checked by the agent"));
             continue;
         };
+        if is_off(machine) {
+            checks.push(check(
+                title,
+                State::Ok,
+                "powered off, as its annotation may-be-off allows",
+            ));
+            continue;
+        }
         let pods = machine
             .unready_control_plane()
             .filter(|_| ready.status == ConditionStatus::True);

@@ -74,9 +74,12 @@ pub fn has_work(
 
 /// The last image on which the machine recovered, which a later rollback installs.
 pub fn last_good_image(machine: &TalosMachine) -> Option<String> {
+    let has_lost_workloads = machine
+        .workload_record()
+        .is_some_and(|r| r.talos_target.is_some() && !r.losses.is_empty());
     let last = machine
         .installation()
-        .filter(|_| machine.is_damaged_by_installation());
+        .filter(|_| machine.is_damaged_by_installation() || has_lost_workloads);
     let earlier = last.and_then(|last| last.rollback_image().or(last.previous_image.as_deref()));
     earlier
         .map(str::to_owned)

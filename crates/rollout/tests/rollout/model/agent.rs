@@ -277,7 +277,10 @@ impl World {
                 .then(|| name(id))
         };
         let step = Step {
-            entries: Vec::from_iter(is_patch.then(|| name(id))),
+            entries: is_patch
+                .then(|| (name(id), change.is_undone.to_string()))
+                .into_iter()
+                .collect(),
             talos_target: target(Type::Talos),
             kubernetes_target: target(Type::Kubelet),
             is_live: change.kind == Type::Live,

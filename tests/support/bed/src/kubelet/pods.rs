@@ -132,12 +132,15 @@ pub(crate) fn has_failed(pod: &Pod) -> bool {
 }
 
 fn wants_ready(pod: &Pod, node: &NodeIdentity) -> bool {
+    pod.annotations().get(READY).is_none_or(|v| v != "false") && !crashes(pod, node)
+}
+
+fn crashes(pod: &Pod, node: &NodeIdentity) -> bool {
     let annotation = |key| pod.annotations().get(key);
-    annotation(READY).is_none_or(|v| v != "false")
-        && annotation(BROKEN_ON).is_none_or(|part| !node.os_image.contains(part))
-        && annotation(BROKEN_WITH)
+    annotation(BROKEN_ON).is_some_and(|part| node.os_image.contains(part))
+        || annotation(BROKEN_WITH)
             .zip(node.machine.as_ref())
-            .is_none_or(|(part, machine)| !machine.active_config().contains(part))
+            .is_some_and(|(part, machine)| machine.active_config().contains(part))
 }
 
 /// Every boot starts new containers.
@@ -169,7 +172,7 @@ fn is_as_it_should_be(pod: &Pod, node: &NodeIdentity) -> bool {
 
 /// The status of a pod whose containers run.
 fn running(pod: &Pod, node: &NodeIdentity) -> serde_json::Value {
-    let mut patch = status(pod, wants_ready(pod, node), 0);
+    let mut patch = status(pod, wants_ready(pod, node), crashes(pod, node).into());
     let containers = patch["status"]["containerStatuses"].as_array_mut();
     for container in containers.into_iter().flatten() {
         container["containerID"] = json!(container_id(node));

@@ -1,0 +1,335 @@
+//! Judges whether a change has broken an application.
+//!
+//! [`expect`] records the workloads that a machine runs, and [`begin`] its change. A workload that then
+//! fails on a changed machine is a suspect, for which automatic work waits. [`observe`] makes it a loss
+//! once no machine has been away for five minutes, because a pod may only be missing a pinned database.
+
+mod census;
+mod gate;
+
+use std::time::Duration;
+
+use ichor_api::recovery::{ExpectedWorkload, WorkloadLoss, WorkloadRecord};
+use ichor_text::count;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+pub use self::census::{Census, Owner, Phase, Place, Tally, Unready};
+use crate::standing::{Step, Timing, age, merge};
+use crate::{Machine, Work};
+
+/// The most workloads in the status of one machine.
+const LIMIT: usize = 256;
+
+/// How long a loss whose pods run without restarts needs no action.
+const SLOW_START: Duration = Duration::from_mins(30);
+
+/// Adds the workloads that a machine runs before its drain or its change.
+pub fn expect(record: &mut WorkloadRecord, running: Vec<ExpectedWorkload>) {
+    for workload in running {
+        let owner = Owner::from(&workload);
+        match record
+            .expected
+            .iter()
+            .position(|known| Owner::from(known) == owner)
+        {
+            // An earlier drain may already have lowered the count.
+            Some(at)
+                if record.expected[at].revisions == workload.revisions
+                    && record.expected[at].ready > workload.ready => {}
+            Some(at) => record.expected[at] = workload,
+            None => record.expected.push(workload),
+        }
+    }
+    record.expected.truncate(LIMIT);
+}
+
+/// Records a change that restarts something. `resources` are the Node's extended resources.
+pub fn begin(record: &mut WorkloadRecord, step: &Step, resources: Vec<String>, now: &Time) {
+    (record.changed_at, record.watched_since) = (Some(now.clone()), None);
+    record.talos_target = step.talos_target.clone().or(record.talos_target.take());
+    record.kubernetes_target = step
+        .kubernetes_target
+        .clone()
+        .or(record.kubernetes_target.take());
+    record.entries.extend(step.entries.clone());
+    merge(&mut record.resources, resources);
+}
+
+/// Whether a loss of this age needs a person.
+pub fn needs_action(loss: &WorkloadLoss, age: Duration) -> bool {
+    !loss.starting || age >= SLOW_START
+}
+
+/// Which pods [`observe`] needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interest {
+    None,
+    /// Only if the machine's Node has a pod that is not Ready.
+    OwnNode,
+    All,
+}
+
+pub fn interest(machines: &[Machine], at: usize, timing: &Timing) -> Interest {
+    match machines[at].returned() {
+        Some(own)
+            if !own.losses.is_empty()
+                || (is_open(own) && has_waited(own, timing.watch, timing)) =>
+        {
+            Interest::All
+        }
+        Some(_) if is_quiet(machines, timing) && returned(machines).any(is_open) => {
+            Interest::OwnNode
+        }
+        _ => Interest::None,
+    }
+}
+
+/// The owners that a [`Census`] must count.
+pub fn watched(machines: &[Machine]) -> impl Iterator<Item = Owner> {
+    returned(machines)
+        .flat_map(|record| &record.expected)
+        .map(Owner::from)
+}
+
+/// The next record of the machine `at`. Without a `census`, nothing is judged. While its rollout
+/// `is_unfinished`, a later drain can still move pods to the machine.
+pub fn observe(
+    machines: &[Machine],
+    at: usize,
+    census: Option<&Census>,
+    is_unfinished: bool,
+    timing: &Timing,
+) -> Option<Box<WorkloadRecord>> {
+    let machine = &machines[at];
+    let mut record = machine.workloads.clone()?;
+    if machine.is_away() {
+        record.watched_since = None;
+    } else if machine.returned().is_some() {
+        record.watched_since.get_or_insert(timing.now.clone());
+        if let Some(census) = census {
+            judge(&mut record, machines, at, census, timing);
+        }
+    }
+    let mut others = machines
+        .iter()
+        .filter(|m| m.name != machine.name && !m.is_off);
+    let is_needed = is_unfinished
+        || !has_waited(&record, timing.watch, timing)
+        || is_open(&record)
+        || others.any(|other| other.workloads.as_deref().is_some_and(is_open));
+    is_needed.then_some(record)
+}
+
+fn judge(
+    record: &mut WorkloadRecord,
+    machines: &[Machine],
+    at: usize,
+    census: &Census,
+    timing: &Timing,
+) {
+    let (earlier, may_begin) = (
+        std::mem::take(&mut record.losses),
+        is_quiet(machines, timing),
+    );
+    let failing = failing(machines, census);
+    for (mut loss, workload) in suspects(&machines[at], &failing, census, &timing.now) {
+        match earlier.iter().find(|known| known.name == loss.name) {
+            Some(known) => loss.since = known.since.clone(),
+            // The record of the drained machine can end before this loss does.
+            None if may_begin => expect(record, Vec::from_iter(workload.cloned())),
+            None => continue,
+        }
+        record.losses.push(loss);
+    }
+    if record.losses.is_empty() {
+        record.suspected_entries.clear();
+    } else if earlier.is_empty() {
+        record.suspected_entries = record.entries.clone();
+    }
+    // A crashing pod can be Ready for a while, so a workload that has recovered is watched again.
+    if earlier
+        .iter()
+        .any(|old| record.losses.iter().all(|loss| loss.name != old.name))
+    {
+        record.watched_since = Some(timing.now.clone());
+    }
+    if has_waited(record, timing.watch, timing) {
+        let missing = census.missing.get(&machines[at].name);
+        // The next drain can move a pod that is still starting to a changed machine.
+        let is_early = !has_waited(record, SLOW_START, timing);
+        let is_starting = |own: &ExpectedWorkload| {
+            census.owners.get(&own.into()).is_some_and(|now| {
+                now.ready < own.ready
+                    && now
+                        .unready
+                        .keys()
+                        .any(|pod| pod.phase <= Phase::Broken && pod.is_revision_of(own))
+            })
+        };
+        record.expected.retain(|own| {
+            failing.iter().any(|found| found.workload == own) || (is_early && is_starting(own))
+        });
+        record
+            .resources
+            .retain(|own| missing.is_some_and(|all| all.contains(own)));
+    }
+}
+
+/// An unchanged workload that has fewer Ready pods than before.
+struct Failing<'a> {
+    /// The machine that ran the workload.
+    drained: &'a Machine,
+    workload: &'a ExpectedWorkload,
+    ready: i32,
+    /// Its pods that are on a changed machine or on none.
+    pods: Vec<&'a Unready>,
+}
+
+fn failing<'a>(machines: &'a [Machine], census: &'a Census) -> Vec<Failing<'a>> {
+    let changed_at = |node: &String| {
+        machines
+            .iter()
+            .find(|m| m.node.as_ref() == Some(node))?
+            .workloads
+            .as_ref()?
+            .changed_at
+            .as_ref()
+    };
+    let check = |drained, workload: &'a ExpectedWorkload| {
+        let tally = census
+            .owners
+            .get(&workload.into())
+            .filter(|now| now.ready < workload.ready)?;
+        let pods = tally.unready.iter().filter(|(pod, created)| {
+            pod.is_revision_of(workload)
+                && match &pod.place {
+                    // A shutdown leaves failed pods behind.
+                    Place::Node(node) => changed_at(node)
+                        .is_some_and(|at| pod.phase != Phase::Failed || **created > at.0),
+                    Place::Unschedulable | Place::Unbound => pod.phase != Phase::Failed,
+                }
+        });
+        let pods: Vec<_> = pods.map(|(pod, _)| pod).collect();
+        (!pods.is_empty()).then_some(Failing {
+            drained,
+            workload,
+            ready: tally.ready,
+            pods,
+        })
+    };
+    let all = machines.iter().filter_map(|m| Some((m, m.returned()?)));
+    all.flat_map(|(m, record)| {
+        record
+            .expected
+            .iter()
+            .filter_map(move |workload| check(m, workload))
+    })
+    .collect()
+}
+
+/// The losses that `machine` would have if it were judged now.
+fn suspects<'a>(
+    machine: &Machine,
+    failing: &[Failing<'a>],
+    census: &Census,
+    now: &Time,
+) -> Vec<(WorkloadLoss, Option<&'a ExpectedWorkload>)> {
+    let mut found: Vec<(WorkloadLoss, _)> = Vec::new();
+    let Some(record) = machine.returned() else {
+        return found;
+    };
+    for Failing {
+        drained,
+        workload,
+        ready,
+        pods,
+    } in failing
+    {
+        let name = Owner::from(*workload).to_string();
+        // Deleting a broken pod ends no loss.
+        let is_lost = record.losses.iter().any(|loss| loss.name == name);
+        let own = pods.iter().filter(|pod| {
+            (is_lost || pod.phase != Phase::Terminating)
+                && match &pod.place {
+                    Place::Node(node) => machine.node.as_ref() == Some(node),
+                    Place::Unschedulable => drained.name == machine.name,
+                    Place::Unbound => is_lost,
+                }
+        });
+        let cause = match own.clone().next().map(|pod| &pod.place) {
+            _ if found.iter().any(|(loss, _)| loss.name == name) => continue,
+            None => continue,
+            Some(Place::Node(_)) => "a pod on this machine is not Ready",
+            Some(_) => "a pod cannot be scheduled",
+        };
+        let message = format!(
+            "{name} has {ready} of {} Ready, because {cause}",
+            count(workload.ready, "pod")
+        );
+        let mut loss = WorkloadLoss::new(name, &message, now.clone());
+        loss.starting = own
+            .clone()
+            .all(|pod| matches!(pod.phase, Phase::Starting | Phase::Terminating));
+        found.push((loss, Some(*workload)));
+    }
+    for resource in census.missing.get(&machine.name).into_iter().flatten() {
+        let message = format!("the Node no longer provides {resource}, which a pod requests");
+        found.push((
+            WorkloadLoss::new(resource.clone(), &message, now.clone()),
+            None,
+        ));
+    }
+    found
+}
+
+fn returned(machines: &[Machine]) -> impl Iterator<Item = &WorkloadRecord> {
+    machines.iter().filter_map(Machine::returned)
+}
+
+fn is_open(record: &WorkloadRecord) -> bool {
+    !(record.expected.is_empty() && record.resources.is_empty())
+}
+
+fn has_waited(record: &WorkloadRecord, wait: Duration, timing: &Timing) -> bool {
+    record
+        .watched_since
+        .as_ref()
+        .is_some_and(|since| age(since, timing.now.0) >= wait)
+}
+
+/// Whether pods have had the whole wait since the last machine returned.
+fn is_quiet(machines: &[Machine], timing: &Timing) -> bool {
+    let is_recent = |m: &Machine| {
+        m.ready_since
+            .as_ref()
+            .is_some_and(|since| age(since, timing.now.0) < timing.watch)
+    };
+    // A Node that keeps failing and returning must not hide every loss.
+    let wait = if machines.iter().any(is_recent) {
+        SLOW_START
+    } else {
+        timing.watch
+    };
+    !machines.iter().any(Machine::is_away)
+        && returned(machines).all(|record| has_waited(record, wait, timing))
+}
+
+impl Machine {
+    fn is_away(&self) -> bool {
+        matches!(self.work, Work::InFlight | Work::AwaitsPods)
+    }
+
+    /// The machine's record, if the machine can run pods.
+    pub fn returned(&self) -> Option<&WorkloadRecord> {
+        self.workloads
+            .as_deref()
+            .filter(|_| self.node_ready == Some(true) && !self.is_away())
+    }
+
+    /// The machine's record, if it has a loss.
+    pub(crate) fn lost_workloads(&self) -> Option<&WorkloadRecord> {
+        self.workloads
+            .as_deref()
+            .filter(|record| !record.losses.is_empty())
+    }
+}

@@ -1,0 +1,116 @@
+//! The facts about pods on which workloads are judged. Their size does not depend on the number of pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::recovery::ExpectedWorkload;
+use ichor_text::printable;
+use jiff::Timestamp;
+
+/// The most revisions that are stored for one workload.
+const REVISIONS: usize = 4;
+
+#[derive(Clone, Debug, Default)]
+pub struct Census {
+    pub owners: BTreeMap<Owner, Tally>,
+    /// By machine, the recorded resources that its Node lacks and that a pod requests.
+    pub missing: BTreeMap<String, Vec<String>>,
+}
+
+/// The controller of a pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner {
+    pub namespace: String,
+    pub kind: String,
+    pub name: String,
+}
+
+/// The pods of one owner.
+#[derive(Clone, Debug, Default)]
+pub struct Tally {
+    pub ready: i32,
+    /// The revisions of the Ready pods.
+    pub revisions: BTreeSet<String>,
+    /// Each group of other pods, and when its newest pod was created.
+    pub unready: BTreeMap<Unready, Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unready {
+    pub place: Place,
+    pub phase: Phase,
+    pub revision: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    Node(String),
+    Unschedulable,
+    /// The scheduler has not decided yet.
+    Unbound,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// Running without restarts.
+    Starting,
+    /// Pending or crashing.
+    Broken,
+    Failed,
+    Terminating,
+}
+
+impl Unready {
+    pub(super) fn is_revision_of(&self, workload: &ExpectedWorkload) -> bool {
+        self.revision
+            .as_ref()
+            .is_none_or(|own| workload.revisions.contains(own))
+    }
+}
+
+impl Census {
+    /// An empty tally for each of `owners`.
+    pub fn of(owners: impl IntoIterator<Item = Owner>) -> Self {
+        Self {
+            owners: owners
+                .into_iter()
+                .map(|owner| (owner, Tally::default()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The current state of each owner, to compare with later.
+    pub fn baseline(self) -> Vec<ExpectedWorkload> {
+        let describe = |(owner, tally): (Owner, Tally)| {
+            let mut workload = ExpectedWorkload::default();
+            (workload.namespace, workload.kind, workload.name) =
+                (owner.namespace, owner.kind, owner.name);
+            workload.ready = tally.ready;
+            workload.revisions = tally.revisions.into_iter().take(REVISIONS).collect();
+            workload
+        };
+        self.owners.into_iter().map(describe).collect()
+    }
+}
+
+impl From<&ExpectedWorkload> for Owner {
+    fn from(workload: &ExpectedWorkload) -> Self {
+        Self {
+            namespace: workload.namespace.clone(),
+            kind: workload.kind.clone(),
+            name: workload.name.clone(),
+        }
+    }
+}
+
+impl std::fmt::Display for Owner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} {}/{}",
+            printable(&self.kind),
+            self.namespace,
+            printable(&self.name)
+        )
+    }
+}
