@@ -3,6 +3,7 @@
 mod agents;
 mod alert;
 mod api_servers;
+mod applications;
 mod bucket;
 mod commands;
 mod goal;
@@ -15,6 +16,7 @@ mod predictions;
 mod safety;
 mod saved;
 mod spread;
+mod untidy;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -98,6 +100,7 @@ pub struct Faults {
     /// Every agent that starts acts as the leader.
     pub skips_election: bool,
     are_agents_stopped: bool,
+    is_untidy: bool,
 }
 
 /// The Talos methods that change a machine or its etcd.
@@ -242,6 +245,7 @@ impl World {
                 if !had_api {
                     Self::restart_grace(&mut kubelets);
                 }
+                self.run_tenants();
                 self.run_kubernetes(&mut kubelets);
             }
             self.run_agents();

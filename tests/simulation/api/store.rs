@@ -341,7 +341,10 @@ impl Store {
                 let mut spent = budget.value.clone();
                 spent["status"]["disruptionsAllowed"] = allowed.into();
                 self.update(BUDGET, budget, spent, true)?;
-            } else if pod.is_ready() || count("currentHealthy") < count("desiredHealthy") {
+            } else if pod.is_ready()
+                || (count("currentHealthy") < count("desiredHealthy")
+                    && budget["spec"]["unhealthyPodEvictionPolicy"] != "AlwaysAllow")
+            {
                 let message = "Cannot evict pod as it would violate the pod's disruption budget.";
                 let mut failure = Failure::new(429, "TooManyRequests", message);
                 let cause = format!(

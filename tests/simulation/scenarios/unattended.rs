@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use ichor_bed::sim::Node;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
-use super::scenario;
+use super::steps::prints;
+use super::{scenario, scenario_with};
 use crate::api::resources::KUSTOMIZATION;
 use crate::api::{items, shipped};
 use crate::cases::disturbances::Disturbance::{
@@ -64,100 +66,166 @@ async fn damage_one_machine(world: &World) {
     clock::minutes(2).await;
 }
 
+/// Waits until a change that breaks only applications has stopped. Returns the machines that have it.
+async fn break_applications(world: &World, has_change: fn(&Node) -> bool) -> String {
+    clock::skip_to_next(WEEK, OPEN_AFTER);
+    world
+        .until(90, "the alert fires", || world.is_alert_firing())
+        .await;
+    prints(
+        world,
+        "kubectl ichor why",
+        4,
+        &["NotRecovered", "default/photos", "default/wiki"],
+    )
+    .await;
+    let changed = world.sim.nodes().iter().filter(|m| has_change(m));
+    let names: Vec<_> = changed.map(|m| m.name.as_str()).collect();
+    assert!(names.len() < 3, "{names:?}");
+    names.join(" ")
+}
+
 #[test]
 #[ignore = "make proof: a year over TLS and HTTP/2"]
-fn a_year_needs_a_person_only_for_a_bad_release_a_bad_patch_and_a_dead_machine() {
-    scenario(Topology::AllPurpose, async |world| {
-        world.route(|_, _| None);
-        follow_flux_example(world);
-        let (began, mut commands) = (clock::now(), Vec::new());
-        for month in 1..=12_usize {
-            if month == 5 {
-                world.faults().network_fails_on = Some("v1.14.5".to_owned());
-                world.edit_cluster(json!({"talos": {"version": "v1.14.5"}}));
-                damage_one_machine(world).await;
-            } else if month == 8 {
-                world.faults().network_fails_with = Some("BOOT_bad");
-                Request::BootPatch.make(world, "bad").await;
-                damage_one_machine(world).await;
+fn an_untidy_year_needs_a_person_only_for_bad_changes_and_a_dead_machine() {
+    scenario_with(
+        Topology::AllPurpose,
+        |options, _| options.workers = 1,
+        async |world| {
+            world.route(|_, _| None);
+            follow_flux_example(world);
+            world.make_untidy().await;
+            for name in ["photos", "wiki"] {
+                world.deploy(
+                    name,
+                    3,
+                    json!({"crashes-on": "v1.14.9", "crashes-with": "kube-api-qps"}),
+                    json!({}),
+                );
             }
-            commands.extend(
-                world
-                    .converge()
-                    .await
-                    .into_iter()
-                    .map(|step| (month, step.command)),
-            );
+            let (began, mut commands) = (clock::now(), Vec::new());
+            let mut exposed = String::new();
+            for month in 1..=12_usize {
+                if month == 5 {
+                    world.faults().network_fails_on = Some("v1.14.5".to_owned());
+                    world.edit_cluster(json!({"talos": {"version": "v1.14.5"}}));
+                    damage_one_machine(world).await;
+                } else if month == 8 {
+                    world.faults().network_fails_with = Some("BOOT_bad");
+                    Request::BootPatch.make(world, "bad").await;
+                    damage_one_machine(world).await;
+                } else if month == 9 {
+                    world.edit_cluster(json!({"talos": {"version": "v1.14.9"}}));
+                    exposed = break_applications(world, |m| m.system().version == "v1.14.9").await;
+                } else if month == 10 {
+                    let patch =
+                        json!({"machine": {"kubelet": {"extraArgs": {"kube-api-qps": "1"}}}});
+                    world.create_patch("volumes", "controlplane", &patch);
+                    break_applications(world, |m| m.active_config().contains("kube-api-qps")).await;
+                }
+                commands.extend(
+                    world
+                        .converge()
+                        .await
+                        .into_iter()
+                        .map(|step| (month, step.command)),
+                );
 
-            let reboots = world.calls("Reboot").len();
-            world.edit_cluster(match month % 2 {
+                if [9, 10].contains(&month) {
+                    clock::skip_to_next(WEEK, Duration::ZERO);
+                }
+                world
+                    .until(10, "the alert has ended", || !world.is_alert_firing())
+                    .await;
+                assert_eq!(
+                    world.take_alert(),
+                    [5, 8, 9, 10].contains(&month),
+                    "month {month}"
+                );
+                match month {
+                    6 | 12 => world.restore_power("worker-1").await,
+                    7 => {
+                        world.set_foreign_kubelet("v1.36.1");
+                        world.park("worker-1").await;
+                    }
+                    _ => {}
+                }
+                let reboots = world.calls("Reboot").len();
+                world.edit_cluster(match month % 2 {
                 1 => json!({"talos": {"version": format!("v1.14.{}", month + 1)}}),
                 _ => json!({"kubernetes": {"version": format!("v1.{}.{}", 36 + month / 8, month + 3)}}),
             });
-            let patches = [
-                Request::LivePatch,
-                Request::KubeletPatch,
-                Request::BootPatch,
-                Request::ApiServerPatch,
-            ];
-            if month % 3 == 0 {
-                patches[month / 3 - 1]
-                    .make(world, &format!("month{month}"))
-                    .await;
-            }
-            clock::minutes(8).await;
-            assert_eq!(
-                world.calls("Reboot").len(),
-                reboots,
-                "a reboot outside the window"
-            );
-            assert_eq!(world.run_command("kubectl ichor why").await.code, 0);
-            clock::skip_to_next(WEEK, OPEN_AFTER);
-            clock::seconds(70 + 9 * month as u64).await;
-            let faults = [
-                LeaderCrash,
-                PowerCut,
-                ApiOutage,
-                LeaderPowerCut,
-                PeerPowerCut,
-            ];
-            let fault = if month == 11 {
-                PeerDeath
-            } else {
-                faults[month % faults.len()]
-            };
-            world
-                .until(5, "an agent leads", || world.leader().is_some())
-                .await;
-            fault.cause(world, "cp-1").await;
-            commands.extend(
+                let patches = [
+                    Request::LivePatch,
+                    Request::KubeletPatch,
+                    Request::BootPatch,
+                    Request::ApiServerPatch,
+                ];
+                if month % 3 == 0 {
+                    patches[month / 3 - 1]
+                        .make(world, &format!("month{month}"))
+                        .await;
+                }
+                clock::minutes(8).await;
+                assert_eq!(
+                    world.calls("Reboot").len(),
+                    reboots,
+                    "a reboot outside the window"
+                );
+                assert_eq!(world.run_command("kubectl ichor why").await.code, 0);
+                clock::skip_to_next(WEEK, OPEN_AFTER);
+                clock::seconds(70 + 9 * month as u64).await;
+                let faults = [
+                    LeaderCrash,
+                    PowerCut,
+                    ApiOutage,
+                    LeaderPowerCut,
+                    PeerPowerCut,
+                ];
+                let fault = if month == 11 {
+                    PeerDeath
+                } else {
+                    faults[month % faults.len()]
+                };
                 world
-                    .converge()
-                    .await
-                    .into_iter()
-                    .map(|step| (month, step.command)),
-            );
-            // Four or five weeks pass, until the Monday before the next bump.
-            for _ in 0..4 + month % 2 {
-                clock::skip_to_next(WEEK, Duration::ZERO);
+                    .until(5, "an agent leads", || world.leader().is_some())
+                    .await;
+                fault.cause(world, "cp-1").await;
+                commands.extend(
+                    world
+                        .converge()
+                        .await
+                        .into_iter()
+                        .map(|step| (month, step.command)),
+                );
+                // The last machine is judged five minutes after its return, and an alert takes another 15.
+                clock::minutes(22).await;
+                assert_eq!(world.take_alert(), month == 11, "month {month}");
+                // Four or five weeks pass, until the Monday before the next bump.
+                for _ in 0..4 + month % 2 {
+                    clock::skip_to_next(WEEK, Duration::ZERO);
+                }
+                clock::minutes(1).await;
             }
-            clock::minutes(1).await;
-        }
-        assert!(clock::now().duration_since(began).as_hours() >= 365 * 24);
-        let canary = &world.calls("Upgrade")[6];
-        let expected = [
-            (5, format!("kubectl ichor rollback {canary}")),
-            // The machine has recovered by then. This command ends the request for the release.
-            (5, "kubectl ichor upgrade demo --talos v1.14.4".to_owned()),
-            (8, "kubectl delete tcp bad".to_owned()),
-            (11, "kubectl ichor replace cp-2 --with cp-4".to_owned()),
-            (
-                11,
-                "kubectl annotate tm cp-2 ichor.maesh.dev/skip-reset=true".to_owned(),
-            ),
-        ];
-        assert_eq!(commands, expected);
-    });
+            assert!(clock::now().duration_since(began).as_hours() >= 365 * 24);
+            let canary = &world.calls("Upgrade")[6];
+            let expected = [
+                (5, format!("kubectl ichor rollback {canary}")),
+                // The machine has recovered by then. This command ends the request for the release.
+                (5, "kubectl ichor upgrade demo --talos v1.14.4".to_owned()),
+                (8, "kubectl delete tcp bad".to_owned()),
+                (9, format!("kubectl ichor rollback {exposed}")),
+                (9, "kubectl ichor upgrade demo --talos v1.14.8".to_owned()),
+                (10, "kubectl delete tcp volumes".to_owned()),
+                (11, "kubectl ichor replace cp-2 --with cp-4".to_owned()),
+                (
+                    11,
+                    "kubectl annotate tm cp-2 ichor.maesh.dev/skip-reset=true".to_owned(),
+                ),
+            ];
+            assert_eq!(commands, expected);
+        },
+    );
 }
 
 /// Makes the requests in a random order, with a transient fault after each.

@@ -31,6 +31,7 @@ pub struct Alert {
     scraped_at: Duration,
     /// The first and the last scrape of an unbroken series.
     active: Option<(Duration, Duration)>,
+    has_fired: bool,
 }
 
 impl World {
@@ -50,6 +51,14 @@ impl World {
                 .active
                 .filter(|(_, last)| !has_leader && now < *last + LOOK_BACK)
         };
+        alert.has_fired |= alert
+            .active
+            .is_some_and(|(first, last)| last >= first + *PENDING);
+    }
+
+    /// Whether the alert has fired since the last call.
+    pub fn take_alert(&self) -> bool {
+        std::mem::take(&mut self.monitor().alert.has_fired)
     }
 
     pub fn is_alert_firing(&self) -> bool {

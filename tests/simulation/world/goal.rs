@@ -1,9 +1,11 @@
 //! Compares the real state of the machines with the objects that describe it.
 
+use ichor_api::names::MAY_BE_OFF;
 use ichor_bed::sim::Role;
 use serde_json::Value;
 
 use super::World;
+use super::applications::is_broken_by;
 use super::safety::component_version;
 use crate::api::resources::{LEASE, MACHINE, NODE, PATCH};
 use crate::api::{Stored, items, text};
@@ -18,7 +20,13 @@ impl World {
             ));
         }
         let machines = self.api.list(MACHINE);
-        let mut approved = machines.iter().filter(|m| m["spec"]["approved"] == true);
+        let is_parked = |m: &Stored| {
+            m["metadata"]["annotations"][MAY_BE_OFF] == "true"
+                && !self.machine(m.name()).now().powered
+        };
+        let mut approved = machines
+            .iter()
+            .filter(|m| m["spec"]["approved"] == true && !is_parked(m));
         let lease = self.object(LEASE, "ichor-demo");
         let voters = self.sim.etcd_view().unwrap().voters.len();
         let work = approved.find_map(|machine| self.unfinished_on(machine));
@@ -49,7 +57,12 @@ impl World {
             "a machine is unhealthy".to_owned()
         } else if !object["status"]["intent"].is_null() || machine.is_on_trial() {
             "a call is not settled".to_owned()
-        } else if self.is_harmed(machine) {
+        } else if self.is_harmed(machine)
+            || self
+                .pods_on(&machine.name)
+                .iter()
+                .any(|pod| is_broken_by(pod, machine))
+        {
             "a machine is damaged".to_owned()
         } else if machine.host_name()
             != object["spec"]["nodeName"].as_str().unwrap_or(object.name())

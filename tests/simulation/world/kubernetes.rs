@@ -8,6 +8,7 @@ use ichor_bed::sim::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;
+use super::applications::is_starting;
 use crate::api::resources::{BUDGET, DAEMON_SET, DEPLOYMENT, NODE, POD, Resource};
 use crate::api::{Stored, items, selects, text};
 use crate::clock;
@@ -232,9 +233,18 @@ impl World {
 
     fn create_pod(&self, owner: &Stored, kind: &str, node: Option<&str>) {
         let mut pod = owner["spec"]["template"].clone();
+        let labels = &pod["metadata"]["labels"];
+        let (kind, name) = match (
+            labels["pod-template-hash"].as_str(),
+            labels["controller-revision-hash"].as_str(),
+        ) {
+            (Some(hash), _) => (kind, format!("{}-{hash}", owner.name())),
+            (_, Some(_)) if node.is_none() => ("StatefulSet", owner.name().to_owned()),
+            _ => (kind, owner.name().to_owned()),
+        };
         pod["metadata"]["generateName"] = format!("{}-", owner.name()).into();
         pod["metadata"]["ownerReferences"] = json!([{
-            "apiVersion": "apps/v1", "kind": kind, "name": owner.name(), "uid": owner.uid(), "controller": true,
+            "apiVersion": "apps/v1", "kind": kind, "name": name, "uid": owner.uid(), "controller": true,
         }]);
         if let Some(node) = node {
             pod["spec"]["nodeName"] = node.into();
@@ -281,8 +291,14 @@ impl World {
         for _ in pods.len()..wanted {
             self.create_pod(deployment, "ReplicaSet", None);
         }
-        for surplus in pods.iter().skip(wanted) {
-            self.api.delete(POD, surplus, false);
+        let labels = &deployment["spec"]["template"]["metadata"]["labels"];
+        for (index, pod) in pods.iter().enumerate() {
+            let is_outdated = ["pod-template-hash", "controller-revision-hash"]
+                .iter()
+                .any(|key| pod["metadata"]["labels"][key] != labels[key]);
+            if index >= wanted || is_outdated {
+                self.api.delete(POD, pod, false);
+            }
         }
         let counts = [
             ("replicas", pods.len()),
@@ -322,7 +338,10 @@ impl World {
         let Some(name) = pod["spec"]["nodeName"].as_str() else {
             return self.schedule(pod, nodes);
         };
-        let (kubelet, machine) = (&kubelets.by_node[name], self.machine(name));
+        let Some(kubelet) = kubelets.by_node.get(name) else {
+            return self.run_foreign_pod(pod);
+        };
+        let machine = self.machine(name);
         let Some(node) = nodes.iter().find(|node| node.name() == name) else {
             if !kubelet.is_running || clock::elapsed() >= kubelet.had_node_at + QUARANTINE {
                 self.api.delete(POD, pod, true);
@@ -358,6 +377,8 @@ impl World {
             };
             let starts = self.agents.starts(pod.uid());
             let id = format!("containerd://{}-{starts}", machine.now().boot_id);
+            let crashes = self.crashes(pod, machine);
+            let is_ready = is_ready && !crashes && !is_starting(pod, &id);
             let image = machine
                 .running_image(Component::ApiServer)
                 .filter(|_| is_mirror(pod))
@@ -370,7 +391,7 @@ impl World {
             {
                 let container = json!({
                     "name": pod["spec"]["containers"][0]["name"], "image": image, "imageID": "",
-                    "containerID": id, "ready": is_ready, "restartCount": starts.saturating_sub(1),
+                    "containerID": id, "ready": is_ready, "restartCount": starts.saturating_sub(1).max(crashes.into()),
                     "state": {"running": {"startedAt": clock::stamp()}},
                 });
                 let ready = condition("Ready", if is_ready { "True" } else { "False" });
@@ -395,6 +416,15 @@ impl World {
         }
     }
 
+    fn run_foreign_pod(&self, pod: &Stored) {
+        if pod.is_deleted() {
+            self.api.delete(POD, pod, true);
+        } else if !pod.is_ready() {
+            let status = json!({"phase": "Running", "conditions": [condition("Ready", "True")]});
+            self.api.patch(POD, pod, &json!({"status": status}));
+        }
+    }
+
     /// Spreads the pods of a controller. Those with the annotation `one-per-node` never share a Node.
     fn schedule(&self, pod: &Stored, nodes: &[Stored]) {
         let siblings = |node: &Stored| {
@@ -407,7 +437,9 @@ impl World {
         };
         let fits = |node: &&Stored| {
             let pinned = text(&pod["spec"]["nodeSelector"]["kubernetes.io/hostname"]);
-            node.is_ready()
+            // An agent can run only on a simulated machine.
+            (node["metadata"]["labels"]["foreign"].is_null() || pod.namespace() == "default")
+                && node.is_ready()
                 && (!has_pressure(node)
                     || tolerates(pod, &json!({"key": "node.kubernetes.io/disk-pressure"})))
                 && node["spec"]["unschedulable"] != true

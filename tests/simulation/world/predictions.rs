@@ -34,7 +34,10 @@ impl World {
             // With one name, the plan is that of a single reboot, which passes these gates.
             if waiting.len() > 1
                 && ["NotRecovered", "HealthCheckFailed", "MaxUnavailable"].contains(&reason)
-                && self.plan_allows("reboot", &waiting.join(" ")).await
+                && let plan = self.run_command(&format!("kubectl ichor plan reboot {}", waiting.join(" "))).await
+&& plan.code == 0
+// Lost workloads stop only automatic work, so the plan of a request has to warn of them.
+&& !(reason == "NotRecovered" && plan.stdout.contains("failing workloads"))
             {
                 self.violate(Invariant::PlanAgrees, reason);
             }

@@ -1,0 +1,153 @@
+//! Each blocked drain has a true cause and a next step, and is retried only if that can help.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::operations::until_complete;
+use super::scenario_with;
+use super::steps::{end_request_faults, fail_requests, is_cordoned, on_workers, prints, run_pod};
+use crate::api::RequestFault;
+use crate::api::resources::{BUDGET, POD};
+use crate::cases::procedures::reboot;
+use crate::world::{Topology, World};
+
+/// Runs `test` during an upgrade, with the application `db` pinned to the only worker.
+fn draining(replicas: usize, annotations: Value, test: impl AsyncFnOnce(&World) + Send) {
+    scenario_with(
+        Topology::Single,
+        |options, settings| {
+            (options.workers, settings.automatic_drain_wait) = (1, Duration::from_mins(2));
+        },
+        async |world| {
+            world.deploy(
+                "db",
+                replicas,
+                annotations,
+                json!({"nodeSelector": {"kubernetes.io/hostname": "worker-1"}}),
+            );
+            let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app.kubernetes.io/name": "db"}}});
+            world.api.create(
+                BUDGET,
+                "default",
+                json!({"metadata": {"name": "db"}, "spec": spec}),
+            );
+            world.edit_cluster(
+                json!({"talos": {"version": "v1.14.2"}, "rollout": {"allowDowntime": true}}),
+            );
+            test(world).await;
+        },
+    );
+}
+
+async fn until_paused(world: &World) {
+    let is_paused = || {
+        world
+            .unfinished_operations()
+            .iter()
+            .any(|o| o["status"]["phase"] == "Paused")
+    };
+    world.until(15, "the upgrade pauses", is_paused).await;
+}
+
+#[test]
+fn a_budget_that_the_uncordon_restores_causes_no_retry() {
+    draining(2, json!({}), async |world| {
+        until_paused(world).await;
+        assert!(!world.within(4, || is_cordoned(world, "worker-1")).await);
+        assert_eq!(world.ready_replicas("db"), 2);
+        prints(world, "kubectl ichor why", 4, &["is not retrying"]).await;
+        world.follow_choice("DrainFailed", usize::MAX).await;
+        world
+            .until(2, "the drain is retried", || is_cordoned(world, "worker-1"))
+            .await;
+        until_paused(world).await;
+        world.edit(BUDGET, "db", json!({"spec": {"minAvailable": 0}}));
+        world.settle().await;
+    });
+}
+
+#[test]
+fn failed_evictions_are_retried_once_a_dry_run_succeeds() {
+    draining(1, json!({}), async |world| {
+        world.edit(BUDGET, "db", json!({"spec": {"minAvailable": 0}}));
+        let _ = fail_requests(
+            world,
+            &["POST .*/db-.*/eviction"],
+            RequestFault::Status(500),
+            usize::MAX,
+        );
+        until_paused(world).await;
+        assert!(!world.within(2, || is_cordoned(world, "worker-1")).await);
+        prints(
+            world,
+            "kubectl ichor why",
+            4,
+            &["eviction failed", "no longer fails"],
+        )
+        .await;
+        end_request_faults(world);
+        world.settle().await;
+    });
+}
+
+#[test]
+fn a_crashing_pod_with_a_budget_blocks_before_the_cordon() {
+    draining(2, json!({"crashes": ""}), async |world| {
+        world.operation_with("DrainFailed").await;
+        assert!(!is_cordoned(world, "worker-1"));
+        prints(world, "kubectl ichor why", 4, &["not Ready"]).await;
+        world.follow_advice("DrainFailed").await;
+        world.settle().await;
+    });
+}
+
+#[test]
+fn why_has_a_command_for_a_pod_that_never_ends() {
+    on_workers(1, async |world| {
+        run_pod(
+            world,
+            "stuck",
+            "worker-1",
+            json!({"metadata": {"annotations": {"never-ends": ""}}}),
+        )
+        .await;
+        reboot(world, "reboot", "worker-1");
+        world.operation_with("DrainFailed").await;
+        world.follow_choice("DrainFailed", 1).await;
+        until_complete(world, "reboot").await;
+    });
+}
+
+#[test]
+fn hanging_evictions_do_not_starve_a_pod_of_the_same_budget() {
+    on_workers(1, async |world| {
+        let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "db"}}});
+        world.api.create(
+            BUDGET,
+            "default",
+            json!({"metadata": {"name": "db"}, "spec": spec}),
+        );
+        for name in ["hangs-1", "hangs-2", "leaves"] {
+            run_pod(
+                world,
+                name,
+                "worker-1",
+                json!({"metadata": {"labels": {"app": "db"}}}),
+            )
+            .await;
+        }
+        let _ = fail_requests(
+            world,
+            &["POST .*/hangs-./eviction"],
+            RequestFault::Delay(Duration::from_hours(1)),
+            usize::MAX,
+        );
+        reboot(world, "reboot", "worker-1");
+        world
+            .until(15, "the third pod is evicted", || {
+                world.object(POD, "leaves").is_none()
+            })
+            .await;
+    });
+}
