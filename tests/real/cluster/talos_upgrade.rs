@@ -349,3 +349,65 @@ async fn shuts_down_and_returns(cluster: &Cluster) {
     run(cluster, uncordoned).await;
     assert_eq!(cluster.nodes.boots(FIRST_WORKER + 1), [OLD, OLD]);
 }
+
+#[test]
+fn an_application_that_fails_on_the_new_version_stops_the_upgrade_until_the_rollback() {
+    scenario_with(old_talos(3), async |cluster| {
+        // Only the application uses this address.
+        for node in 1..=3 {
+            cluster.nodes.add_defect(
+                node,
+                NEW,
+                "ip route add unreachable 127.0.0.99/32 table local",
+            );
+        }
+        install(cluster).await;
+        run(cluster, "kubectl create namespace shop; kubectl label namespace shop pod-security.kubernetes.io/enforce=privileged").await;
+        let probe = json!({"tcpSocket": {"host": "127.0.0.99", "port": 8099}});
+        let container = json!({
+            "name": "photos", "image": "ghcr.io/lab/probe:1", "ports": [{"containerPort": 8099}],
+            "readinessProbe": probe, "livenessProbe": probe,
+        });
+        let labels = json!({"app": "photos"});
+        let template = json!({"metadata": {"labels": labels}, "spec": {"hostNetwork": true, "containers": [container]}});
+        let spec = json!({"replicas": 3, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels}, "template": template});
+        apply(cluster, json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "photos", "namespace": "shop"}, "spec": spec})).await;
+        let runs = "kubectl -n shop wait statefulset/photos --for=jsonpath={.status.readyReplicas}=3 --timeout=3m";
+        run(cluster, runs).await;
+
+        let started = Instant::now();
+        commit(cluster, |spec| {
+            (spec["talos"]["version"], spec["upgrades"]) = (json!(NEW), json!({"backup": "Skip"}));
+        })
+        .await;
+        let has_stopped = |all: &[TalosOperation]| {
+            all.iter()
+                .any(|o| message(o).contains("last change: StatefulSet shop/photos"))
+        };
+        until_operations(cluster, "the upgrade to stop", 15 * MINUTE, has_stopped).await;
+        report("an application stopped the upgrade", started);
+        let why = run(cluster, "kubectl ichor why || echo exit $?").await;
+        assert!(
+            why.contains("shop/photos") && why.contains("exit 4"),
+            "{why}"
+        );
+        let rollback = why
+            .lines()
+            .find(|line| line.trim().starts_with("kubectl ichor rollback"))
+            .unwrap();
+        run(cluster, &format!("{rollback} --yes")).await;
+        let is_done = |all: &[TalosOperation]| {
+            all.iter()
+                .any(|o| o.spec.rollback.is_some() && o.phase() == Complete)
+        };
+        until_operations(cluster, "the rollback", 10 * MINUTE, is_done).await;
+        run(cluster, runs).await;
+        until_machines(cluster, "the loss to end", 2 * MINUTE, |all| {
+            all.iter().all(|m| m.workload_losses().is_empty())
+        })
+        .await;
+        let mut boots = [1, 2, 3].map(|node| cluster.nodes.boots(node));
+        boots.sort();
+        assert_eq!(boots, [vec![OLD], vec![OLD], vec![OLD, NEW, OLD]]);
+    });
+}

@@ -6,6 +6,7 @@ mod configuration;
 mod drain;
 mod import;
 mod padding;
+mod pods;
 mod process;
 mod propose;
 mod removal;
@@ -75,6 +76,8 @@ enum Part {
     Removal,
     /// Reboot 50 workers, compared with the ideal schedule and a serial kubectl loop.
     Rollout,
+    /// Measure the memory of a rolling reboot and of `plan upgrade` beside 1,000 and 10,000 pods.
+    Pods,
     /// Measure the idle agent's memory with 500 machines and 50 patches.
     Idle,
     /// Compare the agent's cost with 20 and 200 approved machines, and 50 patches.
@@ -97,6 +100,7 @@ impl Part {
             Self::Import,
             Self::Removal,
             Self::Rollout,
+            Self::Pods,
             Self::Idle,
             Self::Machines(scale::Options::default()),
             Self::Patches(scale::Options::default()),
@@ -114,6 +118,7 @@ impl Part {
             Self::Import => import::run(size),
             Self::Removal => removal::run(size).await,
             Self::Rollout => rollout::run(size).await,
+            Self::Pods => Box::pin(pods::run(size)).await,
             Self::Idle => removal::idle(size).await,
             Self::Machines(options) => Box::pin(scale::machines::run(options, size)).await,
             Self::Patches(options) => Box::pin(scale::patches::run(options, size)).await,

@@ -20,7 +20,7 @@ use crate::{Size, create, use_default_heartbeats};
 
 const NAME: &str = "bench";
 
-struct Scenario {
+pub struct Scenario {
     workers: u8,
     max_unavailable: u8,
     boot: Duration,
@@ -37,12 +37,12 @@ const FULL: Scenario = Scenario {
     timeout: Duration::from_mins(10),
 };
 
-const TINY: Scenario = Scenario {
+pub const TINY: Scenario = Scenario {
     workers: 2,
     max_unavailable: 1,
     boot: Duration::from_millis(300),
     sampled: 1,
-    timeout: Duration::from_mins(2),
+    timeout: Duration::from_mins(5),
 };
 
 impl Scenario {
@@ -99,7 +99,7 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
 }
 
 /// Runs two pods per worker, so that drains evict pods and the rollout waits for their replacements.
-async fn deploy(bed: &Bed, scenario: &Scenario) -> Result<()> {
+pub async fn deploy(bed: &Bed, scenario: &Scenario) -> Result<()> {
     let api: Api<Deployment> = Api::namespaced(bed.client("admin").await?, NAMESPACE);
     let replicas = 2 * i32::from(scenario.workers);
     let deployment = json!({
@@ -127,7 +127,7 @@ async fn deploy(bed: &Bed, scenario: &Scenario) -> Result<()> {
     .await
 }
 
-async fn rollout(bed: &Bed, scenario: &Scenario) -> Result<Duration> {
+pub async fn rollout(bed: &Bed, scenario: &Scenario) -> Result<Duration> {
     let client = bed.client("admin").await?;
     let limit = json!({"spec": {"workers": {"maxUnavailable": scenario.max_unavailable}}});
     Api::<TalosCluster>::namespaced(client.clone(), NAMESPACE)

@@ -29,6 +29,7 @@ fn all_benchmarks_pass_their_own_checks() {
             "a repository of 3 files",
             "removal among 7 machines: API calls",
             "time relative to the ideal 0.6 s",
+            "rolling reboot beside 5 pods",
             "agent idle with 7 machines and 2 patches: resident memory",
             "waiting for a window: CPU",
             "leadership transitions",
