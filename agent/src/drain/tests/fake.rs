@@ -332,7 +332,7 @@ impl World {
 
     fn list_pods(&self, query: &str) -> (u16, Value) {
         assert!(
-            query.contains("fieldSelector=spec.nodeName%3Dworker-1") && query.contains("limit=500"),
+            query.contains("fieldSelector=spec.nodeName%3Dworker-1") && query.contains("limit=100"),
             "{query}"
         );
         let from: usize = query
