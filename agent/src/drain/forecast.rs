@@ -16,15 +16,17 @@ use super::calls::{budgets, list, pods_on};
 use super::evict::{Answer, dry_run};
 use super::{DrainError, DrainLimits};
 
-/// The first such pod on `node`. Its `since` is not set. With `only_ready`, a PodDisruptionBudget
-/// counts only for Ready pods.
+/// The first such pod on `node`. Its `since` is not set.
 pub async fn lasting_blocker(
     client: &Client,
     node: &str,
     options: &DrainOptions,
     agent_namespace: &str,
-    only_ready: bool,
+    is_undo: bool,
+    node_ready: Option<bool>,
 ) -> Result<Option<DrainPodStatus>, DrainError> {
+    // An undo or a repair may be the fix for a pod that is not Ready, so its budget does not count.
+    let only_ready = is_undo || node_ready != Some(true);
     let (policy, limits) = (DrainPolicy::new(options)?, DrainLimits::default());
     let (pods, _) = pods_on(client, node, limits.read).await?;
     let budgets = budgets(client, &Vec::from_iter(&pods), limits.read).await?;

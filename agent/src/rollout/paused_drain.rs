@@ -93,14 +93,13 @@ async fn is_released(
     if is_forecast(pod) {
         let options = cluster.drain_options(machine);
         let facts = Machine::reported(machine);
-        let only_ready =
-            requests::change(operation, None).undoes(&facts) || facts.node_ready != Some(true);
         let blocker = lasting_blocker(
             &managed,
             &node,
             &options,
             own_namespace(ctx, Some(cluster)),
-            only_ready,
+            requests::change(operation, None).undoes(&facts),
+            facts.node_ready,
         );
         return Some(
             Box::pin(blocker)

@@ -1,13 +1,16 @@
 //! Changes that break applications, but no DaemonSet and no health check.
 
+use ichor_bed::sim::TalosVersion::V1_13;
 use serde_json::{Value, json};
 
+use super::configuration::fixture::on_cluster;
 use super::operations::reboot_all;
 use super::steps::{
     crash_agents, delete, etcd_leader, on_workers, pods_of, prints, without_workers,
 };
 use crate::api::resources::{DEPLOYMENT, MACHINE, NODE, PATCH, POD};
 use crate::clock;
+use crate::world::Topology::Dedicated;
 use crate::world::World;
 
 const BAD: &str = "v1.14.2";
@@ -230,6 +233,27 @@ fn a_healthy_application_adds_no_wait() {
         upgrade(world, BAD);
         world
             .until(5, "all machines are upgraded", || running(world, BAD) == 3)
+            .await;
+    });
+}
+
+#[test]
+fn the_rollback_of_a_minor_release_leaves_out_dedicated_control_planes() {
+    on_cluster(Dedicated, 3, V1_13, async |world| {
+        deploy(
+            world,
+            3,
+            json!({"crashes-on": BAD, "one-per-node": ""}),
+            json!({}),
+        )
+        .await;
+        upgrade(world, BAD);
+        until_lost(world).await;
+        assert!(!world.follow_advice("NotRecovered").await.contains("cp-"));
+        world
+            .until(20, "the application runs", || {
+                world.ready_replicas("photos") == 3
+            })
             .await;
     });
 }

@@ -63,10 +63,10 @@ pub(super) async fn forecast(
         return Ok(None);
     }
     let options = cluster.drain_options(machine);
-    // An undo or a repair may be the fix for a pod that is not Ready.
-    let only_ready = observed.orders.is_undo || observed.snapshot.node_ready != Some(true);
+    let (is_undo, node_ready) = (observed.orders.is_undo, observed.snapshot.node_ready);
     let namespace = own_namespace(ctx, Some(cluster));
-    let Some(pod) = drain::lasting_blocker(client, node, &options, namespace, only_ready).await?
+    let Some(pod) =
+        drain::lasting_blocker(client, node, &options, namespace, is_undo, node_ready).await?
     else {
         return Ok(None);
     };

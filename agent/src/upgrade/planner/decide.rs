@@ -299,7 +299,9 @@ impl Facts<'_> {
         if self.has_just_finished(hop) {
             return (
                 Reason::Upgrading,
-                format!("{subject} has finished; waiting for the machines to report it"),
+                format!(
+                    "{subject} has just ended; waiting for the machines to report their versions, and then upgrading any that are behind"
+                ),
             );
         }
         let operation = self.operation(&plan, hop, &check.status);

@@ -42,14 +42,14 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                 Command::new("kubectl delete").object("pod", &pod.name),
             ),
             "Finalizer" => run(
-                "A finalizer blocks the deletion of the pod. To see which:",
+                "Fix the controller that owns the finalizer, or remove the finalizer if that controller is gone. To see the pod:",
                 Command::new("kubectl get")
                     .object("pod", &pod.name)
                     .words("-o yaml"),
             ),
             "Terminating" => Advice {
                 steps: vec![run(
-                    "The kubelet has not stopped the pod. To see its events:",
+                    "The kubelet has not stopped the pod. Its grace period must fit in any spec.drain.timeout. To see its events:",
                     Command::new("kubectl describe").object("pod", &pod.name),
                 )],
                 ..run(

@@ -159,9 +159,16 @@ impl Advisor<'_> {
                 Reason::parse(&matter.on.reason)?,
                 machine.or_else(|| machines().next())?,
             )),
+            Remedy::UnblockDrain
+                if operation
+                    .entry(name)
+                    .is_some_and(|m| m.blocking_pod.is_some()) =>
+            {
+                Some(self.run("To see how to unblock the drain:", ichor("why", name)))
+            }
             Remedy::UnblockDrain => Some(
                 self.run(
-                    "The agent keeps retrying the drain. To see how to unblock it:",
+                    "To see the pods that block the drain:",
                     Command::new("kubectl ichor plan")
                         .arg(if operation.is_rollout() {
                             "reboot".to_owned()

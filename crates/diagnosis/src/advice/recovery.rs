@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::conditions::SCHEDULABLE;
 use ichor_api::installation::InstallationState;
 use ichor_api::recovery::{LossKind, Recovery};
 use ichor_api::{TalosMachine, names};
@@ -54,6 +55,7 @@ impl Advisor<'_> {
         let is_exposed = |m: &TalosMachine| {
             record.losses.is_empty()
                 && has_image(m)
+                && (m.spec.role == machine.spec.role || m.is(SCHEDULABLE))
                 && m.workload_record()
                     .is_some_and(|own| own.talos_target == record.talos_target)
         };
@@ -62,7 +64,10 @@ impl Advisor<'_> {
             .machines
             .iter()
             .filter(|m| name_of(&m.metadata) == name || is_exposed(m));
-        let all: Vec<_> = all.map(|m| name_of(&m.metadata)).collect();
+        let mut all: Vec<_> = all.collect();
+        // The version of etcd's data can block a control plane, and every machine after it.
+        all.sort_by_key(|m| m.is_control_plane());
+        let all: Vec<_> = all.iter().map(|m| name_of(&m.metadata)).collect();
         let text = format!(
             "If the new Talos image is the cause, roll {} back, which requires the RBAC verb override:",
             ichor_text::abridged(&all, 5)
