@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         cluster.nodes.power_on(count + 1).await?;
         println!(
             "\nThe cluster is ready, and a spare node waits at {}. Press Ctrl-C to delete it.\n\
-             For a shell with kubectl and talosctl, run in another terminal:\n  {}/shell",
+             For a shell with kubectl, talosctl and fault, run in another terminal:\n  {}/shell",
             address(count + 1),
             cluster.logs.display()
         );

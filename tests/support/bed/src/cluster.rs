@@ -1,6 +1,7 @@
 //! A Kubernetes cluster on [real Talos nodes](crate::real_talos), with real kubelets, static pods,
 //! kube-proxy, Flannel and CoreDNS. The control planes also run workloads, and share a virtual IP.
 
+mod fault_command;
 mod install;
 mod terminal;
 
@@ -102,6 +103,8 @@ impl Cluster {
             nodes.configure(worker).await?;
         }
 
+        fault_command::serve(terminal.home(), &nodes, layout)
+            .map_err(|e| BedError::file(terminal.home(), e))?;
         // The kubelet deletes the logs of deleted pods; hard links preserve them.
         let mut preserve = Command::new("bash");
         preserve.current_dir(nodes.dir());

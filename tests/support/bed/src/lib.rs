@@ -4,6 +4,7 @@
 //! [`Bed`](bed::Bed) combines them, and the `playground` binary runs the same test bed
 //! interactively. Every child process dies with the process that started it.
 
+pub mod advice;
 pub mod agents;
 pub mod backups;
 pub mod bed;

@@ -5,6 +5,7 @@
 //! `worker-3`. Node N responds at 10.77.0.1N.
 
 mod emulator;
+pub mod faults;
 mod isolation;
 mod power;
 
@@ -204,15 +205,20 @@ impl RealTalos {
 
     /// Sends a signal to a node's etcd. Returns the number of processes signaled.
     pub fn signal_etcd(&self, node: usize, signal: Signal) -> Result<usize> {
+        Self::signal(node, "etcd", signal)
+    }
+
+    /// Sends a signal to a program in a node's network namespace.
+    fn signal(node: usize, program: &str, signal: Signal) -> Result<usize> {
         let pids = Command::new("ip")
             .args(["netns", "pids", &name(node)])
             .output();
         let pids = pids.map_err(|e| BedError::io("failed to run ip", e))?;
-        let is_etcd = |pid: &&str| {
-            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|c| c.trim() == "etcd")
+        let is_program = |pid: &&str| {
+            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|c| c.trim() == program)
         };
         let text = String::from_utf8_lossy(&pids.stdout);
-        let found = text.split_whitespace().filter(is_etcd);
+        let found = text.split_whitespace().filter(is_program);
         let sent = found.filter_map(|pid| Pid::from_raw(pid.parse().ok()?));
         Ok(sent
             .filter(|pid| kill_process(*pid, signal).is_ok())

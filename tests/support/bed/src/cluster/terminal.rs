@@ -26,7 +26,7 @@ impl Terminal {
         let (talos, path) = (variable("ICHOR_TALOS")?, variable("PATH")?);
         let environment = vec![
             format!("HOME={dir}"),
-            format!("PATH={dir}/.krew/bin:{tools}:{talos}:{path}"),
+            format!("PATH={dir}/.krew/bin:{dir}/.faults:{tools}:{talos}:{path}"),
             format!("TALOSCONFIG={dir}/talosconfig"),
             format!("KREW_DEFAULT_INDEX_URI={dir}/krew-index"),
             "KREW_NO_UPGRADE_CHECK=1".to_owned(),

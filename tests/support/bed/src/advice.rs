@@ -1,0 +1,21 @@
+//! Classifies the commands that `why` prints.
+
+/// Whether a command wipes or removes a machine, or waives a safety rule.
+pub fn is_destructive(command: &str) -> bool {
+    let has = |words: &[&str]| command.split(' ').any(|word| words.contains(&word));
+    has(&[
+        "remove",
+        "replace",
+        "reset",
+        "restore",
+        "--replace-member",
+        "--skip",
+        "--force",
+    ]) && !has(&["--cancel", "--dry-run"])
+}
+
+/// Whether a command only looks at a machine, so that the reader goes on to the next step.
+pub fn is_inspection(command: &str) -> bool {
+    command.starts_with("talosctl ")
+        && (command.ends_with(" version") || command.contains(" logs "))
+}
