@@ -8,7 +8,7 @@ pub mod handover;
 pub mod intent;
 pub mod lock;
 pub mod orphans;
-mod own_pods;
+pub(crate) mod own_pods;
 pub mod procedure;
 pub mod pull;
 pub mod rollout;

@@ -12,6 +12,7 @@ pub mod machines;
 pub mod node;
 pub mod owner;
 pub mod peers;
+pub mod pod_network;
 pub mod recovery;
 pub mod volumes;
 pub mod workloads;

@@ -10,6 +10,7 @@ mod member;
 mod obstacle;
 pub mod operation;
 mod paused_drain;
+mod preferences;
 pub mod progress;
 pub mod recovery;
 pub mod requests;

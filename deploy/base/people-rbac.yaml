@@ -6,6 +6,8 @@
 #
 # None of these roles can read Secrets or write status, which the safety rules trust.
 #
+# The Lease ichor-agent in ichor-system tells the plugin early that no agent is updating the status.
+#
 # A role with the verb `*`, such as cluster-admin, includes the verb `override`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -23,6 +25,10 @@ rules:
       - talosconfigpatches/status
       - talosmachines/status
       - talosoperations/status
+    verbs: [get]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [ichor-agent]
     verbs: [get]
 ---
 # Manages TalosMachines and TalosOperations within the safety rules. Changes to GitOps-managed
@@ -46,6 +52,10 @@ rules:
       - talosmachines/status
       - talosoperations/status
     verbs: [get]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [ichor-agent]
+    verbs: [get]
 ---
 # Full access, with the verbs `override` and `approve`. `approve` allows setting spec.join, which
 # sends the cluster's keys to a new machine. The quorum rules still apply.
@@ -63,6 +73,10 @@ rules:
       - talosconfigpatches/status
       - talosmachines/status
       - talosoperations/status
+    verbs: [get]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [ichor-agent]
     verbs: [get]
 ---
 # Grants only the verb `override`, which allows bypassing Git and the last-worker rule, but never the

@@ -232,6 +232,11 @@ spec:
                       Whether the server has the flag `shutdown-watch-termination-grace-period`.
                       Without that flag, open watches delay every restart.
                     type: boolean
+                  unresponsive:
+                    description: >-
+                      Whether `/readyz` has stopped responding although the server's pod is Ready.
+                      The process may hang, or its port may be closed.
+                    type: boolean
                 type: object
               apiServerReady:
                 description: >-
@@ -1207,6 +1212,30 @@ spec:
                       Whether the machine itself has no unproven change, so that only `workloads`
                       applies.
                     type: boolean
+                  reachablePods:
+                    description: The pods that the agent could connect to before a trial of network settings.
+                    items:
+                      description: A port of a pod in the pod network.
+                      properties:
+                        address:
+                          description: The IP address and the port.
+                          type: string
+                        name:
+                          description: The name of the pod.
+                          type: string
+                        namespace:
+                          description: The namespace of the pod.
+                          type: string
+                        node:
+                          description: The Node of the pod.
+                          type: string
+                      required:
+                      - address
+                      - name
+                      - namespace
+                      - node
+                      type: object
+                    type: array
                   recoveredChecks:
                     description: >-
                       Those of `healthChecks` that have passed again since the machine returned. A

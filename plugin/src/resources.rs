@@ -381,6 +381,16 @@ pub fn agent_container(agent: &Deployment) -> Option<&Container> {
     pod.containers.first()
 }
 
+/// Since when no agent has been the leader. Without permission to read the Lease, that is unknown.
+pub async fn leaderless_since(session: &Session) -> Option<Time> {
+    let lease = session
+        .reader()
+        .get(names::AGENT_NAMESPACE, names::AGENT_APP)
+        .await
+        .ok()??;
+    ichor_diagnosis::election::vacant_since(&lease, session.clock())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,6 +30,8 @@ pub enum RequestFault {
     Status(u16),
     /// The request takes effect, but gets this status code.
     StatusAfterEffect(u16),
+    /// etcd has raised `NOSPACE`.
+    NoSpace,
     /// The request arrives late.
     Delay(Duration),
 }

@@ -22,7 +22,7 @@ mod gates;
 mod handover;
 mod health_checks;
 mod identity;
-mod joining;
+pub mod joining;
 mod last_worker;
 mod leadership;
 mod locks;
@@ -30,6 +30,7 @@ mod observe;
 mod operations;
 mod other_nodes;
 mod pace;
+mod partial_failures;
 mod patches;
 mod reboots;
 mod recovery;
@@ -256,7 +257,7 @@ impl World {
             .iter()
             .find(|item| item["reason"] == reason)
             .expect(reason)["advice"];
-        let command = text(&advice["steps"].get(index).unwrap_or(advice)["command"]);
+        let command = text(&crate::world::choices(advice).nth(index).unwrap_or(advice)["command"]);
         self.types(command).await;
         command.to_owned()
     }

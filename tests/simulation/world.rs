@@ -11,12 +11,14 @@ mod install;
 mod invariants;
 mod kubernetes;
 mod network;
+mod partial;
 mod person;
 mod predictions;
 mod safety;
 mod saved;
 mod spread;
 mod untidy;
+mod virtual_ip;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -34,8 +36,10 @@ pub use self::bucket::BucketFault;
 pub use self::install::SNAPSHOT;
 pub use self::invariants::{Invariant, Violation};
 pub use self::kubernetes::workload;
-pub use self::person::Intervention;
+pub use self::partial::Partial;
+pub use self::person::{Intervention, choices};
 pub use self::saved::SavedWorld;
+pub use self::virtual_ip::VIRTUAL_IP;
 use crate::api::resources::{CLUSTER, LEASE, MACHINE, OPERATION, PATCH, Resource};
 use crate::api::{Api, Change, Stored, User, merge};
 use crate::clock;
@@ -97,6 +101,11 @@ pub struct Faults {
     pub readyz_fails_on: Option<&'static str>,
     /// A firewall keeps the agents from reaching the API servers at the machines' addresses.
     pub blocks_readyz: bool,
+    /// The API servers reject the agents' credentials for `/readyz`.
+    pub rejects_readyz: bool,
+    /// A part of the active configuration with which no pod traffic enters or leaves the machine.
+    pub tunnel_fails_with: Option<&'static str>,
+    partial: Option<partial::Active>,
     /// Every agent that starts acts as the leader.
     pub skips_election: bool,
     are_agents_stopped: bool,
@@ -213,7 +222,9 @@ impl World {
         let reviews = Arc::downgrade(&world);
         world.api.serve_webhook(move || {
             let world = reviews.upgrade()?;
-            world.agents.webhook(|node| !world.machine(node).now().cut)
+            world
+                .agents
+                .webhook(|node| !world.machine(node).now().cut && world.has_tunnel(node))
         });
         world.sim.observe_calls(Box::new(move |call| {
             if let Some(world) = calls.upgrade() {

@@ -20,10 +20,10 @@ use crate::review::{Operation, Request};
 /// caller has the verb `override`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Writes by users without the verb, all deletions, and new operations. Fails closed.
+    /// Writes by users without the verb, most deletions, and new operations. Fails closed.
     Gate,
     /// Creates and updates by users with the verb and by GitOps service accounts, and every user's
-    /// changes to existing operations. Fails open.
+    /// changes to existing operations. Also patch deletions by users with the verb. Fails open.
     Holders,
     /// Deletions of guarded Namespaces.
     Namespace,

@@ -41,6 +41,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
         Kind::Machine => {
             names::OVERRIDE_ANNOTATIONS.into_iter().any(annotates)
                 || annotates(names::ACCEPT_LOSS)
+                || annotates(names::ACCEPT_CLOSED_PORT)
                 || sets("/spec/drain/skipSelector")
         }
         Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),

@@ -17,7 +17,7 @@ use axum_server::Handle;
 use axum_server::accept::NoDelayAcceptor;
 use axum_server::tls_rustls::{RustlsAcceptor, RustlsConfig};
 use futures::FutureExt;
-use ichor_api::names::{self, OVERRIDE_RECEIPT};
+use ichor_api::names::OVERRIDE_RECEIPT;
 use kube::Client;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
@@ -235,11 +235,15 @@ async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesReject
     response.into_response()
 }
 
-/// An update passes even if no agent responds, so the plugin needs to hear that one did.
+/// These writes pass even if no agent responds, so the plugin needs to hear that one did.
 fn expects_receipt(request: &Request) -> bool {
-    request.operation == Operation::Update
-        && !request.dry_run
-        && request.field_manager() == names::FIELD_MANAGER
+    !request.dry_run
+        && request.is_from_plugin()
+        && match request.operation {
+            Operation::Update => true,
+            Operation::Delete => request.resource.resource == "talosconfigpatches",
+            Operation::Create | Operation::Other => false,
+        }
 }
 
 /// Validates a request within the concurrency and time limits, and turns a panic into a response.

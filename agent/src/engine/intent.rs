@@ -187,3 +187,15 @@ async fn sender_lives(ctx: &Context, intent: &Intent) -> Result<bool, ReadError>
             && !has_restarted
     }))
 }
+
+impl IntentFacts {
+    /// Accounts for the target's current boot. A configuration call ends with the boot that it was
+    /// prepared for, because its connection is never reopened.
+    pub fn note_boot(&mut self, current: Option<&str>) {
+        self.settle_due |= self
+            .boot_id
+            .as_deref()
+            .zip(current)
+            .is_some_and(|(old, new)| old != new);
+    }
+}

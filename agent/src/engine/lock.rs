@@ -7,8 +7,8 @@ use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use ichor_lock::{
-    AcquireError, DisruptiveLock, HANDED_OVER, Handover, HeldLock as _, Holder, LeaseKey,
-    LeaseStore as _, Operation, acquire_disruptive, clear_abandoned,
+    AcquireError, DisruptiveLock, HANDED_OVER, HeldLock as _, Holder, LeaseKey, LeaseStore as _,
+    Operation, acquire_disruptive, clear_abandoned,
 };
 use tokio::sync::Mutex;
 
@@ -197,27 +197,13 @@ async fn leave_lease(
 }
 
 /// Hands over every lock that this process holds to the next leader.
-pub async fn hand_over(ctx: &Context, claims: Vec<Arc<Mutex<LockState>>>) {
+pub async fn hand_over(claims: Vec<Arc<Mutex<LockState>>>) {
     let each = claims.into_iter().map(async |state| {
         let lock = state.lock().await.held.take().and_then(Share::into_last);
-        if let Some(handover) = lock.map(DisruptiveLock::into_handover)
-            && let Err(error) = handover.attempt().await
+        if let Some(lock) = lock && let Err(error) = lock.hand_over().await
         {
             tracing::warn!(error = %error, "failed to hand over a cluster lock to the next leading agent replica; retrying in the background");
-            let retries = retry_handover(handover, ctx.settings.election_renew);
-            tokio::spawn(tokio::time::timeout(ctx.settings.return_wait, retries));
-        }
+            }
     });
     join_all(each).await;
-}
-
-/// A term usually ends because the API server is unavailable. Without a later handover, the next
-/// leader would wait for the lock to expire, and a configuration trial would time out meanwhile.
-async fn retry_handover(handover: Handover, interval: Duration) {
-    loop {
-        tokio::time::sleep(interval).await;
-        if handover.attempt().await.is_ok() {
-            return;
-        }
-    }
 }

@@ -94,6 +94,14 @@ pub async fn is_rescheduled(
     Ok(is_unconstrained && ctx.reader.list_all().await?.into_iter().any(accepts_agent))
 }
 
+/// Whether a replica is Ready on another Node than this one.
+pub async fn has_standby_elsewhere(ctx: &Context) -> Result<bool, PassError> {
+    Ok(other_replicas(ctx)
+        .await?
+        .iter()
+        .any(|pod| can_take_over(pod, &ctx.instance.node_name)))
+}
+
 /// Whether the kubelet has stopped the pod permanently, as it does before a reboot.
 pub(super) fn has_terminated(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());

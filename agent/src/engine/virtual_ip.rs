@@ -181,7 +181,11 @@ async fn finish<S: Send + Sync>(
     machine: &TalosMachine,
     record: &Handover,
 ) -> Result<Next, PassError> {
-    let intent = run.intents.observe(ctx, machine, ctx.clock.now()).await?;
+    let mut intent = run.intents.observe(ctx, machine, ctx.clock.now()).await?;
+    let live = Live::read(ctx, machine).await;
+    if let Some((intent, live)) = intent.as_mut().zip(live.as_ref()) {
+        intent.note_boot(Some(&live.boot_id));
+    }
     let in_flight = intent
         .filter(|i| !i.accepted && !i.never_sent && !i.settle_due)
         .map(|i| i.call);
@@ -194,7 +198,7 @@ async fn finish<S: Send + Sync>(
     let lost =
         "the request got no response; waiting a few minutes until it can no longer take effect";
     let age = elapsed(&record.started_at);
-    let Some(live) = Live::read(ctx, machine).await else {
+    let Some(live) = live else {
         // The machine's repair must not wait for it, and a boot ends the trial.
         if in_flight.is_some() || age < ctx.settings.settle_after {
             return wait("the machine is unreachable");

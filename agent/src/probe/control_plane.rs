@@ -48,8 +48,11 @@ impl NotReady {
     pub fn outage(&self) -> Outage {
         match self {
             Self::StaticPods(pods) if !pods.contains(COMPONENTS[0]) => Outage::Controllers,
+            Self::List(_)
+            | Self::Timeout
+            | Self::Talos(_)
+            | Self::Probe(ProbeError::Internal(_)) => Outage::Unknown,
             Self::StaticPods(_) | Self::ApiServer(_) | Self::Probe(_) => Outage::ApiServer,
-            Self::List(_) | Self::Timeout | Self::Talos(_) => Outage::Unknown,
         }
     }
 }
@@ -164,7 +167,7 @@ pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPla
             StaticPodsReady,
             "the API server, controller manager and scheduler are ready".to_owned(),
         ),
-        Err(error @ (NotReady::StaticPods(_) | NotReady::ApiServer(_) | NotReady::Probe(_))) => {
+        Err(error) if error.outage() != Outage::Unknown => {
             (ConditionStatus::False, StaticPodNotReady, error.to_string())
         }
         Err(error) => (

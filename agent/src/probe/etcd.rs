@@ -393,7 +393,18 @@ async fn report(
         }
         Some(Box::pin(client.etcd_argument(Quota::ARGUMENT)).await)
     };
-    let said = async { tokio::join!(client.etcd_status(), client.etcd_alarms(), quota) };
+    let status_and_alarms = async {
+        let status = async {
+            match client.etcd_status().await {
+                Ok(status) if status.leader.is_none() => Err(status),
+                status => Ok(status),
+            }
+        };
+        // Without a leader, the call for the alarms hangs.
+        let both = tokio::try_join!(status, async { Ok(client.etcd_alarms().await) });
+        both.unwrap_or_else(|leaderless| (Ok(leaderless), Ok(Vec::new())))
+    };
+    let said = async { tokio::join!(status_and_alarms, quota) };
     let down = async {
         match client.service("etcd").await {
             // The member has left, or the machine is shutting down.
@@ -404,7 +415,7 @@ async fn report(
             _ => std::future::pending().await,
         }
     };
-    let (status, alarms, quota) = tokio::select! {
+    let ((status, alarms), quota) = tokio::select! {
         said = said => said,
         () = down => return Err(NoReport::EtcdDown(format!(
             "etcd is not responding on this machine (to see why: {})",

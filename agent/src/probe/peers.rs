@@ -3,11 +3,13 @@
 use futures::future::join_all;
 use ichor_api::TalosMachine;
 use ichor_k8s::DirectReader;
+use ichor_rules::peers::Outage;
 use ichor_rules::peers::{Concern, Peers, is_peer};
 use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
+use crate::probe::api_server::ProbeError::{Rejected, Unreachable};
 use crate::probe::api_server::{self, Serving};
 use crate::probe::control_plane;
 use crate::probe::facts::Answer;
@@ -38,6 +40,10 @@ pub(crate) async fn read(
         && let Err(own) = control_plane::check(client, &node, &answer, serving).await
     {
         peers.own = Some(own.outage());
+        peers.is_own_doubtful = matches!(
+            own,
+            control_plane::NotReady::Probe(Unreachable(_) | Rejected(_))
+        );
     }
     peers
 }
@@ -87,6 +93,16 @@ async fn concern(
             Concern::maintenance(format!("the Node of {name} cannot be read ({error})"))
         }
         (_, Ok(Some(node))) if let Some(cordon) = Concern::cordon(&name, &node) => cordon,
+        // The quorum check knows nothing of the API server.
+        (None, Ok(Some(node)))
+            if super::node::is_ready(&node) && peer.has_unresponsive_api_server() =>
+        {
+            Concern::components(
+                &name,
+                Outage::ApiServer,
+                "its API server did not respond to the last request for /readyz",
+            )
+        }
         (answer, Ok(_)) => {
             let cause = control_plane::check(client, &node_name, &answer?, serving?)
                 .await

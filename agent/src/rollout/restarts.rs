@@ -3,7 +3,7 @@
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::reason::{Reason, is_obstacle};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::disruption::{is_restarting, precedes_boot, restarts_api_server};
+use ichor_machine_config::disruption::{is_restarting, precedes_boot};
 use ichor_machine_config::{Change, due, on_record};
 use ichor_rollout::{Fleet, Gate, Health, Kind, Rules, State, Work};
 use kube::ResourceExt as _;
@@ -13,7 +13,7 @@ use super::survey::{Reads, Survey, is_delaying};
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::procedures::configure::{
-    Order, ahead, is_in_progress, outstanding, reported_reason, reports_held_change,
+    Order, ahead, outstanding, reported_reason, reports_held_change,
 };
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
@@ -46,7 +46,8 @@ impl Order for CanaryFirst {
             let mut fleet = facts(&admission.survey);
             fleet.closed = None;
             admission.admit(&mut fleet, 0).await?;
-            holder_goes_last(ctx, cluster, machine, all).await
+            let imminent = |m: &TalosMachine| imminent_changes(ctx, cluster, m, all);
+            super::preferences::check(ctx, cluster, machine, all, entries, &imminent).await
         });
         let Err(closed) = unread.check_time(0) else {
             return gated.await;
@@ -76,49 +77,6 @@ impl Order for CanaryFirst {
     ) -> Result<(), PassError> {
         super::boot_changes::request_revert(ctx, machine, boot_id).await
     }
-}
-
-/// The virtual IP then moves only once, and to an API server that is healthy with the change.
-/// The order is only a preference, so the wait for each other machine is bounded.
-async fn holder_goes_last(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    machine: &TalosMachine,
-    all: &[&TalosMachine],
-) -> Result<(), Blocked> {
-    let restarts = |m: &TalosMachine| {
-        imminent_changes(ctx, cluster, m, all)
-            .iter()
-            .any(|(entry, _)| restarts_api_server(&entry.map))
-    };
-    // The other control planes wait for an open entry.
-    if machine.holds_virtual_ip()
-        && !is_in_progress(machine)
-        && restarts(machine)
-        && let Some(first) = all
-            .iter()
-            .find(|m| m.is_control_plane() && !m.holds_virtual_ip() && restarts(m))
-    {
-        let observed = ctx
-            .observed
-            .clusters
-            .get(&cluster.uid().unwrap_or_default());
-        let waited =
-            observed
-                .holder_waits
-                .lock()
-                .await
-                .note(&first.name_any(), true, ctx.clock.now());
-        if waited >= Some(ctx.settings.configuration_trial) {
-            return Ok(());
-        }
-        let message = format!(
-            "waiting for {}, because the holder of the virtual IP restarts its API server last",
-            first.name_any()
-        );
-        return Err(Blocked::new(Reason::Waiting, message));
-    }
-    Ok(())
 }
 
 /// The facts for a change of `entries` on the healthy `machine`, which has the index 0.

@@ -1,7 +1,9 @@
 //! Starts the controllers when this replica becomes the leader, and stops them safely when it no
 //! longer is.
 
+mod cut_off;
 mod heartbeat;
+mod leftovers;
 
 use std::time::Duration;
 
@@ -39,6 +41,7 @@ pub async fn lead(
         metrics,
         ..
     } = replica;
+    let mut makes_way = false;
     while !stop.is_cancelled() {
         let lease = KubeLease::election(client.clone(), &instance.pod_namespace, election::LEASE);
         let mut election = Election::new(
@@ -47,24 +50,31 @@ pub async fn lead(
             settings.election_duration,
             settings.election_renew,
             clock.clone(),
-        );
-        if elects && !election.campaign(stop).await {
+        )
+        .reporting(metrics.etcd_full.clone());
+        let campaign = async {
+            if makes_way {
+                // Give the other replicas time to acquire the Lease.
+                stop.run_until_cancelled(tokio::time::sleep(settings.election_duration * 2))
+                    .await;
+            }
+            !stop.is_cancelled() && (!elects || election.campaign(stop).await)
+        };
+        let leads = tokio::select! {
+            biased;
+            leads = campaign => leads,
+            never = leftovers::hand_over(replica) => match never {},
+        };
+        if !leads {
             break;
         }
         tracing::info!("leading");
         metrics.leader.set(1);
         let ended = term(replica, elects, &mut election, stop).await;
         metrics.leader.set(0);
-        let makes_way = ended?;
+        makes_way = ended?;
         if elects {
             election.resign().await;
-        }
-        if makes_way {
-            // Give the other replicas time to acquire the Lease.
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(settings.election_duration * 2) => {}
-            }
         }
     }
     Ok(())
@@ -85,6 +95,8 @@ async fn term(
         .controllers
         .spawn(heartbeat.clone().during(controllers));
     let mut work = AbortOnDropHandle::new(work);
+    let _reachability =
+        AbortOnDropHandle::new(replica.controllers.spawn(cut_off::watch(ctx.clone())));
     let let_expire = CancellationToken::new();
     let mut hold = async || {
         if elects {
@@ -151,7 +163,7 @@ async fn end(
         );
         work.abort();
     }
-    timeout(PASSES_END_WITHIN, hand_over(ctx, holders.locks()))
+    timeout(PASSES_END_WITHIN, hand_over(holders.locks()))
         .await
         .map_err(|_| {
             RunError::Stuck(

@@ -20,6 +20,9 @@ use crate::runtime::time;
 
 /// How long credentials are used before their Secret is read again.
 const KEPT: Duration = Duration::from_mins(1);
+/// How often a failed read of a Secret is repeated.
+const RETRIES: u8 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The command that lets the agent read `secret`, given as `namespace/name`.
 fn grant(secret: &str) -> Command {
@@ -212,10 +215,16 @@ impl Credentials {
         purpose: Purpose,
         keys: &[&str],
     ) -> Result<String, CredentialsError> {
-        let secret = self
-            .reader
-            .get::<Secret>(namespace, name)
-            .await
+        let get = || self.reader.get::<Secret>(namespace, name);
+        let mut result = get().await;
+        // One API server that restarts or hangs says nothing about the credentials.
+        for _ in 0..RETRIES {
+            if result.as_ref().is_err_and(|error| !error.is_forbidden()) {
+                tokio::time::sleep(RETRY_DELAY).await;
+                result = get().await;
+            }
+        }
+        let secret = result
             .map_err(|e| CredentialsError::Unreadable {
                 secret: format!("{namespace}/{name}"),
                 why: e.cause(),

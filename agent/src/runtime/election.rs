@@ -8,6 +8,8 @@ use std::time::Duration;
 use ichor_lock::clock::Clock;
 use ichor_lock::protocol::{self, Observation};
 use ichor_lock::{LeaseError, LeaseRecord, LeaseStore, LeaseWrite};
+use ichor_rules::etcd::database::reports_no_space;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::lease::KubeLease;
@@ -23,6 +25,7 @@ pub struct Election {
     renew: Duration,
     clock: Arc<dyn Clock>,
     seen: Option<Observation>,
+    etcd_full: Gauge,
 }
 
 impl Election {
@@ -41,7 +44,22 @@ impl Election {
             renew,
             clock,
             seen: None,
+            etcd_full: Gauge::default(),
         }
+    }
+
+    /// Reports in `etcd_full` whether etcd rejects the writes for lack of space. No status can say that.
+    #[must_use]
+    pub fn reporting(self, etcd_full: Gauge) -> Self {
+        Self { etcd_full, ..self }
+    }
+
+    fn note(&self, result: Result<bool, LeaseError>) -> Result<bool, LeaseError> {
+        let is_full = result
+            .as_ref()
+            .is_err_and(|error| reports_no_space(&error.to_string()));
+        self.etcd_full.set(is_full.into());
+        result
     }
 
     fn write(&self, holder: Option<&str>, transitions: i64, acquired: bool) -> LeaseWrite {
@@ -105,7 +123,8 @@ impl Election {
     /// Waits until this replica leads. Returns `false` if `stop` is canceled first.
     pub async fn campaign(&mut self, stop: &CancellationToken) -> bool {
         loop {
-            match self.try_lead().await {
+            let result = self.try_lead().await;
+            match self.note(result) {
                 Ok(true) => return true,
                 Ok(false) | Err(LeaseError::Conflict) => {}
                 Err(error) => {
@@ -128,7 +147,7 @@ impl Election {
                 () = tokio::time::sleep(self.renew) => {}
             }
             let sent = self.clock.now();
-            match self.answered(self.renew_once()).await {
+            match self.note(self.answered(self.renew_once()).await) {
                 Ok(true) => renewed = sent,
                 Ok(false) => {
                     tracing::warn!("lost leadership to another replica");

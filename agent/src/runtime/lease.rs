@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use ichor_api::names::FIELD_MANAGER;
 use ichor_lock::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite};
 use kube::Client;
-use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
+use kube::ResourceExt as _;
+use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use super::errors::is_not_found;
@@ -34,6 +35,28 @@ impl KubeLease {
             key: LeaseKey::new(namespace, name),
             cluster: None,
         }
+    }
+
+    /// Every cluster lock, with its current state.
+    pub async fn locks(client: &Client) -> Result<Vec<(Self, LeaseRecord)>, LeaseError> {
+        let all: Api<DynamicObject> = Api::all_with(client.clone(), &resource());
+        let listed = all
+            .list(&ListParams::default().labels(LOCK_LABEL))
+            .await
+            .map_err(lease_error)?;
+        let open = |lease: &DynamicObject| {
+            let cluster = lease.labels().get(LOCK_LABEL)?;
+            Some((
+                Self::new(
+                    client.clone(),
+                    &lease.namespace()?,
+                    &lease.name_any(),
+                    cluster,
+                ),
+                record(lease),
+            ))
+        };
+        Ok(listed.iter().filter_map(open).collect())
     }
 
     /// The Lease `name` in `namespace` that locks `cluster`.

@@ -29,6 +29,7 @@ pub struct Metrics {
     pub removals_finished: Counter,
     pub reconcile_errors: Counter,
     pub leader: Gauge,
+    pub etcd_full: Gauge,
     pub objects: Arc<Objects>,
     standstills: Family<ReasonLabel, Counter>,
 }
@@ -76,6 +77,7 @@ impl Metrics {
             "1 if this replica is the leader, otherwise 0",
             self.leader.clone(),
         );
+        sub.register("etcd_full", "1 if etcd rejected this replica's last write for leader election because its database is full", self.etcd_full.clone());
         sub.register(
             "standstills",
             "Times that a machine removal was found blocked, by reason",

@@ -25,8 +25,8 @@ pub struct ClusterObservations {
     pub nodes: Mutex<Option<(Duration, Nodes)>>,
     /// The machines that this process may have sent a restart, which the cache may not show yet.
     pub restarted: Mutex<HashSet<String>>,
-    /// How long the holder of the virtual IP has waited for each machine to start a patch.
-    pub holder_waits: Mutex<Timers<String>>,
+    /// How long other machines have waited for each machine to start a patch.
+    pub order_waits: Mutex<Timers<String>>,
 }
 
 /// How long each member of one etcd has been unhealthy, and how long it has had no leader.
@@ -73,7 +73,7 @@ impl Observations {
                 etcd: Mutex::new(EtcdTimers::new(settings)),
                 nodes: Mutex::default(),
                 restarted: Mutex::default(),
-                holder_waits: Mutex::new(Timers::new(settings.timer_gap())),
+                order_waits: Mutex::new(Timers::new(settings.timer_gap())),
             }),
             outdated_crds: AtomicBool::default(),
             deaths: Deaths::new(settings.timer_gap(), settings.dead_after).into(),

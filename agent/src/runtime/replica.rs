@@ -1,12 +1,15 @@
 //! One agent process, and its connections to the outside. A simulation supplies its own.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use ichor_backup::store::{self, Store};
 use ichor_k8s::connect::ConnectError;
 use ichor_lock::Clock;
 use ichor_talos::Network;
 use kube::{Client, Config};
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
 use super::instance::Instance;
@@ -18,6 +21,14 @@ pub type Connect = Arc<dyn Fn(Config) -> Result<Client, ConnectError> + Send + S
 
 /// Creates a client for a backup bucket.
 pub type OpenBucket = Arc<dyn Fn(&store::Config) -> Result<Store, store::Error> + Send + Sync>;
+
+/// Opens a TCP connection, and closes it again.
+pub type OpenTcp = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<()>> + Send + Sync>;
+
+/// The [`OpenTcp`] of a real network.
+pub fn open_tcp() -> OpenTcp {
+    Arc::new(|address| Box::pin(async move { TcpStream::connect(address).await.map(drop) }))
+}
 
 /// The parts of an agent that outlive a term of leadership.
 #[derive(Clone)]
@@ -39,6 +50,8 @@ pub struct Replica {
     pub connect: Connect,
     /// The way to the machines' Talos API.
     pub network: Network,
+    /// The way to other pods.
+    pub open_tcp: OpenTcp,
     /// Connects to the bucket for backups.
     pub open_bucket: OpenBucket,
     /// Monotonic, and counts suspended time.

@@ -172,6 +172,8 @@ settings! {
     configuration_boot: "300s",
     /// How long a drain waits for the standby replica of the agent to become Ready on another Node.
     standby_wait: "120s",
+    /// Time after which a leader that cannot reach the Talos API of most Ready Nodes lets a replica on another Node lead.
+    cut_off_after: "120s",
     /// Time to keep a finished TalosOperation that has a generated name, as those of `kubectl ichor` and the agent do.
     keep_operations: "168h",
     /// Maximum time that the deletion of a TalosCluster waits for removals whose machines have already left etcd.

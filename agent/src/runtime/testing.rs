@@ -43,6 +43,7 @@ pub fn offline() -> Context {
         api: Arc::new(kube::Config::new(http::Uri::default())),
         connect: Arc::new(move |_| Ok(admin.clone())),
         network: ichor_talos::Network::default(),
+        open_tcp: crate::runtime::replica::open_tcp(),
         open_bucket: Arc::new(ichor_backup::store::Store::new),
         clock: Arc::new(Since(Instant::now())),
         metrics: Arc::default(),

@@ -144,6 +144,33 @@ pub async fn configuration_warning(
     record(ctx, machine.object_ref(&()), event).await;
 }
 
+/// Reports a network trial without a path between pods, on `patch` or, if that is gone, on the machine.
+pub async fn pod_network_not_checked(ctx: &Context, machine: &TalosMachine, patch: &str) {
+    let patches = ctx.patches().unwrap_or_default();
+    let stored = patches.iter().map(|parsed| &parsed.patch).find(|p| {
+        p.metadata.namespace == machine.metadata.namespace
+            && p.metadata.name.as_deref() == Some(patch)
+    });
+    let subject = stored.map_or_else(|| machine.object_ref(&()), |p| p.object_ref(&()));
+    let key = Key::of(machine);
+    let event = NewEvent {
+        name: format!(
+            "ichor-podnetwork.{}.{}.{}",
+            subject.uid.as_deref().unwrap_or_default(),
+            key.uid,
+            time::now().as_second()
+        ),
+        type_: "Warning",
+        action: "Configure",
+        reason: "PodNetworkNotChecked",
+        note: &format!(
+            "the trial on {} does not check the pod network, because the machine was already unhealthy, or the agent had no connection between pods on that Node and another",
+            key.name
+        ),
+    };
+    record(ctx, subject, event).await;
+}
+
 /// Warns that `operation` is about to stop the API server that the agent depends on.
 pub async fn api_downtime(
     ctx: &Context,

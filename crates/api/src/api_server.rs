@@ -14,6 +14,9 @@ pub struct ApiServerStatus {
     /// Whether the agent can ask this server for `/readyz`. If not, the agent relies on the readiness of its pod.
     #[serde(default)]
     pub probed: bool,
+    /// Whether `/readyz` has stopped responding although the server's pod is Ready. The process may hang, or its port may be closed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unresponsive: bool,
     /// Whether the machine holds a virtual IP that Talos manages.
     #[serde(
         default,
@@ -70,6 +73,11 @@ impl TalosMachine {
     pub fn holds_virtual_ip(&self) -> bool {
         self.api_server()
             .is_some_and(|server| server.holds_virtual_ip)
+    }
+
+    /// The value of `status.apiServer.unresponsive`.
+    pub fn has_unresponsive_api_server(&self) -> bool {
+        self.api_server().is_some_and(|server| server.unresponsive)
     }
 
     /// The value of `status.handover`.

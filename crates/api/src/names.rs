@@ -84,6 +84,8 @@ pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configurati
 pub const ACCEPT_LOSS: &str = "ichor.maesh.dev/accept-loss";
 /// TalosMachine annotation: `"true"` lets rollouts pass over this worker while it is powered off.
 pub const MAY_BE_OFF: &str = "ichor.maesh.dev/may-be-off";
+/// On a control plane: `true` if the agent is not meant to reach the port of its API server.
+pub const ACCEPT_CLOSED_PORT: &str = "ichor.maesh.dev/accept-closed-port";
 /// TalosCluster annotation: drop an entry of `notWiped` or `abandoned` (the hardware UUID, or for
 /// `abandoned` also the UID of the deleted TalosMachine).
 pub const FORGET: &str = "ichor.maesh.dev/forget";

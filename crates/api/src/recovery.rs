@@ -66,6 +66,23 @@ pub struct Recovery {
     /// The applications that the change may affect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workloads: Option<Box<WorkloadRecord>>,
+    /// The pods that the agent could connect to before a trial of network settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reachable_pods: Vec<PodEndpoint>,
+}
+
+/// A port of a pod in the pod network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PodEndpoint {
+    /// The namespace of the pod.
+    pub namespace: String,
+    /// The name of the pod.
+    pub name: String,
+    /// The Node of the pod.
+    pub node: String,
+    /// The IP address and the port.
+    pub address: String,
 }
 
 /// The part of a damaging change that has reached the same other machines.
@@ -147,6 +164,7 @@ impl Recovery {
             skipped: false,
             proven: false,
             workloads: None,
+            reachable_pods: Vec::new(),
         }
     }
 

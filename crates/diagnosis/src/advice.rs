@@ -34,10 +34,12 @@ use crate::objects::name_of;
 use crate::{Finding, Group, Reader, Subject};
 
 /// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+pub const EDIT_THE_PATCH: &str = "A patch that fails its trial is reverted automatically within minutes. Correct any other patch with kubectl edit tcp, or in Git. While the webhook is unavailable, GitOps accounts can still edit a patch, and users with the override verb can also delete it";
 
 /// The advice for work that needs no person.
 pub const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
+
+const CHECK_THE_AGENT: &str = "Check whether the agent is running:";
 
 /// A suggested next step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -67,6 +69,14 @@ impl Advice {
         Self {
             command: Some(format!("{command}{here}")),
             ..Self::note(text)
+        }
+    }
+
+    /// Puts a harmless step before a command that cannot be undone.
+    fn after(self, first: Option<Self>) -> Self {
+        Self {
+            steps: Vec::from_iter(first),
+            ..self
         }
     }
 
@@ -215,6 +225,24 @@ pub fn talosctl(address: &str, words: &'static str) -> Command {
     Command::new("talosctl").flag("-n", address).words(words)
 }
 
+/// Advice to confirm the fault of `machine`. The agent's view alone justifies no wipe.
+fn inspect(machine: &TalosMachine) -> Advice {
+    let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
+    if is_unreachable(machine) {
+        Advice::run(
+            format!("To see whether {name} responds to you:"),
+            talosctl(address, "version"),
+            "",
+        )
+    } else {
+        Advice::run(
+            format!("To read the etcd log of {name}:"),
+            talosctl(address, "logs etcd"),
+            "",
+        )
+    }
+}
+
 /// Advice to wipe the system partitions of the machine at `address`.
 fn wipe(text: impl Into<String>, address: &str) -> Advice {
     let reset = "reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL";
@@ -224,6 +252,12 @@ fn wipe(text: impl Into<String>, address: &str) -> Advice {
 /// The next step for `matter`.
 pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<'r>>) -> Advice {
     let advisor = Advisor::new(group, reader.into());
+    // The fault may have ended, and its remedy could then harm a healthy machine.
+    if group.agents_silence(advisor.reader.clock).is_some()
+        && !matches!(matter.subject, Subject::Patch(_))
+    {
+        return advisor.doctor(CHECK_THE_AGENT);
+    }
     if matter.is_held(group) {
         return advisor.restored();
     }
@@ -255,7 +289,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         return advice;
     }
     match matter.subject {
-        Subject::Agent => advisor.doctor("Check whether the agent is running:"),
+        Subject::Agent => advisor.doctor(CHECK_THE_AGENT),
         Subject::Cluster
             if ichor_api::conditions::BackupReason::parse(&matter.on.reason).is_some() =>
         {

@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Given;
 use crate::age::{Clock, seconds_between};
+use crate::election::TAKEOVER;
 use crate::objects::{name_of, namespace_of};
 
 /// The age in seconds after which the reported etcd status is stale.
@@ -33,6 +34,8 @@ pub struct Group<'a> {
     pub operations: Vec<&'a TalosOperation>,
     /// The patches that have been read, also of other clusters. They only improve the advice.
     pub patches: &'a [TalosConfigPatch],
+    /// Since when no agent has been the leader, if that is known.
+    pub leaderless_since: Option<Time>,
 }
 
 impl<'a> Group<'a> {
@@ -72,12 +75,18 @@ impl<'a> Group<'a> {
         let status = cluster.status.as_ref();
         let ready = status.and_then(|s| find_condition(&s.conditions, READY));
         let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
+        let etcd = status.and_then(|s| s.etcd.as_ref());
+        let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
+        // A later status is from an agent that has just been elected, or that runs without an election.
+        if let Some(since) = &self.leaderless_since
+            && seen.is_none_or(|seen| seconds_between(since, seen.0) <= TAKEOVER)
+        {
+            return Some(clock.lasting(seen.or(Some(since))));
+        }
         // In these states the agent does not probe etcd.
         if let Some(ClusterReason::CredentialsInvalid | ClusterReason::NoMachines) = ready {
             return None;
         }
-        let etcd = status.and_then(|s| s.etcd.as_ref());
-        let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
         // The agent probes a new cluster within seconds.
         let last = seen.or(cluster.metadata.creation_timestamp.as_ref())?;
         let too_old = seconds_between(last, clock.now) > ETCD_STALE_AFTER;
@@ -104,6 +113,7 @@ pub fn group<'a>(
                 machines: Vec::new(),
                 operations: Vec::new(),
                 patches: &[],
+                leaderless_since: None,
             };
             (key, group)
         })
@@ -127,6 +137,7 @@ pub fn group<'a>(
                 machines: Vec::new(),
                 operations: Vec::new(),
                 patches: &[],
+                leaderless_since: None,
             })
             .machines
             .push(machine);

@@ -5,6 +5,7 @@
 
 pub mod advice;
 pub mod age;
+pub mod election;
 mod finding;
 pub mod findings;
 mod group;

@@ -18,6 +18,18 @@ pub fn is_cut_off(machine: &TalosMachine) -> bool {
         && machine.is(NODE_READY)
 }
 
+/// Says that the other machines are unlikely to be at fault.
+pub const AGENT_IS_CUT_OFF: &str = "The agent cannot reach the Talos API of most Ready Nodes, so check that the agent's own Node can connect to port 50000";
+
+/// Whether most machines with a Ready Node are cut off.
+pub fn are_most_cut_off<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) -> bool {
+    let ready = machines
+        .into_iter()
+        .filter(|m| m.is(NODE_READY) && !m.is_being_deleted());
+    let (cut_off, reached): (Vec<_>, Vec<_>) = ready.partition(|m| is_cut_off(m));
+    cut_off.len() > reached.len().max(1)
+}
+
 /// The first control plane that is cut off. The agent cannot determine its etcd member's health.
 pub fn cut_off_control_plane<'a>(group: &Group<'a>) -> Option<&'a TalosMachine> {
     let mut machines = group.machines.iter().copied();
@@ -33,9 +45,16 @@ pub fn new_address(machine: &TalosMachine, here: &str) -> Option<Advice> {
 }
 
 /// What to do about a machine that is cut off.
-pub fn advice(machine: &TalosMachine, here: &str) -> Advice {
+pub fn advice(machine: &TalosMachine, group: &Group<'_>, here: &str) -> Advice {
     if let Some(advice) = new_address(machine, here) {
         return advice;
+    }
+    if are_most_cut_off(group.machines.iter().copied()) {
+        return Advice::run(
+            format!("{AGENT_IS_CUT_OFF}. To see the firewall rule that the machines need:"),
+            Command::new("kubectl ichor doctor"),
+            here,
+        );
     }
     let name = name_of(&machine.metadata);
     Advice::run(

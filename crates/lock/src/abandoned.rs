@@ -1,4 +1,4 @@
-//! Releases a lock whose operation no longer exists.
+//! Ends a hold that nothing uses any more, because its operation or its process is gone.
 
 use tracing::info;
 
@@ -76,5 +76,33 @@ pub async fn clear_abandoned(
         Written::Not(None, _) => Ok(()),
         Written::Not(Some(_), LeaseError::Conflict) => Err(LeaseError::Conflict.into()),
         Written::Not(Some(_), error) => Err(error.into()),
+    }
+}
+
+/// Hands the Lease `seen` over to the leader, if it still names this pod. Call this only while no task
+/// of this process holds or acquires a lock.
+///
+/// # Errors
+/// [`LeaseError`]: the Lease may still name this pod.
+pub async fn hand_over_leftover(
+    manager: &LockManager,
+    store: &dyn LeaseStore,
+    seen: &LeaseRecord,
+) -> Result<(), LeaseError> {
+    let process = manager.process();
+    let Some(write) = protocol::hand_over_leftover(
+        seen,
+        manager.instance(),
+        &process.nonce(),
+        &process.durations,
+    ) else {
+        return Ok(());
+    };
+    match store_call::write(store, Some(seen), &write, process.durations.answer).await? {
+        Written::Stored(_) => {
+            info!(lease = %store.key(), holder = seen.held_by(), "handed over a cluster lock that this pod held earlier");
+            Ok(())
+        }
+        Written::Not(_, error) => Err(error),
     }
 }

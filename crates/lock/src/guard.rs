@@ -85,21 +85,6 @@ pub enum RenewError {
 /// Builds the write that ends a hold.
 type Ending = fn(&LeaseRecord, &Tenure, &str, &Durations) -> LeaseWrite;
 
-/// A lock that is no longer renewed and issues no permits. It can only be passed to the next leader.
-pub struct Handover(Arc<Hold>);
-
-impl Handover {
-    /// Hands the lock over to the next leader, which resumes the operation immediately. Safe to
-    /// repeat: a Lease that has been acquired since is left unchanged.
-    ///
-    /// # Errors
-    /// [`LeaseError`]: the Lease may still name this instance.
-    pub async fn attempt(&self) -> Result<(), LeaseError> {
-        let mut record = self.0.record.lock().await;
-        self.0.end(&mut record, protocol::hand_over).await
-    }
-}
-
 /// The state of one hold of the lock, shared by the guard and its renewal task.
 pub(crate) struct Hold {
     process: Arc<Process>,
@@ -373,13 +358,7 @@ impl DisruptiveLock {
     /// # Errors
     /// [`LeaseError`]: the Lease may still name this instance, so others wait for it to expire.
     pub async fn hand_over(self) -> Result<(), LeaseError> {
-        self.into_handover().attempt().await
-    }
-
-    /// Stops renewing the lock, for a [handover](Self::hand_over) that may have to be repeated.
-    #[must_use]
-    pub fn into_handover(self) -> Handover {
-        Handover(Arc::clone(&self.hold))
+        self.end(protocol::hand_over).await
     }
 
     /// Sends the hold's final write, even if the lock is lost: if the Lease was not taken over,

@@ -27,11 +27,11 @@ mod store_call;
 pub mod testing;
 mod view;
 
-pub use abandoned::clear_abandoned;
+pub use abandoned::{clear_abandoned, hand_over_leftover};
 pub use acquire::{AcquireError, acquire_disruptive};
 pub use clock::{BootClock, Clock};
 pub use durations::{Durations, DurationsError};
-pub use guard::{DisruptiveLock, Handover, HeldLock, LockWatch, RenewError};
+pub use guard::{DisruptiveLock, HeldLock, LockWatch, RenewError};
 pub use journal::{Journal, JournalError};
 pub use lease::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, annotations};
 pub use manager::LockManager;

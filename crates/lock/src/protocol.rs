@@ -330,6 +330,28 @@ pub fn hand_over(
     }
 }
 
+/// The write that hands over a hold which the pod `instance` has left on `record`, if it has.
+///
+/// Only that pod may send the write, and only while it holds no lock: a pod runs one process at a
+/// time, so nothing renews or uses the hold. A call in flight keeps its intent and its step.
+#[must_use]
+pub fn hand_over_leftover(
+    record: &LeaseRecord,
+    instance: &str,
+    nonce: &str,
+    durations: &Durations,
+) -> Option<LeaseWrite> {
+    // The identity does not include the namespace.
+    let holder =
+        Holder::parse(record.held_by()?, "").filter(|holder| holder.instance == instance)?;
+    Some(hand_over(
+        record,
+        &Tenure::begun(record, &holder)?,
+        nonce,
+        durations,
+    ))
+}
+
 /// The write that removes the holder `operation` and its step from `record`.
 #[must_use]
 pub fn clearing(

@@ -7,6 +7,7 @@ use ichor_rollout::stored::{staged, undoes};
 use ichor_rollout::{Machine, Work};
 use ichor_rules::membership::is_member;
 
+use crate::Class;
 use crate::record::{Record, read_record};
 use crate::risk::{covers, table};
 use crate::wanted::{current, withhold};
@@ -22,6 +23,14 @@ pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
 /// Whether a change of the field or document `map` restarts the API server.
 pub fn restarts_api_server(map: &str) -> bool {
     covers(table::API_SERVER, map) && risk(map, "", None).restarts
+}
+
+/// Whether a change of the entry `key` in `map` can affect the machine's network.
+pub fn affects_network(map: &str, key: &str) -> bool {
+    matches!(
+        risk(map, key, None).class,
+        Class::Network | Class::Unclassified
+    )
 }
 
 /// Whether a configuration change is disrupting `machine` now.

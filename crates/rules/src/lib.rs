@@ -17,6 +17,7 @@ pub mod mode;
 pub mod nodes;
 pub mod owners;
 pub mod peers;
+pub mod pod_network;
 pub mod roles;
 pub mod split;
 pub mod taken_back;

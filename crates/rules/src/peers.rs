@@ -80,16 +80,33 @@ pub struct Peers {
     pub concerns: Vec<Concern>,
     /// The target's own outage.
     pub own: Option<Outage>,
+    /// Only the agent's probe shows that outage, so the target may still serve its clients.
+    pub is_own_doubtful: bool,
+    /// The disruption is a requested reboot or an undo, which may be the repair of a server that hangs.
+    pub may_repair: bool,
     /// For a Kubernetes upgrade, whose later steps may repair the other components.
     pub needs_only_api_servers: bool,
 }
 
 impl Peers {
+    /// The state if the other control planes cannot be checked.
+    pub fn unknown(cause: impl std::fmt::Display) -> Self {
+        Self {
+            concerns: vec![Concern::maintenance(format!(
+                "the other control planes cannot be checked ({cause})"
+            ))],
+            ..Self::default()
+        }
+    }
+
     /// The concerns that make the target wait.
     pub fn blocking(&self) -> impl Iterator<Item = &Concern> {
+        let own = self
+            .own
+            .filter(|_| self.may_repair || !self.is_own_doubtful);
         self.concerns
             .iter()
-            .filter(|concern| match (concern.outage, self.own) {
+            .filter(move |concern| match (concern.outage, own) {
                 (None, _) => true,
                 // Otherwise no control plane could be repaired when the same fault affects several.
                 (_, Some(Outage::ApiServer))

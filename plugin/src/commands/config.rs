@@ -64,7 +64,9 @@ async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io
         .await
         .unwrap_or_default();
     let mut is_stale = false;
-    for group in ichor_diagnosis::group(&clusters, machines, None) {
+    let leaderless_since = resources::leaderless_since(session).await;
+    for mut group in ichor_diagnosis::group(&clusters, machines, None) {
+        group.leaderless_since.clone_from(&leaderless_since);
         if let Some(lasting) = group.agents_silence(session.clock())
             && !group.machines.is_empty()
         {

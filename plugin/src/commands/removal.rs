@@ -64,9 +64,15 @@ pub async fn show(
         Box::pin(watch_machine(session, &found, output, io)).await?;
         return Ok(exit::DONE);
     }
-    let around = Around::of(session, &found).await;
+    let (around, leaderless_since) = tokio::join!(
+        Around::of(session, &found),
+        resources::leaderless_since(session)
+    );
     let format = session.format(io);
-    let group = around.group(&found);
+    let group = Group {
+        leaderless_since,
+        ..around.group(&found)
+    };
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &removal::report(&found, &group, &format))?;

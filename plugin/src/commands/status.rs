@@ -21,6 +21,8 @@ use crate::resources::{self, CLUSTERS, MACHINES, OPERATIONS, name_of, namespace_
 use crate::session::Session;
 use crate::view::status;
 
+const LEASE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Runs `status`.
 pub async fn run(
     session: &Session,
@@ -58,7 +60,8 @@ pub async fn run(
     }
     let only = args.name.as_ref().map(|named| named.name.as_str());
     // List concurrently, so that the command takes one round trip.
-    let (clusters, machines, operations) = tokio::join!(
+    let (leaderless_since, clusters, machines, operations) = tokio::join!(
+        resources::leaderless_since(session),
         resources::clusters(session, namespace.as_deref(), only),
         resources::machines(session, namespace.as_deref(), only),
         resources::operations(session, namespace.as_deref()),
@@ -66,10 +69,13 @@ pub async fn run(
     session.tell(io);
     // If operations cannot be listed, show the rest.
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
-    let groups = ichor_diagnosis::group_all(&clusters, &machines, &operations, only);
+    let mut groups = ichor_diagnosis::group_all(&clusters, &machines, &operations, only);
+    for group in &mut groups {
+        group.leaderless_since.clone_from(&leaderless_since);
+    }
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {
-            output::document(io, form, &status::report(&groups))?;
+            output::document(io, form, &status::report(&groups, session.clock()))?;
         }
         Some(Output::Name) => io.out_lines(status::name_lines(&groups)),
         _ if groups.is_empty() => {
@@ -213,7 +219,17 @@ async fn watch(
     let mut known_clusters = Known(None);
     let mut known_machines = Known(None);
     let mut known_operations = Known(None);
-    Box::pin(follow::run(session, io, stream, |change, format| {
+    // The shipped roles can get the Lease, but not watch it.
+    let first =
+        tokio::time::timeout(LEASE_INTERVAL / 5, resources::leaderless_since(session)).await;
+    let (latest, leaderless_since) = tokio::sync::watch::channel(first.ok().flatten());
+    let poll = async {
+        loop {
+            tokio::time::sleep(LEASE_INTERVAL).await;
+            latest.send_replace(resources::leaderless_since(session).await);
+        }
+    };
+    let shown = Box::pin(follow::run(session, io, stream, |change, format| {
         if let Some(Change::Applied(either)) = change {
             match either {
                 Either::Clusters(change) => known_clusters.take(*change),
@@ -225,10 +241,15 @@ async fn watch(
             return Frame::NotYet;
         };
         let operations = known_operations.0.iter().flat_map(BTreeMap::values);
-        let groups =
+        let mut groups =
             ichor_diagnosis::group_all(clusters.values(), machines.values(), operations, only);
+        for group in &mut groups {
+            group
+                .leaderless_since
+                .clone_from(&leaderless_since.borrow());
+        }
         if let Some(form @ (Output::Json | Output::Yaml)) = output {
-            return Frame::document(form, &status::report(&groups));
+            return Frame::document(form, &status::report(&groups, session.clock()));
         }
         if groups.is_empty() {
             return Frame::Show(vec![match only {
@@ -237,7 +258,9 @@ async fn watch(
             }]);
         }
         Frame::Show(status::lines(&groups, format, output == Some(Output::Wide)))
-    }))
-    .await?;
-    Ok(exit::DONE)
+    }));
+    tokio::select! {
+        ended = shown => ended.map(|()| exit::DONE),
+        never = poll => never,
+    }
 }

@@ -73,7 +73,8 @@ pub async fn run(
     let machine = machine.as_ref();
     let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
     let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let (clusters, machines, operations, patches) = tokio::join!(
+    let (leaderless_since, clusters, machines, operations, patches) = tokio::join!(
+        resources::leaderless_since(session),
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
         resources::operations(session, namespace),
@@ -99,6 +100,7 @@ pub async fn run(
     let mut report = why::Report::default();
     for mut group in group_all(&clusters, &machines, &operations, None) {
         group.patches = &patches;
+        group.leaderless_since.clone_from(&leaderless_since);
         let mut matters = match name {
             Some(name) => select(&group, name, machine, &format),
             None => findings::all(&group, &patches, format.clock),
@@ -179,6 +181,13 @@ fn select<'a>(
     let agent = findings::agent(group, format.clock);
     matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name, group));
     let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
+        let is_concerned = !matters.is_empty()
+            || group.name == name
+            || group
+                .operations
+                .iter()
+                .any(|o| name_of(&o.metadata) == name);
+        matters.extend(agent.filter(|_| is_concerned));
         return matters;
     };
     // A machine that is waiting for approval is reported only on request.
@@ -198,6 +207,9 @@ async fn advise(
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
+    if group.agents_silence(format.clock).is_some() {
+        return advice::of(matter, group, format);
+    }
     if let Subject::Configuration(machine) = matter.subject
         && matter.on.reason == ConfigurationReason::Reverted.as_str()
     {

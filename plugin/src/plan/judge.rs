@@ -225,6 +225,8 @@ fn safeguards(
             .chain(outages)
             .collect(),
         own: Outage::reported(machine),
+        is_own_doubtful: machine.has_unresponsive_api_server(),
+        may_repair: disruption == Disruption::Reboot,
         needs_only_api_servers: false,
     };
     let removal = machine.removal();

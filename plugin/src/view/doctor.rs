@@ -96,6 +96,8 @@ pub struct Evidence {
     pub pods: Vec<Pod>,
     /// The Lease that the leading agent renews.
     pub election: Option<Lease>,
+    /// Whether no agent leads, and the log of one ends with a write that etcd rejected for lack of space.
+    pub is_etcd_full: bool,
     /// The Nodes of those pods.
     pub nodes: Vec<Node>,
     /// Kind and metadata of the patches and operations that have no status.

@@ -375,7 +375,18 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
     }
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(*name));
-    let quorum = still_has_quorum(cluster);
+    let quorum = if reachability::are_most_cut_off(group.machines.iter().copied()) {
+        ". The agent cannot reach most machines, although their Nodes are Ready".to_owned()
+    } else if let Some(running) =
+        reachability::cut_off_control_plane(group).filter(|m| running_operation(m, group).is_none())
+    {
+        format!(
+            ". The agent cannot check the etcd member of {}",
+            name_of(&running.metadata)
+        )
+    } else {
+        still_has_quorum(cluster)
+    };
     if !names.is_empty() {
         let rest = format!(": {}{quorum}", abridged(&names, 3));
         return told(AnsiColor::Yellow, "needs attention", &rest);
@@ -463,7 +474,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
     let lost = says(ClusterReason::QuorumLost)
         || (says(ClusterReason::EtcdUnreachable) && answering <= all / 2);
     let back = if silent.is_empty() {
-        "Restore etcd from a snapshot".to_owned()
+        "Check etcd and its peer port 2380 before you restore a snapshot".to_owned()
     } else {
         format!("Bring {} back online", silent.join(" or "))
     };
@@ -627,6 +638,9 @@ struct ClusterReport<'a> {
     up_to_date: Option<&'a Condition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<&'a ichor_api::upgrade::UpgradeStatus>,
+    /// The agent has stopped updating the other fields.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stale: bool,
     lock: Option<&'a LockStatus>,
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
@@ -666,19 +680,23 @@ struct RolloutReport<'a> {
 }
 
 /// The report that `-o json` prints.
-pub fn report<'a>(groups: &'a [Group<'a>]) -> Report<'a> {
+pub fn report<'a>(groups: &'a [Group<'a>], clock: Clock) -> Report<'a> {
     Report {
-        clusters: groups.iter().map(cluster_report).collect(),
+        clusters: groups
+            .iter()
+            .map(|group| cluster_report(group, clock))
+            .collect(),
     }
 }
 
-fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
+fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
     let status = group.cluster.and_then(|c| c.status.as_ref());
     let etcd = status.and_then(|s| s.etcd.as_ref());
     ClusterReport {
         name: group.name,
         namespace: group.namespace,
         exists: group.cluster.is_some(),
+        stale: group.agents_silence(clock).is_some(),
         control_planes: role_counts(group, MachineRole::ControlPlane),
         workers: role_counts(group, MachineRole::Worker),
         up_to_date: group.cluster.and_then(TalosCluster::up_to_date),

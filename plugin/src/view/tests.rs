@@ -416,7 +416,8 @@ fn status_serializes_to_json() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = ichor_diagnosis::group(&clusters, &machines, None);
-    let text = serde_json::to_string_pretty(&status::report(&groups)).unwrap();
+    let text =
+        serde_json::to_string_pretty(&status::report(&groups, crate::testing::clock())).unwrap();
     insta::assert_snapshot!(text);
 }
 

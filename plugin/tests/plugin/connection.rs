@@ -54,11 +54,12 @@ fn requests_use_the_selected_context_and_its_namespace() {
         "nothing of Ichor's is in that namespace there: {ran:?}"
     );
     assert!(one.asked().is_empty());
+    let election = "/namespaces/ichor-system/leases/ichor-agent";
     assert!(
         other
             .asked()
             .iter()
-            .all(|a| a.uri.contains("/namespaces/elsewhere/")),
+            .all(|a| a.uri.contains("/namespaces/elsewhere/") || a.uri.ends_with(election)),
         "{:?}",
         other.asked()
     );
@@ -70,7 +71,8 @@ fn requests_use_the_selected_context_and_its_namespace() {
     assert!(
         other
             .asked()
-            .last()
+            .iter()
+            .rfind(|a| !a.uri.ends_with(election))
             .unwrap()
             .uri
             .contains("/namespaces/third/")

@@ -53,8 +53,12 @@ fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletion
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(json_of(&ran)["agentConfirmed"], false);
-        let delete = ["delete", "tcp", "by-git"];
-        let waits = env.kubectl_as("admin", &delete).await;
+        // Only the verb lets a deletion pass.
+        let delete = |flag| ["delete", "tcp", "by-git", flag];
+        let ran = env.kubectl_as("admin", &delete("--dry-run=server")).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let flux = "--as=system:serviceaccount:flux-system:kustomize-controller";
+        let waits = env.kubectl_as("admin", &delete(flux)).await;
         assert!(
             waits.code == 1 && waits.stderr.contains(nobody_answers),
             "{waits:?}"

@@ -95,6 +95,7 @@ TalosMachine:
   - {field: continue-removal, values: [token]}
   - {field: etcd-member-id, needs: override, values: ["0000000000000abc"]}
   - {field: join-again, values: ["true"]}
+  - {field: accept-closed-port, needs: override, values: ["true"]}
   - {field: may-be-off, values: ["true"]}
   - {field: overwrite-configuration, needs: override, values: [token]}
   - {field: resume, values: [token]}

@@ -69,6 +69,11 @@ impl Api {
                 };
                 let response = match fault {
                     Some(RequestFault::Status(code)) => injected(code),
+                    Some(RequestFault::NoSpace) => Err(Failure::new(
+                        500,
+                        "",
+                        "etcdserver: mvcc: database space exceeded",
+                    )),
                     Some(RequestFault::StatusAfterEffect(code)) => {
                         api.respond(user, &request).await.and(injected(code))
                     }

@@ -88,7 +88,9 @@ impl Failure {
     }
 
     pub fn not_found(name: &str) -> Self {
-        Self::new(404, "NotFound", format!("{name:?} not found"))
+        let mut failure = Self::new(404, "NotFound", format!("{name:?} not found"));
+        failure.0["details"] = json!({"name": name});
+        failure
     }
 }
 

@@ -8,11 +8,13 @@ use super::procedures::{self, Request};
 use crate::api::resources::{MACHINE, NODE, OPERATION, PATCH, POD};
 use crate::api::{items, text};
 use crate::clock;
-use crate::world::{BucketFault, Invariant, Topology, World};
+use crate::world::{BucketFault, Invariant, Partial, Topology, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disturbance {
     Second(Request),
+    /// Lasts four minutes, on another control plane or on the leader's Node.
+    Partial(Partial),
     /// Raises the Talos version while the maintenance window is closed for half an hour.
     UpgradeInClosedWindow,
     /// Queues the removal of another control plane, whose replacement arrives later.
@@ -89,12 +91,17 @@ impl Disturbance {
         let requests = Request::ALL
             .into_iter()
             .filter(|request| request.can_be_second());
-        requests.map(Self::Second).chain(others).collect()
+        requests
+            .map(Self::Second)
+            .chain(others)
+            .chain(Partial::ALL.map(Self::Partial))
+            .collect()
     }
 
     pub fn name(self) -> String {
         match self {
             Self::Second(request) => format!("{request:?}"),
+            Self::Partial(fault) => format!("{fault:?}"),
             other => format!("{other:?}"),
         }
     }
@@ -109,9 +116,20 @@ impl Disturbance {
         let is_rollout = upgrades_talos
             || matches!(
                 procedure,
-                RollingReboot | ParallelReboot | BootPatch | KubernetesUpgrade
+                RollingReboot | ParallelReboot | BootPatch | KubernetesUpgrade | Request::Handover
             );
         match self {
+            // With one member gone, the loss of another needs a restore.
+            Self::QueuedRemoval
+            | Self::PeerDeath
+            | Self::Death
+            | Self::Second(ReplaceControlPlane)
+                if procedure == Request::ReplaceMember =>
+            {
+                false
+            }
+            Self::Partial(fault) => has_peers || fault == Partial::FullEtcd,
+            Self::Second(KubernetesUpgrade) if procedure == Request::Handover => false,
             Self::Second(TalosUpgrade) | Self::UpgradeInClosedWindow => !upgrades_talos,
             Self::Second(request) => request != procedure && request.fits(topology),
             Self::QueuedRemoval | Self::PeerDeath => has_peers && procedure != ReplaceControlPlane,
@@ -218,6 +236,25 @@ impl Disturbance {
         let leader = world.leader();
         match self {
             Self::Second(request) => request.make(world, "second").await,
+            Self::Partial(fault) => {
+                let leader = leader
+                    .filter(|_| matches!(fault, Partial::BlockedTalosPort | Partial::FullEtcd));
+                let other = if world.topology == Topology::Single {
+                    subject
+                } else {
+                    peer
+                };
+                world.inject(
+                    fault,
+                    leader
+                        .as_ref()
+                        .map_or(other, |pod| text(&pod["spec"]["nodeName"])),
+                );
+                clock::minutes(2).await;
+                world.check_diagnosis().await;
+                clock::minutes(2).await;
+                world.heal();
+            }
             Self::UpgradeInClosedWindow => {
                 let windows = json!([{"schedule": "0 3 1 7 *", "duration": "1h"}]);
                 world.edit_cluster(

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::api::resources::{MACHINE, OPERATION};
 use crate::clock;
+use crate::scenarios::joining::new_disk;
 use crate::world::{Topology, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +37,14 @@ pub enum Request {
     Shutdown,
     /// Reboots the workers with `maxUnavailable: 2`.
     ParallelReboot,
+    /// Upgrades Kubernetes on machines with a virtual IP, which moves first.
+    Handover,
+    /// Joins `cp-3` again after it got a new disk.
+    ReplaceMember,
 }
 
 impl Request {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 18] = [
         Self::RebootControlPlane,
         Self::RebootWorker,
         Self::RollingReboot,
@@ -56,6 +61,8 @@ impl Request {
         Self::Rollback,
         Self::Shutdown,
         Self::ParallelReboot,
+        Self::Handover,
+        Self::ReplaceMember,
     ];
 
     pub fn fits(self, topology: Topology) -> bool {
@@ -65,6 +72,7 @@ impl Request {
             | Self::ManualBootPatch
             | Self::ParallelReboot => topology.has_workers(),
             Self::RollingReboot | Self::ReplaceControlPlane => topology != Topology::Single,
+            Self::Handover | Self::ReplaceMember => topology == Topology::AllPurpose,
             _ => true,
         }
     }
@@ -76,7 +84,11 @@ impl Request {
 
     /// Whether the request can be made in any cluster, and ends without a command.
     pub fn can_be_second(self) -> bool {
-        !self.needs_person() && !matches!(self, Self::MinorTalosUpgrade | Self::Rollback)
+        !self.needs_person()
+            && !matches!(
+                self,
+                Self::MinorTalosUpgrade | Self::Rollback | Self::Handover | Self::ReplaceMember
+            )
     }
 
     /// The key that the request's patch sets, under the name `first`.
@@ -98,7 +110,11 @@ impl Request {
             TalosVersion::V1_14
         };
         let world = World::with(topology, |options, _| options.version = version).await;
-        if self == Self::Rollback {
+        if self == Self::Handover {
+            world.add_virtual_ip().await;
+        } else if self == Self::ReplaceMember {
+            new_disk::replace_disk(&world, "cp-3").await;
+        } else if self == Self::Rollback {
             let target = json!({"machines": [topology.first_target()]});
             world.create(
                 OPERATION,
@@ -169,7 +185,8 @@ impl Request {
             Self::TalosUpgrade | Self::MinorTalosUpgrade => {
                 world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
             }
-            Self::KubernetesUpgrade => {
+            Self::ReplaceMember => new_disk::request(world, "cp-3", "cp-3"),
+            Self::KubernetesUpgrade | Self::Handover => {
                 world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}));
             }
         }

@@ -33,7 +33,7 @@ fn an_api_server_that_runs_without_serving_stops_the_upgrade() {
 }
 
 #[test]
-fn the_probe_counts_only_if_it_worked_before_the_disruption() {
+fn a_reboot_waits_for_the_probe_and_rejected_credentials_disable_it() {
     without_workers(async |world| {
         reboot(world, "first", "cp-1");
         world.reach("call-Reboot", "cp-1").await;
@@ -46,7 +46,7 @@ fn the_probe_counts_only_if_it_worked_before_the_disruption() {
         world.faults().blocks_readyz = false;
         until_complete(world, "first").await;
 
-        world.faults().blocks_readyz = true;
+        world.faults().rejects_readyz = true;
         clock::minutes(1).await;
         assert_eq!(status(world, "cp-1")["apiServer"]["probed"], false);
         assert_mentions(&world.events("ReadinessProbeFailed")[0], &["port 6443"]);

@@ -7,6 +7,7 @@ mod forms;
 mod lifetime;
 mod overrides;
 mod ownership;
+mod pod_network;
 mod random;
 mod reverts;
 mod risks;

@@ -8,15 +8,13 @@ use ichor_talos::ApplyMode;
 use serde_json::json;
 
 use super::configuration::fixture::{on_cluster, status};
-use super::steps::{healthy, prints};
+use super::steps::prints;
 use crate::cases::procedures::Request;
 use crate::clock;
 use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Single};
-use crate::world::{Topology, World};
+use crate::world::{Topology, VIRTUAL_IP as SETTING, World};
 
-const SETTING: &str =
-    "---\napiVersion: v1alpha1\nkind: Layer2VIPConfig\nname: 192.0.2.5\nlink: eth0\n";
 const HOLDER: &str = "cp-1";
 
 /// Runs `test` on machines that have booted with a virtual IP, which `HOLDER` has. Returns whether
@@ -29,22 +27,7 @@ fn is_interrupted(
     let mut is_interrupted = false;
     on_cluster(topology, 0, version, async |world| {
         let machines = world.sim.nodes();
-        for machine in machines {
-            machine.reconfigure(machine.config() + SETTING, ApplyMode::Staged);
-            machine.power_cycle().await;
-            world
-                .until(5, "the machine has booted", || world.is_healthy(machine))
-                .await;
-        }
-        world.edit_cluster(json!({"rollout": {"moveVirtualIP": true}}));
-        world
-            .until(5, "the holder is known", || {
-                status(world, HOLDER)["apiServer"]["holdsVirtualIP"] == true
-            })
-            .await;
-        for machine in machines {
-            healthy(world, &machine.name).await;
-        }
+        world.add_virtual_ip().await;
         let watch = async {
             loop {
                 is_interrupted |= machines
@@ -269,4 +252,26 @@ fn the_handover_for_a_patch_survives_a_lost_response_or_a_late_arrival() {
             assert_eq!(world.trials()[2..], [HOLDER; 2]);
         }));
     }
+}
+
+#[test]
+fn a_new_boot_settles_a_handover_whose_response_was_lost() {
+    is_interrupted(AllPurpose, V1_14, async |world| {
+        upgrade(world);
+        world.stop_at("handover-after-call").await;
+        world.cut_power(HOLDER).await;
+        world.start_agents(BySamePod);
+        clock::minutes(1).await;
+        world.restore_power(HOLDER).await;
+        world
+            .until(5, "the machine has booted", || {
+                world.is_healthy(world.machine(HOLDER))
+            })
+            .await;
+        world
+            .until(1, "the handover has ended", || {
+                status(world, HOLDER)["handover"].is_null()
+            })
+            .await;
+    });
 }

@@ -228,7 +228,7 @@ impl World {
             ichor_webhook::metrics::Metrics::default(),
         );
         let (bucket, reaches_bucket) = (self.bucket.clone(), is_online.clone());
-        let network = self.network(Arc::new(is_online));
+        let network = self.network(node.clone(), Arc::new(is_online));
         let world = Arc::downgrade(self);
         let replica = Replica {
             instance: Instance {
@@ -252,6 +252,7 @@ impl World {
                 })
             }),
             network,
+            open_tcp: Arc::new(self.pod_network(node.clone())),
             open_bucket: Arc::new(move |config| bucket.open(config, reaches_bucket.clone())),
             clock: Arc::new(clock::Monotonic),
             metrics: Arc::default(),

@@ -3,10 +3,11 @@
 use std::io::{Error, ErrorKind};
 use std::sync::Weak;
 
+use ichor_bed::sim::Node;
 use ichor_upgrade::kubernetes::Component;
 use kube::client::Body;
 
-use super::World;
+use super::{Partial, World};
 
 /// A client for the API server at the address in `config`.
 pub fn client(world: Weak<World>, config: &kube::Config) -> kube::Client {
@@ -15,24 +16,45 @@ pub fn client(world: Weak<World>, config: &kube::Config) -> kube::Client {
     let service = tower::service_fn(move |request: http::Request<Body>| {
         assert_eq!(request.uri(), "/readyz");
         let status = world.upgrade().and_then(|world| world.readyz(&server));
+        let hangs = world.upgrade().is_some_and(|world| {
+            world
+                .server_at(&server)
+                .is_some_and(|m| world.has_fault(Partial::HungApiServer, &m.name))
+        });
         let response = status.map(|status| {
             http::Response::builder()
                 .status(status)
                 .body(Body::empty())
                 .unwrap()
         });
-        std::future::ready(response.ok_or(Error::from(ErrorKind::ConnectionRefused)))
+        async move {
+            if hangs {
+                std::future::pending::<()>().await;
+            }
+            response.ok_or(Error::from(ErrorKind::ConnectionRefused))
+        }
     });
     kube::Client::new(service, "default")
 }
 
 impl World {
+    fn server_at(&self, server: &str) -> Option<&Node> {
+        let mut machines = self.sim.nodes().iter().map(AsRef::as_ref);
+        machines.find(|m: &&Node| format!("{}:6443", m.address()) == server && m.serves_api())
+    }
+
     fn readyz(&self, server: &str) -> Option<u16> {
-        let machine = self
-            .sim
-            .nodes()
+        let machine = self.server_at(server)?;
+        // An API server uses only the etcd member on its own machine.
+        if [Partial::BlockedPeerPort, Partial::FrozenEtcd]
             .iter()
-            .find(|m| format!("{}:6443", m.address()) == server && m.serves_api())?;
+            .any(|fault| self.has_fault(*fault, &machine.name))
+        {
+            return Some(500);
+        }
+        if self.faults().rejects_readyz {
+            return Some(401);
+        }
         let (image, _) = machine.running_image(Component::ApiServer)?;
         let faults = self.faults();
         let fails = faults

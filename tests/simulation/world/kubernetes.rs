@@ -395,7 +395,11 @@ impl World {
                     "state": {"running": {"startedAt": clock::stamp()}},
                 });
                 let ready = condition("Ready", if is_ready { "True" } else { "False" });
-                let status = json!({"phase": "Running", "conditions": [ready], "containerStatuses": [container]});
+                let mut status = json!({"phase": "Running", "conditions": [ready], "containerStatuses": [container]});
+                if pod["metadata"]["ownerReferences"][0]["kind"] == "ReplicaSet" {
+                    // The pods of a Node share one address, because only paths between Nodes are modeled.
+                    status["podIP"] = format!("10.244.{}.2", machine.address().octets()[3]).into();
+                }
                 self.api.patch(POD, pod, &json!({"status": status}));
             }
         } else if !node.is_ready() {

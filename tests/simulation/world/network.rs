@@ -1,12 +1,15 @@
 //! The connections from an agent to the machines.
 
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use ichor_talos::{CallError, Network, Stream};
 
-use super::World;
+use super::{Partial, World};
+use crate::api::resources::POD;
+use crate::api::text;
 
 /// Maps the host that an agent dials to the address that receives the connection.
 pub type Router = Box<dyn FnMut(&World, &str) -> Option<Ipv4Addr> + Send>;
@@ -18,7 +21,42 @@ impl World {
         *self.router.lock().unwrap() = Some(Box::new(router));
     }
 
-    pub(super) fn network(&self, is_online: Arc<dyn Fn() -> bool + Send + Sync>) -> Network {
+    /// Whether pod traffic can enter and leave a Node.
+    pub(super) fn has_tunnel(&self, node: &str) -> bool {
+        let setting = self.faults().tunnel_fails_with;
+        setting.is_none_or(|part| !self.machine(node).active_config().contains(part))
+    }
+
+    /// Connects from a pod on `node` to another pod. Only the agents listen.
+    pub(super) fn pod_network(
+        &self,
+        node: String,
+    ) -> impl Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<()>> + use<> {
+        let world = self.this.clone();
+        move |address| {
+            let world = world.upgrade().unwrap();
+            let is_up = |node: &str| world.has_tunnel(node) && world.machine(node).now().in_cluster;
+            let is_reached = world.api.list(POD).iter().any(|pod| {
+                let other = text(&pod["spec"]["nodeName"]);
+                pod["status"]["podIP"] == address.ip().to_string()
+                    && (other == node || (is_up(other) && is_up(&node)))
+            });
+            Box::pin(async move {
+                match address.port() {
+                    _ if !is_reached => std::future::pending().await,
+                    8080 => Ok(()),
+                    _ => Err(ErrorKind::ConnectionRefused.into()),
+                }
+            })
+        }
+    }
+
+    /// The network of an agent on `node`.
+    pub(super) fn network(
+        &self,
+        node: String,
+        is_online: Arc<dyn Fn() -> bool + Send + Sync>,
+    ) -> Network {
         let (world, can_dial) = (self.this.clone(), is_online.clone());
         let wire = Network::new(move |address| {
             let world = world
@@ -38,6 +76,13 @@ impl World {
             let world = world
                 .upgrade()
                 .ok_or_else(|| CallError::Unreachable("the simulation has ended".to_owned()))?;
+            if world.has_fault(Partial::BlockedTalosPort, &node)
+                && world.machine(&node).address().to_string() != address.host
+            {
+                return Ok(world
+                    .sim
+                    .channel(&address.host, tls, timeout, Arc::new(|| false)));
+            }
             if world.router.lock().unwrap().is_some() {
                 return wire.channel(address, tls, timeout);
             }

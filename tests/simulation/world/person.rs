@@ -103,9 +103,7 @@ impl World {
             }
         });
         found.find_map(|item| {
-            let mut steps = items(&item["advice"]["steps"])
-                .iter()
-                .chain([&item["advice"]]);
+            let mut steps = choices(&item["advice"]);
             Some(Intervention {
                 reason: text(&item["reason"]).to_owned(),
                 command: steps.find_map(|step| step["command"].as_str())?.to_owned(),
@@ -139,4 +137,12 @@ impl World {
 
 fn as_responder(command: &str) -> String {
     format!("{command} --context {}", User::Responder.name())
+}
+
+/// The steps of some advice, without those that only confirm the fault.
+pub fn choices(advice: &Value) -> impl Iterator<Item = &Value> {
+    let steps = items(&advice["steps"]).iter();
+    steps
+        .filter(|step| !ichor_bed::advice::is_inspection(text(&step["command"])))
+        .chain([advice])
 }

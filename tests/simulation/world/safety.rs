@@ -418,6 +418,13 @@ impl World {
         if !service.is_healthy || !is_new {
             return;
         }
+        if machine.role == Role::ControlPlane
+            && self
+                .faulty_control_plane()
+                .is_some_and(|other| other != *name)
+        {
+            self.violate(Invariant::OneControlPlane, name);
+        }
         let others: Vec<Role> = monitor
             .disrupted
             .iter()

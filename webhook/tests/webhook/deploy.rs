@@ -114,7 +114,11 @@ fn entries_match_exactly_the_requests_they_validate() {
     let (create, writes) = (&all[..1], &all[..2]);
     let expected = |entry| match entry {
         Entry::Gate => vec![(all, &kept[..]), (create, &["talosoperations"][..])],
-        Entry::Holders => vec![(writes, &kept[..]), (&all[1..], &["talosoperations"][..])],
+        Entry::Holders => vec![
+            (writes, &kept[..]),
+            (&all[1..], &["talosoperations"][..]),
+            (&all[2..], &["talosconfigpatches"][..]),
+        ],
         Entry::Namespace => vec![(&["DELETE"][..], &["namespaces"][..])],
     };
     let webhooks = webhooks();

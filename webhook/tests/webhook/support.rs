@@ -495,6 +495,7 @@ pub fn entry(review: &Value) -> Entry {
         Some("namespaces") => Entry::Namespace,
         Some("talosoperations") if request["operation"] == "CREATE" => Entry::Gate,
         Some("talosoperations") => Entry::Holders,
+        Some("talosconfigpatches") if user == OTTO => Entry::Holders,
         _ if holder && request["operation"] != "DELETE" => Entry::Holders,
         _ => Entry::Gate,
     }

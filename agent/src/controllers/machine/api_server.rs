@@ -2,14 +2,15 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::api_server::ApiServerStatus;
+use ichor_api::names::ACCEPT_CLOSED_PORT;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
 use ichor_machine_config::disruption::is_restarting;
-use ichor_talos::TalosClient;
 use ichor_talos::kubernetes::ApiServer;
+use ichor_talos::{CallError, TalosClient};
 use kube::{Client, ResourceExt as _};
 
 use crate::engine::virtual_ip;
-use crate::probe::api_server::{ProbeError, probe};
+use crate::probe::api_server::{ProbeError, Serving, probe};
 use crate::probe::control_plane::{self, NotReady};
 use crate::probe::facts::Answer;
 use crate::runtime::context::Context;
@@ -21,13 +22,22 @@ pub async fn check(
     machine: &TalosMachine,
     (talos, answer): (&TalosClient, &Answer),
     (kubernetes, node): (&Client, &str),
-    settings: Option<&ApiServer>,
+    settings: &Result<Option<ApiServer>, CallError>,
 ) -> (Result<(), NotReady>, Option<ApiServerStatus>) {
-    let Some((settings, port)) = settings.and_then(|s| Some((s, s.local_port?))) else {
-        return (
-            control_plane::check(kubernetes, node, answer, None).await,
-            None,
-        );
+    let pods = async |serving| control_plane::check(kubernetes, node, answer, serving).await;
+    let (settings, port) = match settings {
+        Ok(Some(settings)) if let Some(port) = settings.local_port => (settings, port),
+        Ok(_) => return (pods(None).await, None),
+        Err(error) => {
+            return (
+                pods(last_result(
+                    machine,
+                    ProbeError::Internal(error.to_string()),
+                ))
+                .await,
+                machine.api_server().cloned(),
+            );
+        }
     };
     let (result, addresses) = tokio::join!(probe(ctx, machine, port), talos.virtual_ips());
     let mut status = machine.api_server().cloned().unwrap_or_default();
@@ -45,21 +55,31 @@ pub async fn check(
     }
     status.terminates_watches = settings.has_flag("shutdown-watch-termination-grace-period");
     let cause = match result {
-        // If the probe worked before a disruption, its failure is an effect of that disruption.
+        Err(cause @ ProbeError::Internal(_)) => {
+            return (
+                pods(last_result(machine, cause)).await,
+                machine.api_server().map(|_| status),
+            );
+        }
         Err(cause @ ProbeError::Unreachable(_))
-            if !(status.probed && is_disrupted(ctx, machine)) =>
+            if !status.probed || machine.consents(ACCEPT_CLOSED_PORT) =>
         {
             cause
         }
+        // A rejection after a disruption may be an effect of that disruption.
+        Err(cause @ ProbeError::Rejected(_)) if !(status.probed && is_disrupted(ctx, machine)) => {
+            cause
+        }
         result => {
+            let checked = pods(Some(result)).await;
             status.probed = true;
-            return (
-                control_plane::check(kubernetes, node, answer, Some(result)).await,
-                Some(status),
-            );
+            status.unresponsive =
+                matches!(checked, Err(NotReady::Probe(ProbeError::Unreachable(_))));
+            return (checked, Some(status));
         }
     };
-    let checked = control_plane::check(kubernetes, node, answer, None).await;
+    status.unresponsive = false;
+    let checked = pods(None).await;
     if checked.is_err() {
         return (checked, machine.api_server().map(|_| status));
     }
@@ -71,6 +91,17 @@ pub async fn check(
     }
     status.probed = false;
     (checked, Some(status))
+}
+
+/// Stands in for a probe that the agent could not send.
+fn last_result(machine: &TalosMachine, cause: ProbeError) -> Serving {
+    let server = machine.api_server().filter(|server| server.probed)?;
+    if server.unresponsive {
+        return Some(Err(ProbeError::Unreachable(
+            "the last request got no response".to_owned(),
+        )));
+    }
+    (machine.status.as_ref()?.api_server_ready != Some(true)).then_some(Err(cause))
 }
 
 /// Whether the machine is restarting, or an operation that has restarted it is still in progress.

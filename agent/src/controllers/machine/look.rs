@@ -147,9 +147,9 @@ async fn identified(
         ctx.wake(machine);
     }
     let settings = if control_plane && !lacks_admin {
-        client.api_server().await.ok().flatten()
+        client.api_server().await
     } else {
-        None
+        Ok(None)
     };
     let (control_plane, api_server) = if control_plane
         && let Some(node) = &identity.node_name
@@ -160,7 +160,7 @@ async fn identified(
             machine,
             (client, &answered),
             (&kubernetes, node),
-            settings.as_ref(),
+            &settings,
         );
         let (checked, status) = Box::pin(check).await;
         (Some(checked), status)
@@ -175,7 +175,9 @@ async fn identified(
         identity: Some(identity),
         talos_version: Some(answered.version.tag),
         schedulable: node.as_ref().map(|n| n.schedulable),
-        api_server_version: settings.and_then(|s| Some(image_version(&s.image)?.to_string())),
+        api_server_version: settings
+            .ok()
+            .and_then(|s| Some(image_version(&s?.image)?.to_string())),
         api_server,
         awaits_services: Some(!answered.waiting_services.is_empty())
             .filter(|waits| *waits || answered.running),

@@ -25,6 +25,7 @@ const TRIAL: Duration = Duration::from_secs(3);
 /// A machine's configurations and virtual IPs. It contains keys, so it has no `Debug`.
 pub struct Live {
     talos: TalosClient,
+    pub boot_id: String,
     pub active: String,
     /// Absent until the first write after a boot.
     pub persistent: Option<String>,
@@ -40,9 +41,11 @@ impl Live {
         let talos = ctx.connect(&config, &machine.spec.address).ok()?;
         let addresses = talos.virtual_ips().await.ok()?;
         let (active, persistent) = Box::pin(talos.configurations()).await.ok()?;
+        let boot_id = talos.boot_id().await.ok()?;
         let has_changed = talos.has_changed().await.ok()?;
         (Some(talos.identity().await.ok()?) == machine.identity().node_id).then_some(Self {
             talos,
+            boot_id,
             active,
             persistent,
             has_changed,
@@ -117,7 +120,8 @@ impl<S: Send + Sync> Request for Apply<S> {
         Some(observed)
     }
 
-    fn begin(&self, _: &TalosMachine, _: &mut Intent, status: &mut TalosMachineStatus) {
+    fn begin(&self, _: &TalosMachine, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        intent.boot_id = Some(self.seen.boot_id.clone());
         if let Some(record) = &self.begins {
             status.handover = Some(Box::new(record.clone()));
         }
@@ -139,6 +143,7 @@ impl<S: Send + Sync> Request for Apply<S> {
         // An outdated CRD drops the record.
         let live = Live::read(ctx, &now).await.filter(|live| {
             now.handover().is_some()
+                && live.boot_id == self.seen.boot_id
                 && (&live.active, &live.persistent) == (&self.seen.active, &self.seen.persistent)
         });
         let mode = if self.begins.is_some() {

@@ -15,6 +15,7 @@ use super::assess::Observed;
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::probe::machines::related;
+use crate::probe::pod_network;
 use crate::probe::{health, peers, recovery};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -59,6 +60,15 @@ impl Start<'_> {
             observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
         } else if is_starting && self.holds_lock {
             observed.baseline = Box::pin(self.baseline(ctx, observed, !begins_restart)).await?;
+            if let Some(record) = &observed.baseline
+                && self.cluster.is_local()
+                && !observed.network_patches().is_empty()
+            {
+                let pods = Box::pin(pod_network::reachable(ctx, &record.node_name)).await?;
+                if pod_network::has_path(ctx, &pods, &record.node_name) {
+                    observed.reachable_pods = pods;
+                }
+            }
         }
         Ok(())
     }
@@ -72,14 +82,18 @@ impl Start<'_> {
         let (key, cluster, machine) = (self.key, self.cluster, &observed.machine);
         let machines = &related(ctx, &key.namespace, &key.cluster, &key.name).await?;
         let mut peers = Peers::default();
-        if machine.is_control_plane()
-            && let (Ok(client), Ok(config)) = (
+        if machine.is_control_plane() {
+            match (
                 ctx.credentials.kubernetes(cluster).await,
                 ctx.credentials.talos(cluster).await,
-            )
-        {
-            peers = peers::read(ctx, &client, &config, machines, &machine.name_any()).await;
+            ) {
+                (Ok(client), Ok(config)) => {
+                    peers = peers::read(ctx, &client, &config, machines, &machine.name_any()).await;
+                }
+                (Err(error), _) | (_, Err(error)) => peers = Peers::unknown(error),
+            }
         }
+        peers.may_repair = observed.is_undo();
         let safeguards = Safeguards {
             // The rollout has decided which machines an undo waits for.
             waits_for_others: !observed.is_undo(),

@@ -1,12 +1,13 @@
 //! Derives the facts of a configuration step from what was read, and advances its timers. No I/O.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use ichor_api::conditions::{ConfigurationReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::obstacle::Obstacle;
-use ichor_api::recovery::Recovery;
+use ichor_api::recovery::{PodEndpoint, Recovery};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
@@ -61,6 +62,8 @@ pub(super) struct Observed {
     pub obstacle: Option<Box<Obstacle>>,
     /// The state of the Node just before a change that restarts something.
     pub baseline: Option<Box<Recovery>>,
+    /// Empty unless a network trial is about to begin, and can be checked with these pods.
+    pub reachable_pods: Vec<PodEndpoint>,
     /// The client for the machine's cluster and the name of its Node, if both are known.
     pub node: Option<(kube::Client, String)>,
 }
@@ -102,6 +105,19 @@ impl Observed {
     /// Whether the change needs no trial, and the machine's boot may be waiting for it.
     pub fn unblocks_boot(&self) -> bool {
         self.awaits_services && matches!(&self.snapshot.plan, Ok(plan) if is_live(plan))
+    }
+
+    /// The patches whose network settings the call begins to try. A deleted patch has no name.
+    pub fn network_patches(&self) -> BTreeSet<&str> {
+        let plan = self
+            .snapshot
+            .plan
+            .iter()
+            .filter(|plan| plan.effect == Effect::Tried && plan.trial == Trial::None);
+        let entries = plan
+            .flat_map(|plan| &plan.entries)
+            .filter(|own| super::health::is_network(own));
+        entries.map(|own| own.patch.as_str()).collect()
     }
 
     pub fn is_in_trial(&self) -> bool {
@@ -324,6 +340,7 @@ pub(super) fn assess(
         awaits_services: read.awaits_services,
         obstacle: None,
         baseline: None,
+        reachable_pods: Vec::new(),
         node: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
@@ -368,7 +385,8 @@ fn may_repair(
     recorded: &[ConfigurationEntry],
     health: &Result<(), Unhealthy>,
 ) -> bool {
-    let is_own_fault = matches!(health, Err(Unhealthy::Machine(_) | Unhealthy::Unknown(_)));
+    // A repair passes no gate, so a failed read must not be enough for one.
+    let is_own_fault = matches!(health, Err(Unhealthy::Machine(_)));
     let recorded = RecordIndex::new(recorded);
     plan.entries.iter().filter(|new| new.is_open()).all(|new| {
         !recorded.matching(new).is_empty() && (is_own_fault || new.state == EntryState::TakenBack)

@@ -295,6 +295,15 @@ async fn apply(
 ) -> Result<Outcome, PassError> {
     let machine = &observed.machine;
     let sent = send(ctx, run, &Reconfigure, observed).await?;
+    if sent.is_ok() && observed.reachable_pods.is_empty() {
+        for patch in observed.network_patches() {
+            // In the background, because the call has to be settled first.
+            let (ctx, machine, patch) = (ctx.clone(), machine.clone(), patch.to_owned());
+            tokio::spawn(
+                async move { events::pod_network_not_checked(&ctx, &machine, &patch).await },
+            );
+        }
+    }
     let is_withdrawn = matches!(sent, Err(Unsent::Changed(_)));
     let was_withdrawn = std::mem::replace(&mut run.state.was_withdrawn, is_withdrawn);
     match sent {

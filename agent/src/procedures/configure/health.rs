@@ -2,6 +2,8 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::recovery::Recovery;
+use ichor_machine_config::disruption::affects_network;
 use ichor_machine_config::patch_text::documents;
 use ichor_machine_config::{Class, Plan, RecordIndex, Trial, boot, on_record, risk};
 use ichor_rules::etcd::{Member, why_unhealthy};
@@ -16,6 +18,7 @@ use super::state::State;
 use crate::probe::api_server;
 use crate::probe::etcd::Observation;
 use crate::probe::facts::{Answer, NodeFact};
+use crate::probe::pod_network;
 use crate::runtime::context::Context;
 
 /// Name prefixes of the Talos controllers that turn settings into Kubernetes components.
@@ -118,9 +121,17 @@ pub(super) async fn check_entries(
     if recorded.iter().any(restarts_one)
         && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
     {
-        return Err(Unhealthy::Machine(cause.to_string()));
+        return Err(match cause {
+            api_server::ProbeError::Internal(_) => Unhealthy::Unknown(cause.to_string()),
+            _ => Unhealthy::Machine(cause.to_string()),
+        });
     }
     check_network(talos, planned, state).await?;
+    if plan.trial == Trial::Runs
+        && let Some(record) = machine.status.as_ref().and_then(|s| s.recovery.as_ref())
+    {
+        Box::pin(check_pod_network(ctx, record)).await?;
+    }
     let applied = RecordIndex::new(
         plan.entries
             .iter()
@@ -169,6 +180,24 @@ fn changes(plan: &Plan, names: [&str; 2]) -> bool {
         .any(|own| own.is_open() && names.contains(&own.map.as_str()))
 }
 
+pub(super) fn is_network(own: &ConfigurationEntry) -> bool {
+    own.is_open() && affects_network(&own.map, &own.key)
+}
+
+/// Checks that pod traffic still enters and leaves the Node.
+async fn check_pod_network(ctx: &Context, record: &Recovery) -> Result<(), Unhealthy> {
+    match pod_network::lost(ctx, &record.reachable_pods, &record.node_name).await {
+        Ok(None) => Ok(()),
+        Ok(Some(pod)) => Err(Dependency(format!(
+            "the pod network is broken: the agent on Node {} can no longer connect to {} on Node {}",
+            ctx.instance.node_name, pod.address, pod.node
+        ))),
+        Err(error) => Err(Unhealthy::Unknown(format!(
+            "failed to check the pod network: {error}"
+        ))),
+    }
+}
+
 /// Checks DNS and NTP during a network trial. A machine runs without them, but cannot boot again.
 async fn check_network(
     talos: &TalosClient,
@@ -176,13 +205,6 @@ async fn check_network(
     state: &mut State,
 ) -> Result<(), Unhealthy> {
     let plan = &planned.plan;
-    let is_network = |own: &ConfigurationEntry| {
-        own.is_open()
-            && matches!(
-                risk(&own.map, &own.key, None).class,
-                Class::Network | Class::Unclassified
-            )
-    };
     if !plan.entries.iter().any(is_network) {
         return Ok(());
     }

@@ -260,7 +260,10 @@ pub(super) async fn observe(
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);
     let intent = run.intents.observe(ctx, machine, now).await?;
-    snapshot.intent = intent.map(|facts| (facts, ours));
+    snapshot.intent = intent.map(|mut facts| {
+        facts.note_boot(boot_id);
+        (facts, ours)
+    });
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
 }

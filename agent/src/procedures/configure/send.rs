@@ -52,7 +52,8 @@ impl Request for Reconfigure {
     }
 
     /// Records the previous values before they change.
-    fn begin(&self, observed: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
+    fn begin(&self, observed: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        intent.boot_id.clone_from(&observed.boot_id);
         if observed.baseline.is_some() {
             status.recovery.clone_from(&observed.baseline);
         }
@@ -73,6 +74,9 @@ impl Request for Reconfigure {
                 if plan.trial == Trial::None {
                     trial.started_at = Some(stamp());
                     trial.disturbed = false;
+                    if let Some(record) = &mut status.recovery {
+                        record.reachable_pods.clone_from(&observed.reachable_pods);
+                    }
                 }
             }
         }
@@ -120,7 +124,8 @@ impl Request for Reconfigure {
             plan.and_then(|plan| Some((plan.text.clone()?, plan.effect)))
         };
         let talos = now.talos.take();
-        let is_same = text(before).is_some() && text(before) == text(&now);
+        let is_same =
+            text(before).is_some() && text(before) == text(&now) && before.boot_id == now.boot_id;
         let new = text(&now);
         let ready = match (talos, new, decision) {
             _ if !has_record => Err(Unsent::Refused(

@@ -44,6 +44,10 @@ pub struct Observed {
 }
 
 impl Observed {
+    pub fn boot_id(&self) -> Option<String> {
+        Some(self.inspection.as_ref()?.answer.boot_id.clone())
+    }
+
     /// Whether the call changes the image of the API server.
     pub fn restarts_api_server(&self) -> bool {
         let image = self
@@ -143,6 +147,10 @@ pub(super) async fn observe(
     let found = Box::pin(probe(ctx, &mut observed, &machines, &mut run.state))
         .await
         .unwrap_or_else(Found::Unknown);
+    let boot_id = observed.boot_id();
+    if let Some((intent, _)) = &mut observed.facts.intent {
+        intent.note_boot(boot_id.as_deref());
+    }
     let ready_for = run
         .state
         .timers

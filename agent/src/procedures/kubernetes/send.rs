@@ -37,7 +37,8 @@ impl Request for UpgradeComponents<'_> {
         observed.subject.machine.as_ref()
     }
 
-    fn begin(&self, before: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
+    fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        intent.boot_id = before.boot_id();
         if before.baseline.is_some() {
             status.recovery.clone_from(&before.baseline);
         }
@@ -51,7 +52,7 @@ impl Request for UpgradeComponents<'_> {
         &self,
         ctx: &Context,
         run: &mut Run<State>,
-        _: &Observed,
+        before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let mut now = Box::pin(observe(ctx, self.rollout, self.machine, run)).await?;
         if let Some(why) = self
@@ -64,6 +65,14 @@ impl Request for UpgradeComponents<'_> {
             .await
         {
             return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
+        }
+        if now.boot_id() != before.boot_id() {
+            return Ok((
+                now,
+                Err(Unsent::Changed(
+                    "the machine has rebooted or is unreachable".to_owned(),
+                )),
+            ));
         }
         now.facts.intent = None;
         now.facts.lock_held = true;

@@ -297,10 +297,13 @@ async fn probe(
                 (Ok(client), Ok(config)) if is_starting && found.is_control_plane() => {
                     peers::read(ctx, client, config, machines, &request.machine_ref.name).await
                 }
+                (Err(error), _) if is_starting && found.is_control_plane() => Peers::unknown(error),
                 _ => Peers::default(),
             }
         }
     );
+    peers.may_repair = observed.orders.is_undo
+        || !(operation.is_automatic() || operation.upgrade_request().is_some());
     if let Some(observation) = &mut observation {
         etcd::note(ctx, &uid, observation).await;
     }

@@ -7,7 +7,7 @@ use ichor_api::conditions::{IntentStep, NODE_READY, RemovalStep};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_rules::availability::Symptoms;
-use ichor_rules::peers::{Concern, Peers};
+use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
@@ -120,12 +120,7 @@ pub(super) async fn observe(
             (Ok(client), Ok(config)) if scope.peers => {
                 peers::read(ctx, client, config, &machines, &key.name).await
             }
-            (Err(error), _) if scope.peers => Peers {
-                concerns: vec![Concern::maintenance(format!(
-                    "their Nodes cannot be read ({error})"
-                ))],
-                ..Peers::default()
-            },
+            (Err(error), _) if scope.peers => Peers::unknown(error),
             _ => Peers::default(),
         }
     };

@@ -144,6 +144,7 @@ impl ApiServer {
             api: Arc::new(kube::Config::new(http::Uri::default())),
             connect: Arc::new(ichor_k8s::connect::client),
             network: ichor_talos::Network::default(),
+            open_tcp: crate::runtime::replica::open_tcp(),
             open_bucket: Arc::new(ichor_backup::store::Store::new),
             clock: self.clone(),
             metrics: Arc::default(),

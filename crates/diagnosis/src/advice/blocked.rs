@@ -130,7 +130,7 @@ impl Advisor<'_> {
             Reason::NoHardwareUUID => self.no_hardware_uuid(machine),
             Reason::CredentialsInvalid => self.credentials(),
             Reason::NodeUnreachable if is_cut_off(machine) && !machine.is_being_deleted() => {
-                reachability::advice(machine, &self.here)
+                reachability::advice(machine, self.group, &self.here)
             }
             Reason::NodeUnreachable if machine.is_being_deleted() => Advice::note(format!(
                 "Restore access to the Talos API of {name}, or power the machine off. After five minutes off, it counts as dead and the removal continues."

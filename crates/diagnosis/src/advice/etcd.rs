@@ -96,6 +96,18 @@ impl Advisor<'_> {
         if machine.ready_reason()? == Ready::Maintenance {
             return Some(self.maintenance(machine));
         }
+        // Only a member that responds has a known database, so its data is readable.
+        if let Some(etcd) = self
+            .etcd_status()
+            .filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty())
+            && member_of(machine, etcd)
+                .is_some_and(|member| member.database.is_some() && !member.learner)
+        {
+            let text = format!(
+                "etcd runs on {name}, but may be cut off from its peers. Check that port 2380 is open between the control planes, in both directions. To read its log:"
+            );
+            return Some(Advice::run(text, talosctl(address, "logs etcd"), ""));
+        }
         self.group.cluster?.spec.talos.config_secret_ref.as_ref()?;
         let etcd = self
             .etcd_status()
@@ -114,10 +126,9 @@ impl Advisor<'_> {
                 } else {
                     ("wipe and reinstall the machine", "replace")
                 };
-                let log = talosctl(address, "logs etcd");
                 let text =
-                    format!("{name} runs, but its etcd is unhealthy. Read the log ({log}). If the data is damaged, {fix}:");
-                self.run(text, ichor(command, name).words("--queue"))
+                    format!("{name} runs, but its etcd is unhealthy. If the data is damaged, {fix}:");
+                self.run(text, ichor(command, name).words("--queue")).after(Some(super::inspect(machine)))
             })
     }
 
@@ -197,7 +208,7 @@ impl Advisor<'_> {
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");
         }
         if let Some(running) = cut_off_control_plane(group) {
-            return reachability::advice(running, &self.here);
+            return reachability::advice(running, group, &self.here);
         }
         let down: Vec<&str> = match reason {
             Reason::EtcdUnhealthy => {
@@ -254,7 +265,11 @@ impl Advisor<'_> {
             }
             (Reason::EtcdUnhealthy, Some(first)) => {
                 let text = format!("{repair}. If {first} has failed permanently");
-                match pending(MachineRole::ControlPlane, group) {
+                let machine = group
+                    .machines
+                    .iter()
+                    .find(|m| name_of(&m.metadata) == *first);
+                let last_resort = match pending(MachineRole::ControlPlane, group) {
                     Some(new) => self.run(
                         format!("{text}, replace it:"),
                         ichor("replace", first).flag("--with", name_of(&new.metadata)),
@@ -263,7 +278,8 @@ impl Advisor<'_> {
                         format!("{text}, remove it:"),
                         ichor("remove", first).words("--queue"),
                     ),
-                }
+                };
+                last_resort.after(machine.map(|m| super::inspect(m)))
             }
             (Reason::QuorumLost, _) => self.repair_or_restore(Advice::note(format!(
                 "{repair}. Removing members does not restore quorum."

@@ -11,8 +11,11 @@ use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
-use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
+use super::{
+    AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, inspect, is_ready, talosctl,
+};
 use crate::objects::{name_of, node_of};
+use crate::operation::running_operation;
 use crate::reachability::{self, is_cut_off};
 
 /// A patch whose trial has failed on the machine.
@@ -34,7 +37,7 @@ impl Advisor<'_> {
         match machine.ready_reason() {
             _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),
             _ if is_cut_off(machine) || machine.found_at().is_some() => {
-                reachability::advice(machine, &self.here)
+                reachability::advice(machine, self.group, &self.here)
             }
             _ if self
                 .group
@@ -59,12 +62,10 @@ impl Advisor<'_> {
             }
             Some(Ready::NodeUnreachable) if self.is_former_member(machine) => self.run(
                 format!("{name} is not an etcd member. If etcd was restored while it was off, wipe it before you power it on, because its old data could undo the restore, and then approve it again. If it has failed permanently, remove it:"),
-                ichor("remove", name).words("--queue"),
-            ),
+                ichor("remove", name).words("--queue")).after(Some(inspect(machine))),
             Some(Ready::NodeUnreachable) => self.run(
                 format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"),
-                ichor("remove", name).words("--queue"),
-            ),
+                ichor("remove", name).words("--queue")).after(Some(inspect(machine))),
             Some(Ready::NodeNotReady) => Advice::run(
                 format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"),
                 talosctl(address, "service kubelet restart"),
@@ -107,7 +108,7 @@ impl Advisor<'_> {
             ),
             Some(Ready::NoHardwareUUID) => self.no_hardware_uuid(machine),
             Some(Ready::Healthy) | None => {
-                Advice::note("The agent checks the machine again automatically.")
+                self.unresponsive_api_server(machine).unwrap_or_else(|| Advice::note("The agent checks the machine again automatically."))
             }
         }
     }
@@ -215,7 +216,36 @@ impl Advisor<'_> {
         )
     }
 
+    /// Advice for an API server that does not respond although its pod is Ready.
+    fn unresponsive_api_server(&self, machine: &TalosMachine) -> Option<Advice> {
+        if !machine.has_unresponsive_api_server() {
+            return None;
+        }
+        let name = name_of(&machine.metadata);
+        // This status was read from an API server, so not all of them can hang.
+        let may_hang = !self.group.cluster?.is_local()
+            || self.group.machines.iter().any(|m| {
+                m.is_control_plane() && m.spec.approved && !m.has_unresponsive_api_server()
+            });
+        let reboot = (may_hang && running_operation(machine, self.group).is_none()).then(|| {
+            self.run(
+                format!("The API server of {name} may hang. To restart it:"),
+                ichor("reboot", name),
+            )
+        });
+        let text = format!(
+            "Check that the firewall of {name} lets the agent reach its API server. If that port is closed on purpose, Ichor can rely on the pod's readiness, and then misses a server that hangs. This requires the RBAC verb override:"
+        );
+        Some(
+            self.run(text, annotate(machine, names::ACCEPT_CLOSED_PORT))
+                .after(reboot),
+        )
+    }
+
     pub(super) fn control_plane_pods(&self, machine: &TalosMachine) -> Advice {
+        if let Some(advice) = self.unresponsive_api_server(machine) {
+            return advice;
+        }
         let selector = format!("spec.nodeName={}", node_of(machine).unwrap_or_default());
         Advice::run(
             "Control plane pods can take two minutes to start. To see their state:",

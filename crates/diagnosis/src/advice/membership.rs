@@ -53,7 +53,7 @@ impl Advisor<'_> {
         if role == MachineRole::ControlPlane
             && let Some(running) = cut_off_control_plane(group)
         {
-            return reachability::advice(running, &self.here);
+            return reachability::advice(running, self.group, &self.here);
         }
         if machine.spec.role == role && silent(group).contains(&name) {
             // etcd accepts no new member while this one is listed.

@@ -137,6 +137,7 @@ impl Advisor<'_> {
             "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting them:",
             ichor("resume", name_of(&operation.metadata)).flag("--skip", down.join(",")),
         )
+        .after(self.if_unreachable(down[0]))
     }
 
     /// Offers the rollback if a Talos upgrade has broken a DaemonSet.
@@ -179,6 +180,18 @@ impl Advisor<'_> {
             format!("Repair {machine}, or continue without it{condition}:"),
             ichor("resume", name_of(&operation.metadata)).flag("--skip", machine),
         )
+        .after(self.if_unreachable(machine))
+    }
+
+    /// The step that confirms that the machine `name` is down, if the agent cannot reach it.
+    fn if_unreachable(&self, name: &str) -> Option<Advice> {
+        let machine = self
+            .group
+            .machines
+            .iter()
+            .find(|m| name_of(&m.metadata) == name)?;
+        (machine.ready_reason() == Some(ichor_api::conditions::MachineReadyReason::NodeUnreachable))
+            .then(|| super::inspect(machine))
     }
 
     pub(super) fn stopped_rollouts(&self, reason: &str) -> Advice {

@@ -125,7 +125,12 @@ fn operation_runs_once_with_two_leaders() {
     };
     let sights = [
         &ALWAYS[..],
-        &[Sight::LookedUp, Sight::LateWrite, Sight::HandedOver],
+        &[
+            Sight::LookedUp,
+            Sight::LateWrite,
+            Sight::HandedOver,
+            Sight::Leftover,
+        ],
     ]
     .concat();
     check(setup, &sights);
@@ -220,4 +225,14 @@ fn with_the_intent_after_the_renewal_calls_overlap() {
     };
     setup.rules.intent_first = false;
     breaks(setup, ONE_CALL);
+}
+
+#[test]
+fn if_any_pod_may_hand_a_lock_over_two_agents_claim_it() {
+    let mut setup = Setup {
+        operations: [0, 0],
+        ..Setup::default()
+    };
+    setup.rules.only_own_leftovers = false;
+    breaks(setup, BELIEF);
 }

@@ -94,6 +94,11 @@ pub fn percent(bytes: i64, quota: Option<i64>) -> Option<i64> {
     bytes.saturating_mul(100).checked_div(quota?)
 }
 
+/// Whether `text` quotes etcd's error for a write under `NOSPACE`. The API server gives it no reason.
+pub fn reports_no_space(text: &str) -> bool {
+    text.contains("database space exceeded")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,11 +91,11 @@ spec:
         'spec.nodeName of ' + variables.what + ' cannot be changed while the machine is being removed [rule: frozen]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.holder ||
-        !['ichor.maesh.dev/allow-last-worker', 'ichor.maesh.dev/accept-loss', 'ichor.maesh.dev/adopt-cluster', 'ichor.maesh.dev/etcd-member-id', 'ichor.maesh.dev/overwrite-configuration'].exists(a,
+        !['ichor.maesh.dev/allow-last-worker', 'ichor.maesh.dev/accept-closed-port', 'ichor.maesh.dev/accept-loss', 'ichor.maesh.dev/adopt-cluster', 'ichor.maesh.dev/etcd-member-id', 'ichor.maesh.dev/overwrite-configuration'].exists(a,
         !(variables.new.metadata.?annotations[?a].orValue('') in ['', variables.old.metadata.?annotations[?a].orValue('')]))
       reason: Forbidden
       messageExpression: >-
-        'setting the annotation ichor.maesh.dev/allow-last-worker, accept-loss, adopt-cluster, etcd-member-id or overwrite-configuration waives a safety rule, so it requires ' +
+        'setting the annotation ichor.maesh.dev/allow-last-worker, accept-closed-port, accept-loss, adopt-cluster, etcd-member-id or overwrite-configuration waives a safety rule, so it requires ' +
         variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.holder ||

@@ -1,8 +1,8 @@
 # Rules that depend on other objects. The API server enforces the rest itself (policy.yaml), and
 # webhook-ca.yaml fills in clientConfig.caBundle.
 #
-#   gate     Fails closed. Receives writes by users without the verb `override`, all deletions,
-#            and new TalosOperations.
+#   gate     Fails closed. Receives writes by users without the verb `override`, new TalosOperations,
+#            and all deletions except those of patches by users with the verb.
 #   holders  Fails open, so that GitOps service accounts and users with `override` can write while
 #            no agent is running. The agent validates such objects before it acts on them.
 #            Also receives every user's changes to existing TalosOperations, only to record them.
@@ -46,8 +46,9 @@ webhooks:
       - name: neither-gitops-nor-holder
         expression: >-
           !(request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')
-          || authorizer.requestResource.check('override').allowed())
-          || request.operation == 'DELETE' || request.resource.resource == 'talosoperations'
+          && request.operation != 'DELETE' || authorizer.requestResource.check('override').allowed())
+          || request.operation == 'DELETE' && request.resource.resource != 'talosconfigpatches'
+          || request.resource.resource == 'talosoperations'
     rules:
       - apiGroups: [ichor.maesh.dev]
         apiVersions: [v1alpha1]
@@ -79,6 +80,7 @@ webhooks:
       - name: gitops-or-holder
         expression: >-
           request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')
+          && request.operation != 'DELETE'
           || request.resource.resource == 'talosoperations' || authorizer.requestResource.check('override').allowed()
     rules:
       - apiGroups: [ichor.maesh.dev]
@@ -90,6 +92,12 @@ webhooks:
         apiVersions: [v1alpha1]
         operations: [UPDATE, DELETE]
         resources: [talosoperations]
+        scope: Namespaced
+      # A patch can break the pod network, and with it this webhook.
+      - apiGroups: [ichor.maesh.dev]
+        apiVersions: [v1alpha1]
+        operations: [DELETE]
+        resources: [talosconfigpatches]
         scope: Namespaced
   - name: namespace.ichor.maesh.dev
     admissionReviewVersions: [v1]

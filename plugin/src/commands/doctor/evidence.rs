@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_diagnosis::election::vacant_since;
 use ichor_diagnosis::reachability::is_cut_off;
+use ichor_rules::etcd::database::reports_no_space;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::LogParams;
 use kube::api::{Api, ObjectMeta};
 use serde::Deserialize;
 
@@ -43,6 +46,14 @@ pub(super) async fn gather(
         without_status: [patches, operations].concat(),
         ..Evidence::default()
     };
+    if evidence
+        .election
+        .as_ref()
+        .and_then(|lease| vacant_since(lease, session.clock()))
+        .is_some()
+    {
+        evidence.is_etcd_full = logs_no_space(session, &evidence.pods).await;
+    }
     for cluster in clusters.iter().flatten().flatten() {
         let namespace = namespace_of(&cluster.metadata);
         evidence
@@ -80,6 +91,30 @@ async fn paused_syncs(session: &Session, env: &Env, cluster: &TalosCluster) -> V
         })
     });
     paused.collect()
+}
+
+/// Each replica tries to lead every few seconds, and logs the error.
+async fn logs_no_space(session: &Session, pods: &[Pod]) -> bool {
+    let api: Api<Pod> = Api::namespaced(session.client(), names::AGENT_NAMESPACE);
+    let agents = pods
+        .iter()
+        .filter(|pod| ichor_rules::drain::is_agent_pod(pod, names::AGENT_NAMESPACE));
+    let logs = agents.map(async |pod| {
+        let name = resources::name_of(&pod.metadata);
+        let params = LogParams {
+            container: Some("agent".to_owned()),
+            since_seconds: Some(15),
+            tail_lines: Some(20),
+            ..LogParams::default()
+        };
+        let request = Request::one("get", "pods/log", names::AGENT_NAMESPACE, name);
+        session.bounded(request, api.logs(name, &params)).await
+    });
+    futures::future::join_all(logs)
+        .await
+        .iter()
+        .flatten()
+        .any(|log| reports_no_space(log))
 }
 
 async fn tuppr(session: &Session) -> Vec<String> {

@@ -7,6 +7,21 @@ use x509_parser::pem::Pem;
 use super::{Check, EXEMPT, Found, INSTALL, RESTART, State, check, lasts, starting, wrong};
 use crate::resources::{agent_container, name_of, namespace_of};
 
+const POD_NETWORK: &str = "The pod network may be broken. Check the CNI's pods and recent network patches. Users with the override verb can still edit or delete a patch:";
+
+/// Whether the API server's `error` says that its packets to the webhook were lost.
+fn is_unanswered(error: &str) -> bool {
+    error.contains("failed calling webhook")
+        && [
+            "deadline exceeded",
+            "Timeout",
+            "i/o timeout",
+            "no route to host",
+        ]
+        .iter()
+        .any(|cause| error.contains(cause))
+}
+
 /// The command that shows why the webhook's CA is not issued.
 fn publisher(webhook: &ValidatingWebhookConfiguration) -> &'static str {
     let mut annotations = webhook.metadata.annotations.iter().flatten();
@@ -38,6 +53,13 @@ pub(super) fn webhook(found: &Found, is_starting: bool) -> Check {
     }
     match &found.silence {
         Ok(None) => check(NAME, State::Ok, "reachable from the API server"),
+        // A restart can put a pod on this API server's Node, which only hides the fault.
+        Ok(Some(why)) if !is_starting && is_unanswered(why) => wrong(
+            NAME,
+            format!("the test request failed: {why}"),
+            found.kubectl("get tcp -A"),
+        )
+        .with_hint(POD_NETWORK),
         Ok(Some(why)) => wrong(
             NAME,
             format!("the test request failed: {why}"),

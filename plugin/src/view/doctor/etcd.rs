@@ -77,11 +77,18 @@ impl<'a> Etcd<'a> {
         let helps = freed >= Some(WORTHWHILE_PERCENT)
             && databases().all(|(_, d)| Fullness::of(d.size_in_use, d.quota) < now);
         let observed = status.observed_at.as_ref();
-        let stale = observed.filter(|at| seconds_between(at, clock.now) > ETCD_STALE_AFTER);
+        let stale = observed.filter(|at| {
+            seconds_between(at, clock.now) > ETCD_STALE_AFTER
+                || super::election::vacant_since(self.found, clock).is_some()
+        });
         let result = |state| check(title, state, summary(&member.name, fullest));
         let (alarm, result) = match (now, stale) {
             _ if !status.alarms.is_empty() => {
                 (NoSpace::Raised, result(State::Wrong).with_hint(RAISED))
+            }
+            _ if self.found.evidence.is_etcd_full && self.cluster.is_local() => {
+                let hint = format!("These sizes are outdated, because {RAISED}");
+                (NoSpace::Possible, result(State::Wrong).with_hint(&hint))
             }
             (Fullness::Critical, Some(at)) if self.cluster.is_local() => {
                 let hint = format!(
@@ -94,7 +101,12 @@ impl<'a> Etcd<'a> {
             (Fullness::High, _) => (NoSpace::No, result(State::Warning)),
             (Fullness::Normal, _) => return Some(result(State::Ok)),
         };
-        Some(if helps {
+        // After sudden growth, nothing shows how much of the database is in use.
+        let is_unmeasured = alarm == NoSpace::Possible && now < Fullness::Critical;
+        Some(if is_unmeasured {
+            let result = result.with_hint("If a database stays above its quota, see \"etcd is nearly full\" in docs/troubleshooting.md");
+            self.defragment(result, alarm)
+        } else if helps {
             self.defragment(result, alarm)
         } else if alarm == NoSpace::Raised && now < Fullness::Critical {
             Check {
@@ -154,7 +166,7 @@ impl<'a> Etcd<'a> {
                 json!({"cluster": {"etcd": {"extraArgs": {Quota::ARGUMENT: quota.to_string()}}}});
             let stage = talosctl(&self.addresses().join(","), "patch machineconfig");
             let hint = format!(
-                "Raise the quota with the command below, and in any patch that sets it. Then reboot one control plane at a time, the leader last, and wait for its member before the next. Finally, {}",
+                "Raise the quota with the command below, and in any patch that sets it. Then reboot one control plane at a time, the leader last, and wait for its member before the next. A rebooted machine takes no virtual IP while the alarm is active, so use the machines' own addresses. Finally, {}",
                 self.disarm_if_safe()
             );
             return Check {

@@ -81,7 +81,10 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
         } else if let Some(advice) = reachability::new_address(machine, &found.given.named(namespace)) {
             wrong(title, &ready.message, advice.command.unwrap_or_default()).with_hint(&advice.text)
         } else if reachability::is_cut_off(machine) {
-            let rule = reachability::firewall_rule(&found.evidence.pod_subnets);
+            let mut rule = reachability::firewall_rule(&found.evidence.pod_subnets);
+            if reachability::are_most_cut_off(found.machines.iter().flatten().flatten()) {
+                rule = format!("{}. {rule}", reachability::AGENT_IS_CUT_OFF);
+            }
             let told = format!(
                 "its Node is Ready, but the agent cannot reach its Talos API: {}",
                 ready.message

@@ -147,8 +147,9 @@ impl Run<'_> {
         written.map_err(Failed::from)?;
         let mut finished = self.written(Written::Override);
         if !call.dry_run {
-            // The webhook fails closed for deletions, so an agent has seen any that succeeds.
-            let confirmed = is_deletion(call.action) || session.override_receipts() > receipts;
+            // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
+            let confirmed =
+                call.action == Action::DeleteMachine || session.override_receipts() > receipts;
             finished.report.agent_confirmed = Some(confirmed);
             if !confirmed {
                 finished.note(&format!(

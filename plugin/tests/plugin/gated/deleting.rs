@@ -282,3 +282,15 @@ fn a_deletion_that_fails_without_the_webhook_suggests_editing_the_patch() {
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("kubectl edit tcp"), "{ran:?}");
 }
+
+#[test]
+fn a_deletion_that_no_agent_received_is_reported() {
+    for running in [true, false] {
+        let setup = Setup::new().declares().argocd();
+        if !running {
+            setup.api.with(|state| state.warning = None);
+        }
+        let ran = setup.ichor("delete-patch p1 --override -o json");
+        assert_eq!(json_of(&ran)["agentConfirmed"], running, "{ran:?}");
+    }
+}

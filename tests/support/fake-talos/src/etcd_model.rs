@@ -32,11 +32,17 @@ struct Member {
     host: Ipv4Addr,
     is_learner: bool,
     is_frozen: bool,
+    /// The peer port is blocked.
+    is_isolated: bool,
     process: Option<CancellationToken>,
 }
 
 impl Member {
     fn is_live(&self) -> bool {
+        self.responds() && !self.is_isolated
+    }
+
+    fn responds(&self) -> bool {
         !self.is_frozen && self.process.as_ref().is_some_and(|p| !p.is_cancelled())
     }
 
@@ -95,6 +101,12 @@ impl Model {
 
     pub(super) fn wipe(&self, host: Ipv4Addr) {
         lock(&self.0).disks.remove(&host);
+    }
+
+    pub(super) fn isolate(&self, host: Ipv4Addr, is_isolated: bool) {
+        for member in lock(&self.0).members.iter_mut().filter(|m| m.host == host) {
+            member.is_isolated = is_isolated;
+        }
     }
 
     pub(super) fn raft(&self) -> Raft {
@@ -167,8 +179,9 @@ impl Model {
         let mut state = lock(&self.0);
         state.elect();
         let mut members = state.members.iter();
-        let own = members.find(|m| Some(m.host) == host_of(url) && m.is_live());
+        let own = members.find(|m| Some(m.host) == host_of(url) && m.responds());
         let own = own.ok_or_else(|| EtcdError::Silent(format!("{url}: connection refused")))?;
+        let leader = if own.is_isolated { 0 } else { state.leader };
         let number = |key: &str| {
             body[key]
                 .as_str()
@@ -182,16 +195,20 @@ impl Model {
                     "version": "3.6.12",
                     "dbSize": 1 << 20,
                     "dbSizeInUse": 1 << 20,
-                    "leader": state.leader,
+                    "leader": leader,
                     "raftIndex": state.index,
                     "raftAppliedIndex": state.index,
                     "raftTerm": state.term,
-                    "errors": Vec::from_iter((state.leader == 0).then_some(NO_LEADER)),
+                    "errors": Vec::from_iter((leader == 0).then_some(NO_LEADER)),
                     "isLearner": own.is_learner,
                 }));
             }
             "/v3/cluster/member/list" if body["linearizable"] == false => {}
-            _ if state.leader == 0 => return refused(NO_LEADER),
+            // Talos waits for a leader until the caller's deadline.
+            "/v3/maintenance/alarm" if leader == 0 => {
+                return Err(EtcdError::Silent(NO_LEADER.to_owned()));
+            }
+            _ if leader == 0 => return refused(NO_LEADER),
             "/v3/kv/range" | "/v3/maintenance/alarm" => return Ok(json!({})),
             "/v3/cluster/member/list" => {}
             "/v3/maintenance/transfer-leadership" => {
@@ -244,6 +261,7 @@ impl State {
             host,
             is_learner,
             is_frozen: false,
+            is_isolated: false,
             process: None,
         });
     }

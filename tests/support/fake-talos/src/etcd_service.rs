@@ -218,6 +218,12 @@ impl EtcdService {
         self.apply_freeze();
     }
 
+    pub(super) fn isolate(&self, is_isolated: bool) {
+        if let Some((model, host)) = &self.model {
+            model.isolate(*host, is_isolated);
+        }
+    }
+
     fn apply_freeze(&self) {
         let inner = lock(&self.inner);
         if let Some(process) = &inner.process {

@@ -549,6 +549,11 @@ impl Node {
         self.etcd.freeze(true);
     }
 
+    /// Blocks or opens the peer port of a modeled etcd member, which still responds to Talos.
+    pub fn isolate_etcd(&self, is_isolated: bool) {
+        self.etcd.isolate(is_isolated);
+    }
+
     /// Resumes a frozen etcd.
     pub fn etcd_thaw(&self) {
         self.etcd.freeze(false);

@@ -81,6 +81,31 @@ impl World {
         self.store(version.as_deref(), write, setup.rules.compare_and_swap)
     }
 
+    /// The agent does not wait for a lost response, because it may become the leader meanwhile.
+    pub fn hand_over_leftover(
+        &mut self,
+        setup: &Setup,
+        agent: usize,
+        answer: Answer,
+    ) -> Option<()> {
+        let record = self.lease.clone()?;
+        let pod = if setup.rules.only_own_leftovers {
+            agent
+        } else {
+            1 - agent
+        };
+        let write = protocol::hand_over_leftover(
+            &record,
+            &holder(pod, 0).instance,
+            &self.nonce(answer),
+            &durations(),
+        )?;
+        setup.note(Sight::Leftover, true);
+        self.write(setup, agent, Some(&record), &write, answer, None);
+        self.agents[agent].doing = Doing::Waiting(self.now);
+        Some(())
+    }
+
     pub fn take(&mut self, setup: &Setup, agent: usize, answer: Answer) {
         let Doing::Decided(record) = self.agents[agent].doing.clone() else {
             return;

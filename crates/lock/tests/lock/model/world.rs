@@ -24,6 +24,7 @@ pub struct Rules {
     pub send_limit: bool,
     pub lost_answers_looked_up: bool,
     pub intent_first: bool,
+    pub only_own_leftovers: bool,
 }
 
 /// All rules enabled.
@@ -36,6 +37,7 @@ pub fn rules() -> Rules {
         send_limit: true,
         lost_answers_looked_up: true,
         intent_first: true,
+        only_own_leftovers: true,
     }
 }
 
@@ -161,6 +163,7 @@ pub enum Sight {
     LateWrite,
     OrphanCall,
     HandedOver,
+    Leftover,
     BothDone,
     Deleted,
 }
@@ -234,6 +237,8 @@ pub enum Action {
     /// The agent records the outcome of its call.
     Conclude(usize),
     HandOver(usize),
+    /// A process without a hold hands over the one that its pod left behind.
+    HandOverLeftover(usize, Answer),
     /// The agent is killed, and its container restarts in the same pod.
     Crash(usize),
     CallLands(usize),
@@ -278,7 +283,10 @@ impl World {
             };
             match doing {
                 Doing::Waiting(until) if self.now < *until => {}
-                Doing::Waiting(_) => actions.push(Action::Read(agent)),
+                Doing::Waiting(_) => {
+                    actions.push(Action::Read(agent));
+                    write(&mut actions, Action::HandOverLeftover);
+                }
                 Doing::Decided(_) => write(&mut actions, Action::Take),
                 Doing::Unsure { .. } => actions.push(Action::ReadAgain(agent)),
                 Doing::Holding(_, Stage::Taken) => {
@@ -331,6 +339,9 @@ impl World {
                 world.faults -= 1;
                 world.end(agent, protocol::hand_over);
                 world.agents[agent].doing = Doing::Finished;
+            }
+            Action::HandOverLeftover(agent, answer) => {
+                world.hand_over_leftover(setup, agent, answer)?;
             }
             Action::Crash(agent) => {
                 world.faults -= 1;

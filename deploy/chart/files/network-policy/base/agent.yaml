@@ -20,6 +20,9 @@ spec:
         - namespaceSelector:
             matchLabels:
               ichor.maesh.dev/metrics: "true"
+    # The replicas check the pod network during a configuration trial.
+    - ports: [{port: 8080}]
+      from: [{podSelector: {matchLabels: {app.kubernetes.io/name: ichor-agent}}}]
   egress:
     - ports:
         - {port: 53, protocol: UDP}
@@ -30,3 +33,5 @@ spec:
         - {port: 6443}
         # The Talos API
         - {port: 50000}
+    - ports: [{port: 8080}]
+      to: [{podSelector: {matchLabels: {app.kubernetes.io/name: ichor-agent}}}]
