@@ -9,6 +9,7 @@ use ichor_bed::real_talos::address;
 use ichor_bed::wait::until;
 use serde_json::json;
 
+use super::partial_failures::reverts_a_wrong_firewall_rule;
 use super::talos_upgrade::upgrade_under_a_database;
 use super::{agents, apply, install, probes, report, run, scenario_with, until_operations};
 
@@ -107,4 +108,20 @@ fn an_upgrade_and_a_rolling_reboot_work_behind_the_network_policies() {
         );
         cluster.system_pods_ready().await.unwrap();
     });
+}
+
+#[test]
+fn a_wrong_rule_for_the_tunnel_is_reverted_behind_the_network_policies() {
+    scenario_with(
+        Layout {
+            cilium: true,
+            ..Layout::control_planes(3)
+        },
+        async |cluster| {
+            super::configuration::prepare(cluster).await;
+            probes::deploy(cluster).await;
+            restrict_the_agent(cluster).await;
+            reverts_a_wrong_firewall_rule(cluster, 8472).await;
+        },
+    );
 }

@@ -133,7 +133,7 @@ async fn keeps_an_audit_policy(cluster: &Cluster) {
     report("an audit policy applied", started);
 }
 
-async fn prepare(cluster: &Cluster) {
+pub async fn prepare(cluster: &Cluster) {
     install(cluster).await;
     let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
     run(
@@ -143,7 +143,7 @@ async fn prepare(cluster: &Cluster) {
     .await;
 }
 
-async fn create_patch(cluster: &Cluster, name: &str, text: &str) {
+pub async fn create_patch(cluster: &Cluster, name: &str, text: &str) {
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": name},
