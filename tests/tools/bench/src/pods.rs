@@ -97,7 +97,7 @@ async fn fill(bed: &Bed, count: usize) -> Result<usize> {
 }
 
 fn pod(index: usize) -> Value {
-    let env: Vec<_> = (0..25)
+    let env: Vec<_> = (0..28)
         .map(|n| json!({"name": format!("SETTING_{n}"), "value": "example"}))
         .collect();
     let probe = json!({"httpGet": {"path": "/healthz", "port": 8080}});
