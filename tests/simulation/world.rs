@@ -260,6 +260,7 @@ impl World {
                 self.run_kubernetes(&mut kubelets);
             }
             self.run_agents();
+            self.follow_restarts();
             self.check_state();
             self.check_spread();
             self.evaluate_alert();

@@ -83,7 +83,7 @@ fn a_member_that_is_cut_off_from_its_peers_gets_no_advice_to_wipe_it() {
         clock::minutes(10).await;
         let why = world.run_command("kubectl ichor why").await.stdout;
         assert_mentions(&why, &["has no leader", "port 2380"]);
-        assert!(!why.contains("--queue"), "{why}");
+        assert!(!why.contains("kubectl"), "{why}");
         assert_mentions(&world.follow_advice("EtcdUnhealthy").await, &["logs etcd"]);
     });
 }
@@ -127,11 +127,11 @@ fn a_full_etcd_gets_no_all_clear() {
             )
             .await;
         assert_mentions(&watch.stdout, &["NO CONTACT"]);
-        assert_mentions(&world.agents.scrape(), &["ichor_etcd_full 1"]);
+        assert_mentions(&world.agents.scrape(), &["\nichor_etcd_full 1"]);
         world.heal();
         clock::minutes(1).await;
         prints(world, "kubectl ichor why", 0, &["Nothing is blocked"]).await;
-        assert!(!world.agents.scrape().contains("ichor_etcd_full 1"));
+        assert!(!world.agents.scrape().contains("\nichor_etcd_full 1"));
     });
 }
 
@@ -295,5 +295,33 @@ fn an_unreadable_node_does_not_turn_an_edit_into_a_repair() {
             json!({"spec": {"patch": pods("160").to_string()}}),
         );
         stays(world, "the window applies", || world.trials().len() == 1).await;
+    });
+}
+
+#[test]
+fn a_patch_waits_for_the_hung_api_server_of_its_own_machine() {
+    without_workers(async |world| {
+        world.inject(Partial::HungApiServer, "cp-2");
+        Request::KubeletPatch.make(world, "pods").await;
+        stays(world, "no trial starts", || world.trials().is_empty()).await;
+        world.heal();
+        world.settle().await;
+    });
+}
+
+#[test]
+fn a_healthy_trial_that_an_outage_leaves_no_time_to_prove_is_repeated() {
+    without_workers(async |world| {
+        world.create_patch(
+            "pods",
+            "cp-3",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
+        );
+        world.reach("after-Trial", "cp-3").await;
+        world.stop_agents();
+        clock::seconds(320).await;
+        world.start_agents(BySamePod);
+        world.settle().await;
+        assert_eq!(world.trials(), ["cp-3"; 2]);
     });
 }

@@ -9,6 +9,13 @@ use kube::client::Body;
 
 use super::{Partial, World};
 
+/// `/readyz` also waits for the etcd member on the same machine.
+const HANGING: [Partial; 3] = [
+    Partial::HungApiServer,
+    Partial::BlockedPeerPort,
+    Partial::FrozenEtcd,
+];
+
 /// A client for the API server at the address in `config`.
 pub fn client(world: Weak<World>, config: &kube::Config) -> kube::Client {
     assert_eq!(config.tls_server_name.as_deref(), Some("kubernetes"));
@@ -19,7 +26,7 @@ pub fn client(world: Weak<World>, config: &kube::Config) -> kube::Client {
         let hangs = world.upgrade().is_some_and(|world| {
             world
                 .server_at(&server)
-                .is_some_and(|m| world.has_fault(Partial::HungApiServer, &m.name))
+                .is_some_and(|m| HANGING.iter().any(|fault| world.has_fault(*fault, &m.name)))
         });
         let response = status.map(|status| {
             http::Response::builder()
@@ -45,13 +52,6 @@ impl World {
 
     fn readyz(&self, server: &str) -> Option<u16> {
         let machine = self.server_at(server)?;
-        // An API server uses only the etcd member on its own machine.
-        if [Partial::BlockedPeerPort, Partial::FrozenEtcd]
-            .iter()
-            .any(|fault| self.has_fault(*fault, &machine.name))
-        {
-            return Some(500);
-        }
         if self.faults().rejects_readyz {
             return Some(401);
         }

@@ -8,7 +8,7 @@ use crate::clock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partial {
-    /// The process is frozen until the next boot, and its pod stays Ready.
+    /// The process is frozen until it restarts, and its pod stays Ready.
     HungApiServer,
     BlockedPeerPort,
     FrozenEtcd,
@@ -41,6 +41,7 @@ pub(super) struct Active {
     machine: String,
     boot_id: String,
     since: Duration,
+    has_ended: bool,
 }
 
 impl World {
@@ -51,6 +52,7 @@ impl World {
             machine: machine.to_owned(),
             boot_id: self.machine(machine).now().boot_id,
             since: clock::elapsed(),
+            has_ended: false,
         };
         self.switch(&active, true);
         self.faults().partial = Some(active);
@@ -82,8 +84,22 @@ impl World {
         }
     }
 
+    /// Ends the hang of an API server that is being replaced.
+    pub(super) fn follow_restarts(&self) {
+        if let Some(active) = &mut self.faults().partial
+            && active.fault == Partial::HungApiServer
+            && !self.machine(&active.machine).serves_api()
+        {
+            active.has_ended = true;
+        }
+    }
+
     fn partial(&self) -> Option<Active> {
-        let active = self.faults().partial.clone()?;
+        let active = self
+            .faults()
+            .partial
+            .clone()
+            .filter(|active| !active.has_ended)?;
         (self.machine(&active.machine).now().boot_id == active.boot_id).then_some(active)
     }
 

@@ -1,6 +1,7 @@
 //! Asks the rollout and the safeguards whether a change may start, and prepares its record.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::reason::Reason;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{has_same_value, is_disruptive};
@@ -15,7 +16,7 @@ use super::assess::Observed;
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::probe::machines::related;
-use crate::probe::pod_network;
+use crate::probe::{api_server, pod_network};
 use crate::probe::{health, peers, recovery};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -46,6 +47,9 @@ impl Start<'_> {
             let entries = observed.restarting();
             let verdict = order.admit(ctx, self.cluster, machine, self.all, &entries);
             gate = verdict.await.err();
+            if gate.is_none() {
+                gate = Box::pin(failing_api_server(ctx, observed)).await;
+            }
         }
         if is_sending_restart || (begins_restart && gate.is_none()) {
             let checked = Box::pin(self.check_safeguards(ctx, observed)).await?;
@@ -152,4 +156,22 @@ impl Start<'_> {
         }
         Ok(record)
     }
+}
+
+/// An API server that already fails would fail the trial, so only its possible repairs may start.
+async fn failing_api_server(ctx: &Context, observed: &Observed) -> Option<Blocked> {
+    if observed.is_undo()
+        || observed.restarts_api_server()
+        || !observed.network_patches().is_empty()
+    {
+        return None;
+    }
+    let (talos, _) = observed.talos.as_ref()?;
+    let cause = api_server::serving(ctx, &observed.machine, talos)
+        .await?
+        .err()?;
+    Some(Blocked::new(
+        Reason::Waiting,
+        format!("waiting for the health check to pass before applying patches: {cause}"),
+    ))
 }

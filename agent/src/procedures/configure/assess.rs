@@ -9,6 +9,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::{PodEndpoint, Recovery};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::boot::is_sole_control_plane;
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
     Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record, title,
@@ -202,6 +203,13 @@ pub(super) fn assess(
         .map(time::elapsed)
         .unwrap_or_default()
         .saturating_sub(settings.reset_deadline);
+    // After an outage, too little of the trial may be left to prove it. A machine that is healthy
+    // with the change has not caused that outage, unless it runs the only API server.
+    let is_found_late = tries
+        && age >= settings.configuration_trial / 2
+        && state.timers.lasted(&Timer::Trial).is_none();
+    record.is_trial_disturbed |=
+        is_found_late && health.is_ok() && !is_sole_control_plane(&machine, read.all);
     let verdict = trial::assess(
         &mut state.timers,
         settings,

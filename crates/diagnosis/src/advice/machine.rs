@@ -221,6 +221,10 @@ impl Advisor<'_> {
         if !machine.has_unresponsive_api_server() {
             return None;
         }
+        // `/readyz` waits for the etcd member on the same machine.
+        if self.is_down(machine) {
+            return Some(self.etcd(BlockedReason::EtcdUnhealthy, None));
+        }
         let name = name_of(&machine.metadata);
         // This status was read from an API server, so not all of them can hang.
         let may_hang = !self.group.cluster?.is_local()

@@ -14,6 +14,9 @@ use crate::world::World;
 const WRONG: &str = "10.244.0.0/17";
 const RIGHT: &str = "192.0.2.0/24";
 
+const DELETE: &str =
+    "kubectl ichor config delete-patch firewall --override --now --context responder";
+
 fn firewall(subnet: &str) -> String {
     document(
         "NetworkRuleConfig",
@@ -129,11 +132,7 @@ fn only_a_patch_can_be_deleted_without_the_webhook() {
             &world.run_command("kubectl delete tm cp-3").await.stderr,
             &["failed calling webhook"],
         );
-        world
-            .types(
-                "kubectl ichor config delete-patch firewall --override --now --context responder",
-            )
-            .await;
+        world.types(DELETE).await;
         assert!(world.object(PATCH, "firewall").is_none());
         world
             .until(15, "the rule is gone", || having(world, WRONG).is_empty())
