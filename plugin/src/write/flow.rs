@@ -404,10 +404,15 @@ impl<'a> Run<'a> {
         if self.wanted.is_live {
             return Ok(self.already().await.map_err(Failed::from)?);
         }
+        let receipts = self.call.session.override_receipts();
         self.write()
             .await
             .map_err(|failed| Box::new(Failed::from(failed)))?;
         let mut finished = self.written(Written::Direct);
+        // Skipping the settle time is an override even outside Git.
+        if self.call.now {
+            self.check_receipt(&mut finished, receipts);
+        }
         self.add_timing(&mut finished).await;
         Ok(finished)
     }

@@ -146,6 +146,14 @@ impl Run<'_> {
         };
         written.map_err(Failed::from)?;
         let mut finished = self.written(Written::Override);
+        self.check_receipt(&mut finished, receipts);
+        self.add_timing(&mut finished).await;
+        Ok(finished)
+    }
+
+    /// Warns unless the webhook has confirmed an override since the session had `receipts`.
+    pub(super) fn check_receipt(&self, finished: &mut Finished, receipts: usize) {
+        let (call, session) = (self.call, self.call.session);
         if !call.dry_run {
             // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
             let confirmed =
@@ -159,8 +167,6 @@ impl Run<'_> {
                 ));
             }
         }
-        self.add_timing(&mut finished).await;
-        Ok(finished)
     }
 
     /// Gives the user the change that did not reach Git, and the revert warning.
