@@ -325,3 +325,36 @@ fn a_healthy_trial_that_an_outage_leaves_no_time_to_prove_is_repeated() {
         assert_eq!(world.trials(), ["cp-3"; 2]);
     });
 }
+
+#[test]
+fn a_trial_that_waits_to_be_repeated_does_not_block_the_verification_of_a_boot() {
+    without_workers(async |world| {
+        world.create_patch(
+            "boot",
+            "cp-3",
+            &json!({"machine": {"env": {"BOOT_value": "1"}}}),
+        );
+        world
+            .machine_with("cp-3", "ConfigApplied", "RebootPending")
+            .await;
+        world.create_patch(
+            "pods",
+            "cp-3",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
+        );
+        world.reach("after-Trial", "cp-3").await;
+        world.edit_cluster(json!({"rollout": {"paused": true}}));
+        world.stop_agents();
+        clock::seconds(320).await;
+        world.start_agents(BySamePod);
+        world
+            .until(5, "the trial waits", || {
+                status(world, "cp-3")["trial"]["waiting"] == true
+            })
+            .await;
+        reboot(world, "reboot", "cp-3");
+        until_complete(world, "reboot").await;
+        world.edit_cluster(json!({"rollout": {"paused": false}}));
+        world.settle().await;
+    });
+}

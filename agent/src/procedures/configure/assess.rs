@@ -9,7 +9,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::{PodEndpoint, Recovery};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::boot::is_sole_control_plane;
+
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
     Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record, title,
@@ -209,7 +209,7 @@ pub(super) fn assess(
         && age >= settings.configuration_trial / 2
         && state.timers.lasted(&Timer::Trial).is_none();
     record.is_trial_disturbed |=
-        is_found_late && health.is_ok() && !is_sole_control_plane(&machine, read.all);
+        is_found_late && health.is_ok() && !boot::is_sole_control_plane(&machine, read.all);
     let verdict = trial::assess(
         &mut state.timers,
         settings,
@@ -252,7 +252,7 @@ pub(super) fn assess(
             plan.keep_unverified(&recorded);
         }
     }
-    let given = !awaits_trial && on_record(&machine).iter().any(ConfigurationEntry::is_open);
+    let given = super::record::has_unconfirmed(on_record(&machine), awaits_trial);
     let settled = read.settled || (health.is_err() && replaces_unverified);
     let sent = plan.as_ref().ok().and_then(|plan| plan.text.as_ref());
     let is_trial = plan.as_ref().is_ok_and(|plan| plan.trial != Trial::None);

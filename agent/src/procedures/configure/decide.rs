@@ -9,6 +9,7 @@ use ichor_rules::deletion::list;
 
 use super::health::Unhealthy;
 use super::planning::PlanError;
+use super::record::{confirmed, has_unconfirmed};
 use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
 use ichor_machine_config::disruption::is_disruptive;
@@ -94,7 +95,7 @@ pub enum Step {
 }
 
 pub(super) fn next(s: &Snapshot) -> Step {
-    let given = !s.awaits_trial && s.recorded.iter().any(ConfigurationEntry::is_open);
+    let given = has_unconfirmed(&s.recorded, s.awaits_trial);
     let unhealthy = |why: &dyn std::error::Error| {
         if s.waited < s.patience {
             return Step::Wait(format!(
@@ -295,19 +296,6 @@ fn settling(s: &Snapshot) -> Step {
     };
     let message = format!("starts {delay} after the last patch change (spec.configuration.settle)");
     Step::Blocked(Reason::Waiting, message)
-}
-
-/// The record with the earlier changes that `plan` found in effect, and without its new ones.
-fn confirmed(recorded: &[ConfigurationEntry], plan: &Plan) -> Vec<ConfigurationEntry> {
-    let planned = RecordIndex::new(&plan.entries);
-    let entries = recorded
-        .iter()
-        .filter_map(|own| match planned.matching(own).first().copied() {
-            Some(new) if own.is_open() && !new.is_open() => Some(new),
-            None if own.is_open() => None,
-            _ => Some(own),
-        });
-    entries.cloned().collect()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use ichor_machine_config::{
 use ichor_rules::deletion::list;
 use ichor_talos::{CallError, TalosClient};
 
-use super::record::{Record, Warning};
+use super::record::{Record, Warning, confirmed};
 use super::state::State;
 use crate::runtime::seal::Key;
 use crate::status::overwrite::Overwritten;
@@ -113,7 +113,17 @@ impl Planner<'_> {
         let revert = (plan.trial == Trial::Runs)
             .then(|| without_staged(context, self.recorded, &active, &base));
 
-        if plan.effect == Effect::Tried && (theirs.is_some() || !is_written) {
+        let machine = context.machine;
+        if machine.awaits_trial()
+            && plan.trial == Trial::None
+            && theirs.is_none()
+            && self.recorded.iter().any(boot::is_verifying)
+            && !boot::is_reverting(machine)
+        {
+            // The reboot waits for this boot to be verified, and the trial waits for the reboot.
+            plan.entries = confirmed(self.recorded, &plan);
+            plan.text = None;
+        } else if plan.effect == Effect::Tried && (theirs.is_some() || !is_written) {
             // First write the configuration to which a failed trial returns.
             plan.effect = if theirs.is_some() {
                 Effect::Live

@@ -8,8 +8,9 @@ use ichor_api::machine::{
 };
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::{
-    Change, ParsedPatch, Wanted, boot, changes, due, is_held, is_of, on_record,
+    Change, ParsedPatch, Plan, RecordIndex, Wanted, boot, changes, due, is_held, is_of, on_record,
 };
+
 use ichor_text::printable;
 
 use super::report::titles;
@@ -164,4 +165,24 @@ pub fn lacks(machine: &TalosMachine, patches: &[ParsedPatch], all: &[&TalosMachi
     !outstanding(&due(patches, machine, all), recorded, machine)
         .iter()
         .all(is_handled)
+}
+
+/// The record with the earlier changes that `plan` found in effect, and without its new ones.
+pub(super) fn confirmed(recorded: &[ConfigurationEntry], plan: &Plan) -> Vec<ConfigurationEntry> {
+    let planned = RecordIndex::new(&plan.entries);
+    let entries = recorded
+        .iter()
+        .filter_map(|own| match planned.matching(own).first().copied() {
+            Some(new) if own.is_open() && !new.is_open() => Some(new),
+            None if own.is_open() => None,
+            _ => Some(own),
+        });
+    entries.cloned().collect()
+}
+
+/// Whether the machine runs with a change that is not confirmed yet. A trial that waits is not one.
+pub(super) fn has_unconfirmed(recorded: &[ConfigurationEntry], awaits_trial: bool) -> bool {
+    recorded
+        .iter()
+        .any(|own| own.is_open() && (!awaits_trial || boot::is_verifying(own)))
 }
