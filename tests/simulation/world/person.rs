@@ -106,7 +106,10 @@ impl World {
             let mut steps = choices(&item["advice"]);
             Some(Intervention {
                 reason: text(&item["reason"]).to_owned(),
-                command: steps.find_map(|step| step["command"].as_str())?.to_owned(),
+                command: steps
+                    .find_map(|step| step["command"].as_str())
+                    .filter(|command| !is_watch(command))?
+                    .to_owned(),
             })
         })
     }
@@ -145,4 +148,9 @@ pub fn choices(advice: &Value) -> impl Iterator<Item = &Value> {
     steps
         .filter(|step| !ichor_bed::advice::is_inspection(text(&step["command"])))
         .chain([advice])
+}
+
+/// Such a command changes nothing and never ends, so following it means to keep waiting.
+fn is_watch(command: &str) -> bool {
+    command.starts_with("kubectl ichor status ") && command.ends_with(" -w")
 }
