@@ -206,7 +206,7 @@ pub(super) fn assess(
     // After an outage, too little of the trial may be left to prove it. A machine that is healthy
     // with the change has not caused that outage, unless it runs the only API server.
     let is_found_late = tries
-        && age >= settings.configuration_trial / 2
+        && age >= trial::minimum_age(settings)
         && state.timers.lasted(&Timer::Trial).is_none();
     record.is_trial_disturbed |=
         is_found_late && health.is_ok() && !boot::is_sole_control_plane(&machine, read.all);

@@ -41,16 +41,22 @@ pub(super) fn assess(
             Verdict::Restarting
         });
     };
-    let required = settings
+    let left = required_health(settings).saturating_sub(healthy_for);
+    Some(Verdict::KeepIn(left.max(
+        minimum_age(settings).saturating_sub(age?.max(recorded_age)),
+    )))
+}
+
+fn required_health(settings: &Settings) -> Duration {
+    settings
         .configuration_health
-        .min(settings.configuration_trial / 3);
-    // At first, health says little: the old static pod is still running, and a Node stays Ready
-    // for almost a minute after its last heartbeat.
-    let minimum_age = required * 3 / 2;
-    let left = required.saturating_sub(healthy_for);
-    Some(Verdict::KeepIn(
-        left.max(minimum_age.saturating_sub(age?.max(recorded_age))),
-    ))
+        .min(settings.configuration_trial / 3)
+}
+
+/// Before this age, health says little: the old static pod is still running, and a Node stays Ready
+/// for almost a minute after its last heartbeat.
+pub(super) fn minimum_age(settings: &Settings) -> Duration {
+    required_health(settings) * 3 / 2
 }
 
 #[cfg(test)]
