@@ -193,7 +193,10 @@ impl Disturbance {
                 self,
                 Self::Second(Request::TalosUpgrade) | Self::UpgradeInClosedWindow
             );
+        // In maintenance mode, each boot has a new fingerprint, which only a person may approve.
+        let needs_approval = procedure == Request::ReplaceMember && self == Self::PowerCut;
         contradicts
+            || needs_approval
             || matches!(
                 self,
                 Self::BrokenWorkload

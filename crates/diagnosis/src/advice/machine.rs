@@ -167,7 +167,9 @@ impl Advisor<'_> {
                 ichor("approve", name).words("--replace-member"),
             );
         }
-        if let Some(joining) = machine.condition(JOINING) {
+        if let Some(joining) = machine.condition(JOINING)
+            && joining.reason != ichor_api::conditions::JoiningReason::FingerprintChanged.as_str()
+        {
             return Advice::note(format!("Join status of {name}: {}.", joining.message));
         }
         if can_configure {
