@@ -262,7 +262,7 @@ pub struct TrialStatus {
     /// Whether the machine runs its previous configuration, and the trial waits to be repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
-    /// Whether the machine rebooted or another control plane failed during the trial. If such a trial is reverted, it is repeated.
+    /// Whether the machine rebooted or another control plane failed during the trial, or the agent missed the start of the trial and then found the machine healthy. If such a trial is reverted, it is repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disturbed: bool,
 }

@@ -205,11 +205,14 @@ pub(super) fn assess(
         .saturating_sub(settings.reset_deadline);
     // After an outage, too little of the trial may be left to prove it. A machine that is healthy
     // with the change has not caused that outage, unless it runs the only API server.
-    let is_found_late = tries
+    state.is_found_late &= was_tried;
+    state.is_found_late |= tries
         && age >= trial::minimum_age(settings)
         && state.timers.lasted(&Timer::Trial).is_none();
-    record.is_trial_disturbed |=
-        is_found_late && health.is_ok() && !boot::is_sole_control_plane(&machine, read.all);
+    record.is_trial_disturbed |= state.is_found_late
+        && tries
+        && health.is_ok()
+        && !boot::is_sole_control_plane(&machine, read.all);
     let verdict = trial::assess(
         &mut state.timers,
         settings,
@@ -219,6 +222,13 @@ pub(super) fn assess(
     );
     // A revert applies the boot configuration, which would activate somebody else's staged change.
     let reverts = verdict == Some(Verdict::Revert) && !is_contended;
+    if reverts
+        && matches!(health, Err(Unhealthy::Machine(_)))
+        && std::mem::take(&mut state.is_found_late)
+    {
+        // The agent has now watched the failure itself.
+        record.is_trial_disturbed = false;
+    }
     let intent = machine.intent();
     let (mut repairs, mut replaces_unverified) = (true, false);
     if let Ok(plan) = &mut plan {

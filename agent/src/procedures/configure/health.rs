@@ -118,8 +118,10 @@ pub(super) async fn check_entries(
         check_components(talos, plan).await?;
     }
     // Before a change, a failed probe must not make that change count as a repair.
-    if recorded.iter().any(restarts_one)
-        && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
+    if recorded.iter().any(|own| {
+        restarts_one(own)
+            && (!machine.awaits_trial() || ichor_machine_config::boot::is_verifying(own))
+    }) && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
     {
         return Err(match cause {
             api_server::ProbeError::Internal(_) => Unhealthy::Unknown(cause.to_string()),

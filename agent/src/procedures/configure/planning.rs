@@ -82,8 +82,18 @@ impl Planner<'_> {
             || is_in_between(&active, &base, self.recorded);
 
         let (context, wanted) = (&self.context, self.wanted);
-        let plan_for =
-            |wanted: &Wanted| plan(context, self.recorded, wanted, &active, &base, boot_id);
+        let (postponed, recorded) = self.without_postponed_trial();
+        let plan_for = |wanted: &Wanted| {
+            let mut wanted = std::borrow::Cow::Borrowed(wanted);
+            for own in &postponed {
+                wanted
+                    .to_mut()
+                    .remove(&ichor_machine_config::Entry::of(own));
+            }
+            let mut plan = plan(context, &recorded, &wanted, &active, &base, boot_id)?;
+            plan.entries.extend_from_slice(&postponed);
+            Ok::<_, PlanError>(plan)
+        };
         let mut plan = plan_for(wanted)?;
         let (mut hold, mut warning) = (None, None);
         if let Some(observed) = boot::observe(context, &record.entries, &base, boot_id) {
@@ -144,6 +154,16 @@ impl Planner<'_> {
             is_contended,
             hold,
             warning,
+        })
+    }
+
+    /// Splits off the entries of a trial that waits to be repeated. The revert of a failed boot passes
+    /// every gate, so it must not take that trial along.
+    fn without_postponed_trial(&self) -> (Vec<ConfigurationEntry>, Vec<ConfigurationEntry>) {
+        let machine = self.context.machine;
+        let postpones = machine.awaits_trial() && boot::is_reverting(machine);
+        self.recorded.iter().cloned().partition(|own| {
+            postpones && own.is_open() && own.boot_id.is_none() && !boot::is_verifying(own)
         })
     }
 

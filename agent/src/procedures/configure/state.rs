@@ -41,6 +41,8 @@ pub struct State {
     pub(super) untried: bool,
     /// A healthy trial is being repeated because it could not be confirmed in time.
     pub(super) was_late: bool,
+    /// The running trial was not watched during its first minutes.
+    pub(super) is_found_late: bool,
     /// The machine's name servers responded before the trial.
     pub(super) finds_names: bool,
     /// The last request was withdrawn, because the final check had another result than the first.
@@ -60,6 +62,7 @@ impl State {
             overwritten: None,
             untried: false,
             was_late: false,
+            is_found_late: false,
             finds_names: true,
             was_withdrawn: false,
             has_limited_lock: false,

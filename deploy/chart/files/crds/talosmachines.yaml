@@ -1515,8 +1515,9 @@ spec:
                     type: string
                   disturbed:
                     description: >-
-                      Whether the machine rebooted or another control plane failed during the trial.
-                      If such a trial is reverted, it is repeated.
+                      Whether the machine rebooted or another control plane failed during the trial,
+                      or the agent missed the start of the trial and then found the machine healthy. If
+                      such a trial is reverted, it is repeated.
                     type: boolean
                   retries:
                     default: 0
