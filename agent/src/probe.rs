@@ -30,12 +30,11 @@ use ichor_talos::model::{Platform, PlatformConfig};
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Node;
-use kube::{Client, ResourceExt as _};
+use kube::Client;
 use tokio::time::timeout;
 
 use crate::probe::etcd::Observation;
 use crate::probe::facts::{Answer, NodeFact, TargetFact};
-use crate::runtime::commands::cancel_removal;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 
@@ -211,11 +210,7 @@ pub fn node_name(machine: &TalosMachine, answered: Option<&str>) -> Option<Strin
 fn names_another(machine: &TalosMachine, name: &str, answered: Option<&str>) -> Option<String> {
     let wrong = |said: String| {
         format!(
-            "spec.nodeName is {name}, but {said}. Correct spec.nodeName. If the machine is being removed, cancel the removal first: {}",
-            cancel_removal(
-                &machine.name_any(),
-                &machine.namespace().unwrap_or_default()
-            )
+            "spec.nodeName is {name}, but {said}. Correct spec.nodeName. If the machine is being removed, cancel the removal first"
         )
     };
     match (answered, machine.identity().node_name) {

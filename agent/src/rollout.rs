@@ -19,6 +19,7 @@ mod rules_version;
 mod runner;
 pub mod skips;
 pub mod stages;
+pub mod start;
 pub mod state;
 mod supersede;
 pub mod survey;

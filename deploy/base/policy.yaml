@@ -139,6 +139,14 @@ spec:
       messageExpression: >-
         'the annotation ichor.maesh.dev/apply-now skips the settle time of ' + variables.what + ', so setting it requires ' +
         variables.verb + ' (ClusterRole ichor-admin grants it) [rule: needs-override]'
+    - expression: >-
+        !(request.resource.resource in ['talosclusters', 'talosoperations']) || variables.holder ||
+        variables.new.metadata.?annotations[?'ichor.maesh.dev/start'].orValue('') in
+        ['', variables.old.metadata.?annotations[?'ichor.maesh.dev/start'].orValue('')]
+      reason: Forbidden
+      messageExpression: >-
+        'the annotation ichor.maesh.dev/start lets a change of ' + variables.what + ' pass maintenance windows and pauses, so setting it requires ' +
+        variables.verb + ' (ClusterRole ichor-admin grants it) [rule: needs-override]'
     # spec.rollout.allowDowntime and the maintenance windows apply to operations with this annotation.
     - expression: >-
         request.resource.resource != 'talosoperations' ||

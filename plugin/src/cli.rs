@@ -2,6 +2,7 @@
 //! `docs/reference/cli.md`.
 
 mod backup;
+mod changes;
 pub(crate) mod complete;
 mod config;
 mod extensions;
@@ -24,6 +25,7 @@ use clap::{ArgAction, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
 pub use self::backup::{BackupAction, BackupTarget};
+pub use self::changes::{CancelArgs, StartArgs};
 use self::complete::{
     complete_cluster, complete_context, complete_machine, complete_machine_or_node,
     complete_namespace, complete_object, complete_status_target, complete_why_target,
@@ -35,7 +37,7 @@ pub use self::machines::{AddArgs, ResetArgs, RollbackArgs};
 pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
 use self::parse::{
     parse_cluster, parse_machine, parse_machine_or_node, parse_namespace, parse_object,
-    parse_status_target, parse_timeout, parse_why_target,
+    parse_status_target, parse_timeout,
 };
 pub use self::upgrade::{UpgradeArgs, UpgradeWriteArgs, VersionsArgs};
 pub use self::writes::{
@@ -237,8 +239,8 @@ pub enum Command {
     /// Explain why operations are blocked and suggest fixes
     #[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
     Why {
-        /// A TalosMachine, Node, TalosOperation or TalosConfigPatch (tcp/NAME). Defaults to everything in the namespace
-        #[arg(value_name = "NAME", value_parser = parse_why_target, add = ArgValueCompleter::new(complete_why_target))]
+        /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace
+        #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_why_target))]
         machine: Option<Named>,
         /// Include all namespaces
         #[arg(short = 'A', long, conflicts_with = "machine")]
@@ -255,7 +257,7 @@ pub enum Command {
         /// What is planned.
         #[command(subcommand)]
         action: Option<PlanAction>,
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
     },
@@ -301,7 +303,7 @@ pub enum Command {
     },
     /// Drain a machine and power it off
     Shutdown {
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
         /// How.
@@ -318,9 +320,9 @@ pub enum Command {
     Upgrade(UpgradeArgs),
     /// Return machines to their previous Talos image
     ///
-    /// Drains each machine, installs the image that it ran before its last upgrade, and reboots it. Automatic upgrades are then held until the target version changes or the TalosCluster is resumed. Requires the RBAC verb override on the TalosCluster.
+    /// Drains each machine, installs the image that it ran before its last upgrade, and reboots it. Without --revert, automatic upgrades are then held until the target version changes or the TalosCluster is resumed. Requires the RBAC verb override on the TalosCluster.
     #[command(
-        after_help = "Examples:\n  kubectl ichor rollback worker-1 -w\n  kubectl ichor rollback --all --dry-run"
+        after_help = "Examples:\n  kubectl ichor rollback --revert -w\n  kubectl ichor rollback worker-1\n  kubectl ichor rollback --all --dry-run"
     )]
     Rollback(RollbackArgs),
     /// List, add and remove system extensions
@@ -341,6 +343,20 @@ pub enum Command {
         #[command(subcommand)]
         action: BackupAction,
     },
+    /// Start one waiting change now, outside its window
+    ///
+    /// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other changes keep waiting. Requires the RBAC verb override.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor start\n  kubectl ichor start tcp/kubelet --dry-run"
+    )]
+    Start(StartArgs),
+    /// Cancel an operation, a removal or a join
+    ///
+    /// Machines that have already changed stay as they are. To undo a Talos upgrade, use rollback --revert.
+    #[command(
+        after_help = "Examples:\n  kubectl ichor cancel reboot-demo-x7k2p\n  kubectl ichor cancel worker-1"
+    )]
+    Cancel(CancelArgs),
     /// Pause one rollout, or the automatic rollouts of a cluster
     #[command(
         after_help = "Examples:\n  kubectl ichor pause reboot-demo-x7k2p\n  kubectl ichor pause tcl/demo"
@@ -394,7 +410,7 @@ pub enum Command {
         /// What is asked.
         #[command(subcommand)]
         action: Option<DrainAction>,
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "NODE|MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         name: Option<String>,
         /// Watch for changes
@@ -516,7 +532,7 @@ pub enum ConfigAction {
     /// Takes no file, unlike talosctl apply-config. To change the configuration, use config update-patch, or create a TalosConfigPatch with kubectl apply.
     #[command(visible_alias = "reapply")]
     Apply {
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
@@ -548,7 +564,7 @@ pub enum ConfigAction {
 pub enum PlanAction {
     /// Check whether a machine can be removed
     Remove {
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
@@ -567,7 +583,7 @@ pub enum PlanAction {
     Upgrade(VersionsArgs),
     /// Check whether a machine can be shut down
     Shutdown {
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
@@ -651,7 +667,7 @@ pub struct Object {
 pub enum DrainAction {
     /// Show the remaining pods and the PodDisruptionBudgets that block them
     Status {
-        /// Name of a TalosMachine or its Node
+        /// A TalosMachine, by name, Node or address
         #[arg(value_name = "NODE|MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         name: String,
         /// Watch for changes
@@ -721,6 +737,7 @@ impl Default for Timeout {
 /// # Errors
 /// If the command line is invalid or requests help.
 pub fn parsed(command: clap::Command, args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let args = with_dry_run_mode(&command, args);
     let plain = command.clone().try_get_matches_from(&args);
     let matches = match plain {
         // kubectl accepts `--watch=true` and `--watch=false` for every boolean flag, and users and
@@ -731,6 +748,23 @@ pub fn parsed(command: clap::Command, args: Vec<OsString>) -> Result<Cli, clap::
         plain => plain,
     };
     Cli::from_arg_matches(&matches?)
+}
+
+/// Some commands accept `--dry-run server`, so clap also takes the name in `--dry-run NAME` for a mode.
+fn with_dry_run_mode(command: &clap::Command, mut args: Vec<OsString>) -> Vec<OsString> {
+    let is_bare = |pair: &[OsString]| {
+        pair[0] == "--dry-run"
+            && ["client", "server", "none"]
+                .iter()
+                .all(|mode| pair[1] != *mode)
+    };
+    if let Some(at) = args.windows(2).position(is_bare)
+        && let Err(error) = switches_with_values(command.clone()).try_get_matches_from(&args)
+        && error.kind() == ErrorKind::ValueValidation
+    {
+        args[at] = "--dry-run=server".into();
+    }
+    args
 }
 
 fn switches_with_values(command: clap::Command) -> clap::Command {

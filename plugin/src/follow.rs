@@ -206,6 +206,15 @@ fn redraws(io: &Io<'_>) -> bool {
     io.out_is_terminal && !io.lines_to_stderr
 }
 
+/// The format of a watch. A log has absolute times, so that its lines change only with the state.
+pub fn format(session: &Session, io: &Io<'_>) -> Format {
+    let mut format = session.format(io);
+    if !redraws(io) {
+        format.clock = format.clock.for_lines();
+    }
+    format
+}
+
 /// The state of the displayed output.
 #[derive(Debug, Default)]
 struct Screen {
@@ -298,15 +307,8 @@ pub async fn run<C>(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let _listening = Listening::begin();
     let mut interrupt = std::pin::pin!(interrupt::pressed());
-    let format = |io: &Io<'_>| {
-        let mut format = session.format(io);
-        if !redraws(io) {
-            format.clock = format.clock.for_lines();
-        }
-        format
-    };
     loop {
-        let format = format(io);
+        let format = format(session, io);
         let mut next = tokio::select! {
             biased;
             () = &mut interrupt => return Err(Error::Interrupted),
@@ -314,7 +316,7 @@ pub async fn run<C>(
                 None => return Ok(()),
                 Some(change) => take(io, &mut screen, change?, &mut frame, &format),
             },
-            _ = tick.tick(), if redraws(io) => frame(None, &format),
+            _ = tick.tick() => frame(None, &format),
         };
         // Fold changes that have already arrived into the same frame.
         while !matches!(next, Frame::End(_) | Frame::Document { last: true, .. }) {

@@ -24,7 +24,9 @@ pub mod propose;
 pub mod proxy;
 pub mod resources;
 pub mod session;
+pub mod start;
 pub mod table;
+mod target;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod view;
@@ -200,7 +202,11 @@ pub async fn dispatch(
         Command::Report(args) => boxed(|| report::run(&session, args, output, io)).await,
         Command::Add(args) => boxed(|| add::run(&session, args, output, env, io)).await,
         Command::Reset(args) => boxed(|| remove::reset::run(&session, args, output, env, io)).await,
-        Command::Rollback(args) => boxed(|| rollback::run(&session, args, output, io)).await,
+        Command::Rollback(args) => boxed(|| rollback::run(&session, args, output, env, io)).await,
+        Command::Start(args) => boxed(|| commands::start::run(&session, args, output, io)).await,
+        Command::Cancel(args) => {
+            boxed(|| commands::cancel::run(&session, args, output, env, io)).await
+        }
         Command::Why {
             machine,
             all_namespaces,

@@ -13,7 +13,7 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -162,17 +162,20 @@ pub async fn elsewhere(session: &Session, command: &'static str) -> Option<Strin
     ))
 }
 
-/// Returns `nothing`, plus the namespaces that have clusters if the current one has none.
+/// Returns `nothing` if there are `clusters`, because that text would otherwise be an all-clear.
 pub async fn or_elsewhere(
     session: &Session,
-    all: bool,
+    clusters: &[TalosCluster],
     nothing: &str,
     command: &'static str,
 ) -> String {
-    match elsewhere(session, command).await {
-        Some(elsewhere) if !all => format!("{nothing} {elsewhere}"),
-        _ => nothing.to_owned(),
+    if !clusters.is_empty() {
+        return nothing.to_owned();
     }
+    let hint = elsewhere(session, command)
+        .await
+        .map(|hint| format!(" {hint}"));
+    format!("No TalosClusters found.{}", hint.unwrap_or_default())
 }
 
 /// Lists the machines in one or all namespaces, optionally filtered by cluster.
@@ -213,6 +216,28 @@ pub async fn operations(
     let request = Request::many("list", OPERATIONS, namespace);
     let path = path("talosoperations", namespace);
     session.list::<TalosOperation, _>(request, &path, "").await
+}
+
+/// Lists the patches in one or all namespaces.
+pub async fn patches(
+    session: &Session,
+    namespace: Option<&str>,
+) -> Result<Vec<ichor_api::TalosConfigPatch>, Error> {
+    let (request, path) = (
+        Request::many("list", PATCHES, namespace),
+        path("talosconfigpatches", namespace),
+    );
+    session
+        .list::<ichor_api::TalosConfigPatch, _>(request, &path, "")
+        .await
+}
+
+/// The error for a namespace without a cluster. `command` is for the hint.
+pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
+    Error::Failed {
+        what: format!("namespace {} has no TalosCluster", session.namespace),
+        next: elsewhere(session, command).await.unwrap_or_default(),
+    }
 }
 
 /// Name and cluster of each configuration patch of a namespace.
@@ -276,10 +301,7 @@ pub async fn named_or_only_cluster(
     }
     match all.pop() {
         Some(only) => Ok(only),
-        None => Err(Error::Failed {
-            what: format!("namespace {namespace} has no TalosCluster"),
-            next: elsewhere(session, command).await.unwrap_or_default(),
-        }),
+        None => Err(no_cluster(session, command).await),
     }
 }
 
@@ -289,10 +311,46 @@ pub async fn operation(session: &Session, name: &str) -> Result<TalosOperation, 
 }
 
 /// Applies a JSON merge patch to `object`, but never to a recreated object with the same name.
-pub async fn patch<K>(
+pub async fn patch<K>(session: &Session, object: &K, patch: serde_json::Value) -> Result<K, Error>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + DeserializeOwned,
+{
+    try_patch(session, object, patch, false).await
+}
+
+/// Deletes the operation, unless it is gone.
+pub async fn delete(
+    session: &Session,
+    operation: &TalosOperation,
+    dry_run: bool,
+) -> Result<(), Error> {
+    let (name, namespace) = (name_of(&operation.metadata), &session.namespace);
+    let uid = operation.metadata.uid.clone();
+    let params = DeleteParams {
+        dry_run,
+        preconditions: Some(Preconditions {
+            uid,
+            resource_version: None,
+        }),
+        ..DeleteParams::default()
+    };
+    let api: Api<TalosOperation> = Api::namespaced(session.client(), namespace);
+    let request = Request::one("delete", OPERATIONS, namespace, name);
+    match session.bounded(request, api.delete(name, &params)).await {
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Like [`patch`], optionally as a server dry run.
+pub async fn try_patch<K>(
     session: &Session,
     object: &K,
     mut patch: serde_json::Value,
+    dry_run: bool,
 ) -> Result<K, Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -304,6 +362,7 @@ where
     patch["metadata"]["uid"] = object.meta().uid.clone().into();
     let api: Api<K> = Api::namespaced(session.client(), namespace);
     let params = PatchParams {
+        dry_run,
         field_manager: Some(names::FIELD_MANAGER.to_owned()),
         ..PatchParams::default()
     };
@@ -313,7 +372,7 @@ where
         .await
 }
 
-/// Finds a machine by its own name or its Node's name.
+/// Finds a machine by its own name, its Node's name or its address.
 pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     let (what, namespace, hint) = match machine(session, name).await {
         Err(Error::NotFound {
@@ -328,6 +387,20 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
     let all = all.unwrap_or_default();
     if let Some(found) = all.iter().find(|m| node_of(m).as_deref() == Some(name)) {
         return Ok(found.clone());
+    }
+    let is_at = |m: &&TalosMachine| {
+        m.spec.address == name || ichor_rules::owners::host(&m.spec.address) == name
+    };
+    match all.iter().filter(is_at).collect::<Vec<_>>()[..] {
+        [] => {}
+        [only] => return Ok(only.clone()),
+        ref several => {
+            let names: Vec<_> = several.iter().map(|m| name_of(&m.metadata)).collect();
+            return Err(Error::Usage(format!(
+                "several TalosMachines have the address {name}. Name one of them: {}",
+                names.join(", ")
+            )));
+        }
     }
     let names = all.iter().map(|m| name_of(&m.metadata));
     let alike = names.map(|other| (strsim::jaro_winkler(name, other), other));
@@ -349,7 +422,11 @@ pub async fn object<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let namespace = session.namespace.clone();
     let request = Request::one("get", rbac_name(plural), &namespace, name);
-    let path = format!("{}/{name}", path(plural, Some(&namespace)));
+    let path = format!(
+        "{}/{}",
+        path(plural, Some(&namespace)),
+        name.replace('[', "%5B").replace(']', "%5D")
+    );
     match session.get(request, &path).await {
         Err(error) if is_object_missing(&error, name) => Err(Error::NotFound {
             what: format!("{kind} {name}"),

@@ -110,7 +110,10 @@ pub fn wanted(
 ) -> Result<Wanted, Error> {
     let is_being_deleted = object["metadata"]["deletionTimestamp"].is_string();
     match action {
-        Action::Approve | Action::Reject => judged(action, name, object, flags),
+        // `cancel` names the fields, because it rejects a machine that is approved but has not joined.
+        Action::Approve | Action::Reject if versions.is_empty() => {
+            judged(action, name, object, flags)
+        }
         Action::UpdatePatch => {
             let Some(content) = content else {
                 return Err(Error::Usage(
@@ -122,7 +125,7 @@ pub fn wanted(
         Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::Refused(format!(
             "TalosCluster {name} cannot be upgraded because it is being deleted"
         ))),
-        Action::Upgrade | Action::Extensions => Ok(Wanted {
+        Action::Upgrade | Action::Extensions | Action::Approve | Action::Reject => Ok(Wanted {
             write: Write::Fields(versions.to_vec()),
             is_live: versions.iter().all(|change| change.is_made(object)),
         }),

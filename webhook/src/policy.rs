@@ -70,9 +70,9 @@ fn skips_broken_machine(request: &Request) -> bool {
     })
 }
 
-/// Whether the update only restarts a canceled automatic rollout, or held upgrades.
+/// Whether the update only restarts a canceled automatic rollout or held upgrades, or starts patches.
 pub(crate) fn only_resumes_rollout(request: &Request) -> bool {
-    [names::RESUME_ROLLOUT, names::RESUME_UPGRADE]
+    [names::RESUME_ROLLOUT, names::RESUME_UPGRADE, names::START]
         .iter()
         .any(|key| request.changes() == [annotation(key)])
 }

@@ -15,6 +15,7 @@ use ichor_api::cluster::{
 };
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::{ClusterReason, HEALTHY, READY, TRANSITIONING, TransitioningReason};
+use ichor_api::start::Start;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_lock::{Holder, LeaseRecord, LeaseStore};
 use ichor_rules::belonging::duplicate_of;
@@ -39,7 +40,6 @@ use crate::error::PassError;
 use crate::probe::etcd::{self, History, Observation};
 use crate::probe::installation::bounded;
 use crate::rollout;
-use crate::runtime::commands::talosctl;
 use crate::runtime::context::Context;
 use crate::runtime::table::Table;
 use crate::runtime::time;
@@ -52,6 +52,8 @@ pub struct State {
     holders: Holders,
     /// When this process began to wait in each cluster's teardown.
     teardowns: Table<OnceLock<Duration>>,
+    /// The marker of `kubectl ichor start` for which each cluster's machines were last woken.
+    starts: Table<tokio::sync::Mutex<Option<Start>>>,
 }
 
 impl State {
@@ -59,7 +61,25 @@ impl State {
         Self {
             holders,
             teardowns: ctx.table(|_| OnceLock::new()),
+            starts: ctx.table(|_| None.into()),
         }
+    }
+
+    /// Acts on a new marker of `kubectl ichor start`, and removes a void one.
+    async fn follow_start(&self, ctx: &Context, cluster: TalosCluster) -> TalosCluster {
+        let (meta, name) = (&cluster.metadata, kube::ResourceExt::name_any(&cluster));
+        if let Some(start) = Start::stored(meta) {
+            let last = self.starts.get(meta.uid.as_deref().unwrap_or_default());
+            if last.lock().await.replace(start.clone()) != Some(start) {
+                ctx.wake_machines(meta.namespace.as_deref().unwrap_or_default(), &name);
+            }
+        }
+        // Each use verifies the marker again, so a failure must not stop the cluster's status.
+        let stored = rollout::start::refresh(ctx, &cluster, &cluster, false).await.unwrap_or_else(|error| {
+        tracing::warn!(cluster = name, %error, "failed to check the start annotation; retrying");
+        None
+    });
+        stored.unwrap_or(cluster)
     }
 }
 
@@ -82,7 +102,7 @@ pub async fn reconcile(
     let Some(own) = own else {
         return Ok(None);
     };
-    let cluster = clusters.swap_remove(own);
+    let cluster = Box::pin(state.follow_start(ctx, clusters.swap_remove(own))).await;
     let observed = cluster.status.as_ref().and_then(|s| s.observed_generation);
     let is_edited = observed != cluster.metadata.generation;
     let cluster = Box::pin(observing::update(ctx, cluster)).await?;
@@ -468,13 +488,8 @@ fn health(
         return bad(
             ClusterReason::NotWipedSeenAgain,
             format!(
-                "machine {} was removed without a wipe and is running again at {}. To wipe it: {}",
-                again.machine,
-                again.address,
-                talosctl(
-                    &again.address,
-                    "reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL"
-                )
+                "machine {} was removed without a wipe and is running again at {}",
+                again.machine, again.address
             ),
         );
     }
@@ -525,7 +540,7 @@ fn health(
             format!(
                 "these etcd members do not match exactly one TalosMachine: {}. \
                  This blocks the removal of healthy control planes. \
-                 Approve the member's TalosMachine, or annotate that TalosMachine with {}=ID. If the machine is permanently gone: talosctl -n NODE etcd remove-member ID",
+                 Approve the member's TalosMachine, or annotate that TalosMachine with {}=ID",
                 unknown.join("; "),
                 names::ETCD_MEMBER_ID
             ),

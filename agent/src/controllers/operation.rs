@@ -38,7 +38,7 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
     let snapshot = operation.spec.etcd_snapshot.as_ref();
     if snapshot.is_some_and(|snapshot| !snapshot.destination.is_empty()) {
         return Some(
-            "no backup was taken, because etcdSnapshot.destination is deprecated. Set spec.backup of the TalosCluster, then run: kubectl ichor backup create",
+            "no backup was taken, because etcdSnapshot.destination is deprecated in favor of spec.backup of the TalosCluster",
         );
     }
     if operation.spec.etcd_restore.is_some() {

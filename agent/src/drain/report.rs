@@ -212,7 +212,7 @@ impl<'p> Left<'p> {
         let mut why = format!("blocked by {}", explain_for(pod, budget));
         if request.dead && numbers.current == 0 {
             why.push_str(
-                ". The Node is unreachable, so the pod cannot recover. Start replicas on other Nodes, set the PodDisruptionBudget's unhealthyPodEvictionPolicy to AlwaysAllow, or run: kubectl delete pod POD -n NAMESPACE --force",
+                ". The Node is unreachable, so the pod cannot recover. Start replicas on other Nodes, set the PodDisruptionBudget's unhealthyPodEvictionPolicy to AlwaysAllow, or delete the pod by force",
             );
         }
         // Rook allows a host's other OSDs to stop after it has seen the first one go down.

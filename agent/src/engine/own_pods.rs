@@ -6,7 +6,6 @@ use ichor_api::names;
 use ichor_k8s::conditions::pod_condition;
 use ichor_lock::LockWatch;
 use ichor_rules::drain::workloads::{is_serving, node_of};
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt as _};
 
@@ -51,12 +50,9 @@ pub(crate) async fn own_pods(
         if !standby_awaited.is_some_and(is_recent) || others.iter().any(is_unschedulable) {
             return Ok(OwnPods::Alone(format!(
                 "the drain of Node {node} is blocked: the agent runs there (pod {}), and no other replica is Ready on another Node to take over. \
-                 Check that Deployment {} has two replicas and that another Node can run one: {}",
+                 Check that Deployment {} has two replicas and that another Node can run one",
                 ctx.instance.pod_name,
                 names::AGENT_APP,
-                Command::new("kubectl get pods")
-                    .namespace(&ctx.instance.pod_namespace)
-                    .words("-o wide")
             )));
         }
     }

@@ -16,11 +16,9 @@ use ichor_gates::expression::EvaluationError;
 use ichor_gates::health::{Collection, HealthCheckError, compile};
 use ichor_rollout::standing::Check;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Only one page of objects is in memory at a time.
@@ -70,14 +68,6 @@ pub struct Failed {
     pub stored: HealthCheckFailure,
 }
 
-/// Identifies a health check by its content, because its index changes with edits of the list.
-pub fn digest(check: &HealthCheck) -> String {
-    format!(
-        "{:.16x}",
-        Sha256::digest(serde_json::json!(check).to_string())
-    )
-}
-
 /// Runs all checks.
 pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
     let checks = cluster.rollout().health_checks.iter().enumerate();
@@ -85,9 +75,9 @@ pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
         let failure = evaluate(managed, cluster, check).await.err()?;
         let mut stored = HealthCheckFailure::default();
         let message = format!(
-            "{}: {failure}. {}",
+            "{}: {failure}{}",
             name(index, check),
-            advice(&failure, check, cluster)
+            correction(&failure, cluster)
         );
         stored.message = one_line(&printable(&message), 2048);
         stored.needs_correction = matches!(
@@ -98,7 +88,7 @@ pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
             Failure::Forbidden => HealthCheckForbidden,
             _ => HealthCheckFailed,
         };
-        stored.digest = digest(check);
+        stored.digest = check.digest();
         Some(Failed { reason, stored })
     }));
     results.await.into_iter().flatten().collect()
@@ -135,9 +125,9 @@ pub async fn results(
 ) -> Vec<Check> {
     let mut results = Vec::new();
     for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
-        if which(&digest(check)) {
+        if which(&check.digest()) {
             results.push(Check {
-                digest: digest(check),
+                digest: check.digest(),
                 passes: match evaluate(managed, cluster, check).await {
                     Ok(()) => Some(true),
                     Err(Failure::False(_) | Failure::NoMatch | Failure::Evaluation(_)) => {
@@ -197,37 +187,16 @@ async fn run(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> R
     }
 }
 
-fn advice(failure: &Failure, check: &HealthCheck, cluster: &TalosCluster) -> String {
+/// The correction that a check needs before it can pass.
+fn correction(failure: &Failure, cluster: &TalosCluster) -> &'static str {
     match failure {
         Failure::Invalid(_) | Failure::UnknownKind => {
-            "Correct or remove the check in the TalosCluster".to_owned()
+            ". Correct or remove the check in the TalosCluster"
         }
-        Failure::Cycle => "Exclude that Kustomization in the expression".to_owned(),
-        Failure::Forbidden if cluster.is_local() => {
-            "To see the missing ClusterRole: kubectl ichor doctor".to_owned()
+        Failure::Cycle => ". Exclude that Kustomization in the expression",
+        Failure::Forbidden if !cluster.is_local() => {
+            ". Grant the verb list to the user in the cluster's kubeconfig"
         }
-        Failure::Forbidden => {
-            "Grant the verb list to the user in the cluster's kubeconfig".to_owned()
-        }
-        _ if cluster.is_local() => format!("To inspect the objects: {}", inspect(check)),
-        _ => format!(
-            "To inspect the objects, run in the managed cluster: {}",
-            inspect(check)
-        ),
-    }
-}
-
-fn inspect(check: &HealthCheck) -> Command {
-    let resource = format!("{}.{}", check.kind.to_lowercase(), check.group_version().0);
-    let mut command = Command::new("kubectl get").arg(resource.trim_end_matches('.'));
-    if let Some(name) = &check.name {
-        command = command.flag("--field-selector", format_args!("metadata.name={name}"));
-    }
-    if let Some(selector) = &check.selector {
-        command = command.flag("-l", selector);
-    }
-    match &check.namespace {
-        Some(namespace) => command.namespace(namespace).words("-o yaml"),
-        None => command.words("-A -o yaml"),
+        _ => "",
     }
 }

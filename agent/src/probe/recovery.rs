@@ -15,7 +15,6 @@ use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
-use super::health::digest;
 use super::node;
 use super::workloads::{Pods, owner, resources};
 use crate::drain::{DrainLimits, pods_on};
@@ -118,16 +117,29 @@ pub fn step_entry(entry: &ConfigurationEntry) -> (String, String) {
     )
 }
 
-/// The health checks that a rollout has just seen pass. It may have ignored those that were lost earlier.
-pub fn passed_checks(ctx: &Context, cluster: &TalosCluster) -> Vec<String> {
+/// The health checks that a rollout has just seen pass. It may have ignored those that were lost earlier,
+/// and those in the marker on `started`, which is its operation or else the cluster.
+pub fn passed_checks(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    started: &kube::api::ObjectMeta,
+) -> Vec<String> {
     let all = ctx.watched_in(cluster);
     let losses = || {
         all.iter()
             .filter_map(|m| m.damage())
             .flat_map(|r| &r.losses)
     };
-    let mut passed: Vec<_> = cluster.rollout().health_checks.iter().map(digest).collect();
+    let mut passed: Vec<_> = cluster
+        .rollout()
+        .health_checks
+        .iter()
+        .map(ichor_api::rollout::HealthCheck::digest)
+        .collect();
     passed.retain(|check| !losses().any(|loss| loss.name == *check && is_lasting(loss, now())));
+    if let Some(start) = ichor_api::start::Start::stored(started) {
+        passed.retain(|check| !start.ignored_checks.contains(check));
+    }
     passed
 }
 

@@ -6,7 +6,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rollout::{Fleet, Gate, Purpose, Wait, standing};
 use kube::{Client, ResourceExt as _};
 
-use super::progress::{self, is_active, skip_advice};
+use super::progress::{self, is_active};
 use super::stages::Stages;
 use super::survey::{Reads, Survey, unreadable};
 use super::{gates, requests};
@@ -207,15 +207,7 @@ pub fn refusal(cluster: &TalosCluster, operation: Option<&TalosOperation>, wait:
         (Wait::Full(_), Some(own)) if own.entries().iter().any(is_active) => Reason::MaxUnavailable,
         _ => Reason::Queued,
     };
-    let advice = match (wait, operation) {
-        (Wait::Unavailable(all), Some(own)) if let [first, ..] = &all[..] => {
-            &skip_advice(own, first)
-        }
-        (Wait::Unavailable(_), None) => "Repair or remove them, or raise the limit",
-        (Wait::LastNode(_), _) => "To list the Nodes: kubectl get nodes",
-        _ => return Blocked::new(reason, wait.to_string()),
-    };
-    Blocked::new(reason, format!("{wait}. {advice}"))
+    Blocked::new(reason, wait.to_string())
 }
 
 /// A drain that was still blocked at the end of two windows needs a person.
@@ -243,7 +235,8 @@ pub fn next_to_boot<'o, 'm>(
         || operation.phase().is_over()
         || operation.is_being_deleted()
         || requests::pause(operation, Some(cluster)).is_some()
-        || (requests::obeys_schedule(operation) && gates::schedule(cluster, time::now()).is_err());
+        || (requests::heeds(Gate::Window, operation, cluster)
+            && gates::schedule(cluster, time::now()).is_err());
     let mut entries = operation.entries().iter();
     let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
     let installation = machine(&next.name)?.pending_installation()?;

@@ -23,7 +23,7 @@ use super::{cancel, targets};
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
 use crate::error::PassError;
-use crate::procedures::configure::{command, lacks, reported_reason, reverted, titles};
+use crate::procedures::configure::{lacks, reported_reason, reverted, titles};
 use crate::runtime::context::Context;
 use crate::runtime::key::lock_of;
 use crate::runtime::time::elapsed;
@@ -91,10 +91,9 @@ fn await_staging(
     };
     if would_fail {
         ctx.wake(machine);
-        return Some(format!(
-            "waiting until a configuration change that has failed is no longer staged. For details: {}",
-            command("kubectl ichor why", machine)
-        ));
+        return Some(
+            "waiting until a configuration change that has failed is no longer staged".to_owned(),
+        );
     }
     let mut reboots = Reboots::of([operation], false);
     reboots.upgrade_due = operation.upgrade_request().is_some()

@@ -8,7 +8,6 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::objects;
 use ichor_machine_config::{boot, on_record};
 use ichor_rules::deletion::list;
-use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
@@ -74,11 +73,8 @@ pub async fn record(
                 cause: cause(&machines),
                 token: hold_token(&uid),
             });
-            let resume = Command::new("kubectl ichor resume")
-                .arg(format!("tcl/{}", cluster.name_any()))
-                .namespace(&namespace);
             message = format!(
-                "{message}. Automatic reboots are held until the pending configuration changes. To start them again: {resume}"
+                "{message}. Automatic reboots are held until the pending configuration changes"
             );
         }
         write(&ctx.client, cluster, |status| {

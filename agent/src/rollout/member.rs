@@ -336,7 +336,9 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
     let closed = subject
         .cluster
         .and_then(|cluster| gates::schedule(cluster, time::now()).err());
-    if requests::obeys_schedule(subject.operation)
+    if subject
+        .cluster
+        .is_some_and(|c| requests::heeds(ichor_rollout::Gate::Window, subject.operation, c))
         && closed
             .as_ref()
             .is_some_and(|closed| closed.reason == Reason::WindowClosed)

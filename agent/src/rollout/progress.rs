@@ -9,17 +9,15 @@ use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
-use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
 use crate::engine::rollout::Progress;
 use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
 use crate::status::Conditions;
-use ichor_api::reason::{Reason, Remedy, is_obstacle};
+use ichor_api::reason::{Reason, is_obstacle};
 
 pub fn pending(name: String) -> OperationMachine {
     OperationMachine {
@@ -111,35 +109,12 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         .filter(|_| machine.reason == reason.as_str());
     machine.reason_since = reason.bound().map(|_| since.unwrap_or_else(|| now.clone()));
     reason.as_str().clone_into(&mut machine.reason);
-    let mut sentences = vec![new.message.to_owned()];
+
     // Automatic work needs no consent to continue once the cause of its pause is gone.
     let pauses_rollout = has_failed || (has_recovered && !resumes_itself(operation));
     let pauses = phase == Paused || (is_rollout && pauses_rollout && !operation.is_being_deleted());
-    if pauses {
-        sentences.push(format!("To resume: {}", resume(operation, None)));
-    }
-    // Skipping a machine helps only if the obstacle is on that machine.
-    let is_own = matches!(
-        reason.remedy(),
-        Some(
-            Remedy::RepairMachine
-                | Remedy::UnblockDrain
-                | Remedy::CorrectUpgrade
-                | Remedy::BootImage
-        )
-    );
-    // Before its own upgrade, a control plane waits only for the components of the others.
-    let is_own = is_own && reason != Reason::ComponentNotReady;
-    if is_rollout && reason != Reason::ReadsTooSlow && (has_failed || (phase == Pending && is_own))
-    {
-        sentences.push(skip_advice(operation, name));
-    }
-    let message = sentences.join(". ");
-    machine.message = if phase.is_over() {
-        new.message.to_owned()
-    } else {
-        message.clone()
-    };
+    let message = new.message;
+    message.clone_into(&mut machine.message);
     if phase == Running {
         status.obstacle = None;
         machine.started_at.get_or_insert(now.clone());
@@ -175,7 +150,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
             status.rules_version = Some(CURRENT);
         }
         status.finished_at = phase.is_over().then_some(now);
-        describe(status, operation, phase, reason.as_str(), &message);
+        describe(status, operation, phase, reason.as_str(), message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
         describe(
             status,
@@ -204,10 +179,9 @@ pub fn note_refusal(
     };
     if elapsed(next.blocked_since.get_or_insert(deadline(Duration::ZERO))) >= limit {
         let message = format!(
-            "paused after being blocked for {}: {}. To resume: {}",
+            "paused after being blocked for {}: {}",
             minutes(limit),
-            refusal.message,
-            resume(operation, None)
+            refusal.message
         );
         describe(status, operation, Paused, refusal.reason.as_str(), &message);
     }
@@ -247,10 +221,7 @@ pub fn summarize(
         .filter(|m| !m.phase.is_over() && !m.reason.is_empty())
         .min_by_key(|m| (m.phase != Running, m.blocked_since.is_none()));
     let (phase, reason, message) = if super::requests::is_pause_requested(operation) {
-        let message = format!(
-            "the rollout was paused by a user. To resume: {}",
-            resume(operation, None)
-        );
+        let message = "the rollout was paused by a user".to_owned();
         (Paused, RolloutReason::RolloutPaused.as_str(), message)
     } else if let Some(machine) = current.filter(|_| in_flight > 0 || !is_gated) {
         let phase = if in_flight > 0 || machine.reason == Reason::Staging.as_str() {
@@ -336,21 +307,6 @@ pub fn finish(
     status.obstacle = None;
     status.finished_at = Some(Time(time::now()));
     describe(status, operation, phase, phase.as_str(), &message);
-}
-
-pub fn skip_advice(operation: &TalosOperation, machine: &str) -> String {
-    format!(
-        "To continue without {machine}: {}",
-        resume(operation, Some(machine))
-    )
-}
-
-pub fn resume(operation: &TalosOperation, skip: Option<&str>) -> Command {
-    let mut command = Command::new("kubectl ichor resume").arg(operation.name_any());
-    if let Some(machine) = skip {
-        command = command.flag("--skip", machine);
-    }
-    command.namespace(operation.namespace().unwrap_or_default())
 }
 
 fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: &str) {

@@ -1,12 +1,15 @@
 //! Decodes the change that a TalosOperation requests, and its pauses. No I/O.
 
+use ichor_api::start::Start;
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_lock::Operation;
 use ichor_machine_config::boot;
+use ichor_rollout::Gate;
 use ichor_rollout::{Change, Hold, Kind, Rules};
 
+use crate::runtime::time;
 use crate::runtime::waiters::Priority;
 
 /// The name prefix of automatic reboots.
@@ -25,6 +28,9 @@ pub fn change(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Cha
         automatic: obeys_schedule(operation),
         named: !operation.is_automatic() && target(operation).is_some_and(|t| t.machines.is_some()),
         rules: Rules::of(operation.status.as_ref().and_then(|s| s.rules_version)),
+        start: cluster
+            .and_then(|c| Start::of(&operation.metadata, c, time::now()))
+            .map(Into::into),
     }
 }
 
@@ -59,12 +65,18 @@ pub fn obeys_schedule(operation: &TalosOperation) -> bool {
     operation.is_automatic() || is_for_configuration(operation)
 }
 
+/// Whether the operation waits at `gate`, which is the pause or the window of `cluster`.
+pub fn heeds(gate: Gate, operation: &TalosOperation, cluster: &TalosCluster) -> bool {
+    obeys_schedule(operation) && !change(operation, Some(cluster)).is_waived(gate)
+}
+
 /// Why a rollout is paused. A resume takes effect once `skips::apply` has stored it.
 pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Hold> {
     if hold(operation).is_some() {
         return Some(Hold::Failed);
     }
-    let by_cluster = obeys_schedule(operation) && cluster.is_some_and(|c| c.rollout().paused);
+    let by_cluster =
+        cluster.is_some_and(|c| c.rollout().paused && heeds(Gate::Pause, operation, c));
     (by_cluster || is_pause_requested(operation)).then_some(Hold::Paused)
 }
 

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::reason::{Reason, is_obstacle};
+use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{is_restarting, precedes_boot};
 use ichor_machine_config::{Change, due, on_record};
@@ -32,7 +33,13 @@ impl Order for CanaryFirst {
         entries: &[String],
     ) -> Result<(), Blocked> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-        let facts = |survey: &Survey| fleet(survey, cluster, machine, all, entries);
+        let start = Box::pin(super::start::verified(ctx, &cluster.metadata, cluster)).await;
+        let start = start.map_err(|error| super::survey::unreadable(&error))?;
+        let facts = |survey: &Survey| {
+            let mut fleet = fleet(survey, cluster, machine, all, entries);
+            fleet.change.start = start.clone().map(Into::into);
+            fleet
+        };
         let mut unread = facts(&Survey::watched(ctx, &namespace, &name));
         // A status can be a minute old, so only the Nodes themselves make a machine wait.
         for other in &mut unread.machines {
@@ -65,8 +72,7 @@ impl Order for CanaryFirst {
     }
 
     fn stages_first(&self, ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> bool {
-        super::boot_changes::awaits_staging(ctx, machine)
-            && super::gates::schedule(cluster, crate::runtime::time::now()).is_err()
+        super::boot_changes::awaits_staging(ctx, machine) && !is_open(cluster)
     }
 
     async fn request_revert(
@@ -77,6 +83,13 @@ impl Order for CanaryFirst {
     ) -> Result<(), PassError> {
         super::boot_changes::request_revert(ctx, machine, boot_id).await
     }
+}
+
+/// Whether the schedule, or a user's start, lets patches restart services now.
+fn is_open(cluster: &TalosCluster) -> bool {
+    let now = crate::runtime::time::now();
+    super::gates::schedule(cluster, now).is_ok()
+        || Start::of(&cluster.metadata, cluster, now).is_some()
 }
 
 /// The facts for a change of `entries` on the healthy `machine`, which has the index 0.
@@ -148,7 +161,7 @@ pub(crate) fn imminent_changes(
         [Reason::WindowClosed, Reason::RolloutPaused]
             .map(Reason::as_str)
             .contains(&reason)
-            && super::gates::schedule(cluster, crate::runtime::time::now()).is_ok()
+            && is_open(cluster)
     };
     let is_blocked = is_stopped(machine)
         || machine

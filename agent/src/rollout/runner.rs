@@ -214,7 +214,7 @@ impl<'c> Runner<'c> {
             // The cancellation clears the operation's hold, which the record needs.
             self.state.stages.record(ctx, &operation).await?;
         }
-        let operation = store_requests(ctx, &operation).await?;
+        let operation = Box::pin(store_requests(ctx, &operation, cluster.as_ref())).await?;
         let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
         if let Some(cluster) = &cluster
             && Box::pin(paused_drain::is_due(ctx, &operation, cluster, &survey)).await
@@ -432,7 +432,11 @@ impl<'c> Runner<'c> {
     }
 }
 
-async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Result<TalosOperation> {
+async fn store_requests(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: Option<&TalosCluster>,
+) -> Result<TalosOperation, PassError> {
     let mut skipped = Vec::new();
     let stored = write(&ctx.client, operation, |status| {
         skipped = skips::apply(status, operation);
@@ -448,7 +452,13 @@ async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Resu
         )
         .await;
     }
-    Ok(stored)
+    let Some(cluster) = cluster else {
+        return Ok(stored);
+    };
+    let is_paused = requests::pause(&stored, None).is_some();
+    Ok(super::start::refresh(ctx, &stored, cluster, is_paused)
+        .await?
+        .unwrap_or(stored))
 }
 
 /// Selects the machines to skip or, if there are none, to start.

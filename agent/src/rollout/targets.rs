@@ -114,7 +114,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
                 ),
                 (true, Some(_)) => (
                     OperationPhase::Failed,
-                    "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines: kubectl ichor rollback MACHINE",
+                    "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines",
                 ),
                 (true, None) if upgraded.is_none() => (
                     OperationPhase::Failed,

@@ -1,12 +1,15 @@
-//! Remembers when each patch last changed, to tell whether `--now` may skip the settle time.
+//! Remembers when each patch last changed, to tell whether `--now` or `start` may skip the settle time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ichor_api::TalosCluster;
 use ichor_api::TalosConfigPatch;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{PatchReason, READY};
 use ichor_api::overrides::Urgent;
+use ichor_api::start::Start;
+use ichor_machine_config::ParsedPatch;
 use kube::ResourceExt as _;
 
 /// An interrupted command leaves its marker, which must not hasten a later deletion.
@@ -34,24 +37,38 @@ impl PatchChanges {
         changes.insert(patch.name_any(), LastChange { at, is_urgent });
     }
 
-    /// Whether the cluster's patches changed during the last `settle`, and only urgently.
+    /// Whether `--now` or `start` was used, and covers each patch that changed during the last `settle`.
     pub fn are_urgent(
         &self,
-        namespace: &str,
-        cluster: &str,
+        cluster: &TalosCluster,
+        patches: &[ParsedPatch],
         settle: Duration,
         now: Duration,
     ) -> bool {
-        let changes = self
-            .0
-            .get(&(namespace.to_owned(), cluster.to_owned()))
-            .into_iter()
-            .flat_map(BTreeMap::values);
+        let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        let started = started(cluster, patches);
+        let changes = self.0.get(&key).into_iter().flatten();
         let mut recent = changes
-            .filter(|change| now.saturating_sub(change.at) < settle)
+            .filter(|(_, change)| now.saturating_sub(change.at) < settle)
             .peekable();
-        recent.peek().is_some() && recent.all(|change| change.is_urgent)
+        (recent.peek().is_some() || started.is_some())
+            && recent.all(|(name, change)| {
+                change.is_urgent || started.iter().any(|start| start.settled.contains(name))
+            })
     }
+}
+
+/// The cluster's marker, if it is for exactly these versions of its patches.
+fn started(cluster: &TalosCluster, patches: &[ParsedPatch]) -> Option<Start> {
+    let start = Start::of(&cluster.metadata, cluster, super::time::now())?;
+    let own = patches.iter().map(|parsed| &parsed.patch).filter(|patch| {
+        patch.metadata.namespace == cluster.metadata.namespace
+            && patch.spec.cluster_ref.name == cluster.name_any()
+    });
+    let versions: BTreeMap<_, _> = own
+        .filter_map(|patch| patch.uid().zip(patch.metadata.generation))
+        .collect();
+    (start.inputs.as_ref()?.patches == versions).then_some(start)
 }
 
 /// Whether the current state of an existing patch is marked to skip the settle time.

@@ -41,7 +41,7 @@ pub(crate) enum Hold {
     #[error("cannot check whether etcd was restored: {0}")]
     Unreadable(#[from] ReadError),
     #[error(
-        "the installed CRDs are older than the agent, so an etcd restore cannot be detected. Update the CRDs; for the command, run: kubectl ichor doctor"
+        "the installed CRDs are older than the agent, so an etcd restore cannot be detected. Update the CRDs"
     )]
     OutdatedCrds,
 }

@@ -114,7 +114,20 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
     let is_new = earlier
         .as_ref()
         .is_none_or(|held| !held.is_empty() && skipped.iter().any(|name| !held.contains(name)));
+    let is_rolled_back = status
+        .hold
+        .iter()
+        .any(|hold| hold.reason == Reason::RolledBack.as_str());
     match outcome {
+        // The advice for a canceled upgrade is to resume it, which would install the bad release again.
+        Outcome::Canceled if is_rolled_back => {
+            let message = status
+                .hold
+                .as_ref()
+                .map(|hold| hold.message.clone())
+                .unwrap_or_default();
+            hold(status, cluster, component, Reason::RolledBack, message);
+        }
         Outcome::Canceled => hold(
             status,
             cluster,

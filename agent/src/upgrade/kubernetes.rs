@@ -300,7 +300,7 @@ impl Upgrade<'_> {
     }
 
     fn check_schedule(&self) -> Result<(), Blocked> {
-        if requests::obeys_schedule(&self.operation) {
+        if requests::heeds(ichor_rollout::Gate::Window, &self.operation, self.cluster) {
             gates::schedule(self.cluster, time::now())?;
         }
         Ok(())
@@ -334,17 +334,10 @@ impl Upgrade<'_> {
         message: &str,
     ) -> kube::Result<Outcome> {
         let operation = &self.operation;
-        let message = match phase {
-            Paused => format!(
-                "{message}. To resume: {}",
-                progress::resume(operation, None)
-            ),
-            _ => message.to_owned(),
-        };
         self.operation = write(&self.ctx.client, operation, |status| {
             status.operation = operation.spec.operation().map(str::to_owned);
             status.kubernetes.get_or_insert_default();
-            describe(status, operation, phase, reason.as_str(), &message);
+            describe(status, operation, phase, reason.as_str(), message);
         })
         .await?;
         let is_pulling = reason == Reason::PullingImages;

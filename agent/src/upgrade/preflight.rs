@@ -8,7 +8,7 @@ use ichor_api::{TalosCluster, TalosOperation};
 use crate::engine::Blocked;
 use crate::engine::rollout::{Rollout, Subject};
 use crate::procedures::reboot::prepare;
-use crate::rollout::progress::{self, skip_advice};
+use crate::rollout::progress::{self};
 use crate::rollout::requests;
 use crate::rollout::survey::Survey;
 use crate::runtime::context::Context;
@@ -66,7 +66,7 @@ pub async fn check(
                 Err(Blocked {
                     reason, message, ..
                 }) => {
-                    let message = format!("{name}: {message}. {}", skip_advice(operation, name));
+                    let message = format!("{name}: {message}");
                     blocked.get_or_insert(Blocked::new(reason, message));
                 }
             }

@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::TalosCluster;
 
@@ -48,5 +49,15 @@ impl TalosCluster {
     pub fn failed_health_checks(&self) -> &[HealthCheckFailure] {
         self.health_check_status()
             .map_or(&[], |stored| &stored.failures)
+    }
+}
+
+impl crate::rollout::HealthCheck {
+    /// Identifies the check by its content, because its index changes with edits of the list.
+    pub fn digest(&self) -> String {
+        format!(
+            "{:.16x}",
+            Sha256::digest(serde_json::json!(self).to_string())
+        )
     }
 }

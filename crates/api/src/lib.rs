@@ -24,6 +24,7 @@ pub mod recovery;
 pub mod restore;
 pub mod rollout;
 pub mod rules_version;
+pub mod start;
 pub mod target;
 pub mod upgrade;
 pub mod volume;

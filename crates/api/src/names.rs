@@ -40,6 +40,9 @@ pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
 /// TalosConfigPatch annotation: skips the settle time for one change (see
 /// [`crate::overrides::Urgent`]; setting it needs `override`).
 pub const APPLY_NOW: &str = "ichor.maesh.dev/apply-now";
+/// TalosOperation or TalosCluster annotation: lets the operation, or the cluster's patches, start now
+/// (see [`crate::start::Start`]; setting it needs `override`).
+pub const START: &str = "ichor.maesh.dev/start";
 /// TalosCluster annotation: releases held automatic upgrades (`status.upgrade.hold.token`).
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
 /// TalosOperation annotation: pauses a rollout until it is removed (`"true"`).

@@ -4,11 +4,13 @@ mod blocked;
 mod cluster;
 mod etcd;
 mod eviction;
+mod health_checks;
 mod machine;
 mod membership;
 mod operation;
 mod patch;
 mod recovery;
+mod release;
 mod restore;
 mod rollout;
 mod upgrade;
@@ -30,6 +32,7 @@ pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
 pub use self::patch::for_patch;
+pub use self::recovery::next_at_risk;
 use crate::objects::name_of;
 use crate::{Finding, Group, Reader, Subject};
 
@@ -52,6 +55,12 @@ pub struct Advice {
     /// Optional steps to take before the command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Advice>,
+    /// Whether the command can spread damage. Such a choice comes last.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub risky: bool,
+    /// Further choices, if the command does not help.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alternatives: Vec<Advice>,
 }
 
 impl Advice {
@@ -61,6 +70,8 @@ impl Advice {
             text: text.into(),
             command: None,
             steps: Vec::new(),
+            risky: false,
+            alternatives: Vec::new(),
         }
     }
 
@@ -72,12 +83,50 @@ impl Advice {
         }
     }
 
-    /// Puts a harmless step before a command that cannot be undone.
-    fn after(self, first: Option<Self>) -> Self {
+    /// Puts safer choices before this advice.
+    fn after(self, first: impl IntoIterator<Item = Self>) -> Self {
+        let steps = first
+            .into_iter()
+            .flat_map(Self::choices)
+            .chain(self.steps)
+            .collect();
+        Self { steps, ..self }
+    }
+
+    fn or(mut self, others: impl IntoIterator<Item = Self>) -> Self {
+        self.alternatives.extend(others);
+        self
+    }
+
+    fn risky(self) -> Self {
         Self {
-            steps: Vec::from_iter(first),
+            risky: true,
             ..self
         }
+    }
+
+    /// The steps, the advice itself, and its alternatives.
+    fn choices(mut self) -> Vec<Self> {
+        let mut all = std::mem::take(&mut self.steps);
+        let rest = std::mem::take(&mut self.alternatives);
+        all.push(self);
+        all.extend(rest);
+        all
+    }
+
+    /// The advice up to its first command, for a summary. `None` if it has no safe command.
+    pub fn first(self) -> Option<Self> {
+        let mut all = Self {
+            alternatives: Vec::new(),
+            ..self
+        }
+        .choices();
+        all.truncate(
+            all.iter()
+                .position(|step| step.command.is_some() && !step.risky)?
+                + 1,
+        );
+        Some(all.pop()?.after(all))
     }
 
     /// Chains a command that runs if the previous one succeeds.
@@ -129,10 +178,7 @@ impl Advice {
                 );
                 let resume = Advisor::new(group, reader.into())
                     .run(text, ichor("resume", name_of(&operation.metadata)));
-                let mut fix = self;
-                let mut steps = std::mem::take(&mut fix.steps);
-                steps.push(fix);
-                Self { steps, ..resume }
+                resume.after([self])
             }
             Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
                 Advisor::new(group, reader.into()).resume(operation, Some(self))
@@ -144,7 +190,7 @@ impl Advice {
     /// Each text, followed by its indented command.
     pub fn lines(self) -> impl Iterator<Item = String> {
         let mut lines = Vec::new();
-        for step in self.steps.iter().chain([&self]) {
+        for step in self.choices() {
             lines.push(printable(&step.text).into_owned());
             lines.extend(step.command.iter().map(|command| format!("  {command}")));
         }
@@ -192,8 +238,17 @@ fn ichor(subcommand: &'static str, name: &str) -> Command {
     Command::new("kubectl ichor").words(subcommand).arg(name)
 }
 
+/// Advice to let the change `object` pass the schedule.
+pub fn start(object: &str, here: &str) -> Advice {
+    Advice::run(
+        "To start this change now, which requires the RBAC verb override:",
+        ichor("start", object),
+        here,
+    )
+}
+
 /// Whether Argo CD or Flux has marked the object as its own.
-fn is_from_git(object: &impl Resource<DynamicType = ()>) -> bool {
+pub fn is_from_git(object: &impl Resource<DynamicType = ()>) -> bool {
     ichor_gitops::tracking::Subject::of(object).is_marked()
 }
 

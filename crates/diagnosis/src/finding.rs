@@ -149,6 +149,11 @@ impl Finding<'_> {
             }
     }
 
+    /// Whether a summary shows the advice: the finding needs action, or is a loss that soon will.
+    pub fn is_urgent(&self, group: &Group<'_>) -> bool {
+        matches!(self.subject, Subject::Damaged(_)) || self.needs_action(group)
+    }
+
     /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
     pub fn cause(&self) -> String {
         let blocked = self.on.reason == Reason::DrainFailed.as_str();

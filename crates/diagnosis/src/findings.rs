@@ -19,7 +19,7 @@ use self::cluster::clusters_own;
 pub use self::cluster::{
     MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
 };
-pub use self::machine::{awaiting_power_on, configuration, control_plane, since, unready};
+pub use self::machine::{awaiting_power_on, configuration, control_plane, damage, since, unready};
 use crate::age::Clock;
 use crate::objects::name_of;
 use crate::operation::{self, of_an_operation};
@@ -124,7 +124,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             trouble.on
         } else {
             found.extend(control_plane(machine));
-            found.extend(machine::damage(machine, group));
+            found.extend(damage(machine));
             found.extend(
                 machine::blocked_configuration(machine, group).or_else(|| configuration(machine)),
             );
@@ -182,7 +182,7 @@ pub fn merged<'a>(matters: &[Finding<'a>], group: &Group<'_>) -> Vec<Finding<'a>
             _ => causes.push((matter, vec![&matter.on.name])),
         }
     }
-    causes.sort_by_key(|(matter, _)| !matter.needs_action(group));
+    causes.sort_by_key(|(matter, _)| (!matter.needs_action(group), !matter.is_urgent(group)));
     let named = causes.into_iter().map(|(matter, names)| {
         let mut matter = matter.clone();
         matter.on.name = abridged(&names, 5);

@@ -47,6 +47,14 @@ impl<'a> Group<'a> {
         age.unwrap_or_default()
     }
 
+    /// The machine called `name`.
+    pub fn machine(&self, name: &str) -> Option<&'a TalosMachine> {
+        self.machines
+            .iter()
+            .copied()
+            .find(|m| name_of(&m.metadata) == name)
+    }
+
     /// Whether the machines refer to a TalosCluster that does not exist.
     pub fn is_orphaned(&self) -> bool {
         self.cluster.is_none() && !self.is_cluster_unknown

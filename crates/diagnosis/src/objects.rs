@@ -48,3 +48,13 @@ pub fn member_of<'e>(machine: &TalosMachine, etcd: &'e EtcdStatus) -> Option<&'e
                 || (m.machine.is_none() && id.as_ref() == Some(&m.id)))
     })
 }
+
+/// Whether the operation has restarted `machine`, and has not seen it recover.
+pub fn has_not_recovered(operation: &TalosOperation, machine: &str) -> bool {
+    operation.entry(machine).is_some_and(|entry| {
+        entry.phase != ichor_api::operation::OperationPhase::Complete
+            && (entry.boot_id.is_some()
+                || entry.retried
+                || (operation.kubernetes_target().is_some() && entry.started_at.is_some()))
+    })
+}

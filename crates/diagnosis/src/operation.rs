@@ -72,6 +72,21 @@ pub fn is_between_machines(operation: &TalosOperation) -> bool {
     progressing(operation).is_some_and(|c| c.reason == OperationPhase::Running.as_str())
 }
 
+/// The reason for which an unfinished operation makes no progress, if it makes none.
+pub fn stopped_for(operation: &TalosOperation) -> Option<&str> {
+    let (reason, phase) = (progressing(operation)?.reason.as_str(), operation.phase());
+    let awaits_machine = matches!(Reason::parse(reason), Some(Reason::AwaitingDaemonSets));
+    (!phase.is_over() && (phase == OperationPhase::Paused || awaits_machine || is_wait(reason)))
+        .then_some(reason)
+}
+
+/// Whether a user's `resume` or `start` would let the operation continue.
+pub fn awaits_user(operation: &TalosOperation) -> bool {
+    let reason = progressing(operation).and_then(|c| Reason::parse(&c.reason));
+    operation.phase() == OperationPhase::Paused
+        || matches!(reason, Some(Reason::WindowClosed | Reason::RolloutPaused))
+}
+
 /// The state of the whole operation, reported under `name`.
 fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
     let (action, phase) = (action(operation), operation.phase());

@@ -50,7 +50,10 @@ impl Fleet {
     /// The indexes of the failing checks that block the machine.
     pub fn blocking_checks(&self, at: usize) -> impl Iterator<Item = usize> {
         (0..self.failing_checks.len()).filter(move |&index| {
-            self.applies(Gate::HealthChecks, at) && !self.fixes(at, &self.failing_checks[index])
+            let check = &self.failing_checks[index];
+            self.applies(Gate::HealthChecks, at)
+                && !self.fixes(at, check)
+                && !self.change.ignores(check)
         })
     }
 

@@ -35,6 +35,14 @@ pub struct Change {
     /// A user chose the machines and their order.
     pub named: bool,
     pub rules: Rules,
+    /// Set if a user has run `kubectl ichor start`. The change keeps its purpose.
+    pub start: Option<Started>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Started {
+    /// The digests of the health checks that failed at that time, if the user chose to ignore them.
+    pub ignored_checks: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

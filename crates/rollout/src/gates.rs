@@ -44,7 +44,30 @@ pub enum Rule {
     UnlessFixed,
 }
 
+/// What `kubectl ichor start` changes at a gate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiver {
+    None,
+    Whole,
+    /// Only the failures that the user saw and chose to ignore.
+    Listed,
+}
+
 impl Gate {
+    pub fn after_start(self) -> Waiver {
+        match self {
+            Self::Pause | Self::Window => Waiver::Whole,
+            Self::HealthChecks => Waiver::Listed,
+            Self::Pace
+            | Self::Pods
+            | Self::Losses
+            | Self::LostWorkloads
+            | Self::Storage
+            | Self::Workloads
+            | Self::LastNode => Waiver::None,
+        }
+    }
+
     pub fn rule(self, purpose: Purpose) -> Rule {
         #[allow(clippy::enum_glob_use, reason = "a table")]
         use Rule::*;

@@ -1,6 +1,7 @@
 //! Classifies a change for each machine.
 
 use crate::gates::Rule;
+use crate::gates::Waiver;
 use crate::standing::{is_lasting, is_undone_by};
 use crate::{Change, Fleet, Gate, Health, Kind, Machine, Purpose, Rules, State, Work};
 
@@ -12,6 +13,20 @@ impl Change {
             Kind::Patch | Kind::PendingReboot => is_undone_by(record, &machine.entries),
             Kind::Reboot | Kind::Talos(_) | Kind::Kubernetes(_) => false,
         })
+    }
+
+    /// Whether a user has let the change pass `gate`.
+    pub fn is_waived(&self, gate: Gate) -> bool {
+        self.start.is_some() && gate.after_start() == Waiver::Whole
+    }
+
+    /// Whether a user has let the change pass the health check with this digest.
+    pub fn ignores(&self, check: &String) -> bool {
+        Gate::HealthChecks.after_start() == Waiver::Listed
+            && self
+                .start
+                .iter()
+                .any(|start| start.ignored_checks.contains(check))
     }
 
     pub(crate) fn is_upgrade(&self) -> bool {
@@ -38,6 +53,7 @@ impl Fleet {
     pub fn applies(&self, gate: Gate, at: usize) -> bool {
         let change = &self.change;
         match gate.rule(self.purpose(at)) {
+            _ if change.is_waived(gate) => false,
             _ if gate == Gate::Pods && change.rules == Rules::Earlier => true,
             Rule::Waits | Rule::UnlessFixed => true,
             Rule::Passes => false,

@@ -8,11 +8,13 @@ use ichor_api::operation::OperationPhase::{Paused, Running};
 use ichor_api::reason::Reason;
 use ichor_api::recovery::{Recovery, WorkloadRecord};
 use ichor_api::rules_version::UNDO;
+use ichor_api::start::Start;
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::availability::{is_off, reported_node_ready};
 use ichor_text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::Started;
 use crate::standing::is_undone_by;
 use crate::{Change, Health, Kind, Machine, Rules, Work};
 
@@ -23,6 +25,14 @@ impl Change {
             kind,
             automatic,
             ..Self::default()
+        }
+    }
+}
+
+impl From<Start> for Started {
+    fn from(marker: Start) -> Self {
+        Self {
+            ignored_checks: marker.ignored_checks,
         }
     }
 }

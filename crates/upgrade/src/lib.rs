@@ -12,6 +12,7 @@ mod image;
 pub mod kubernetes;
 pub mod overlay;
 mod plan;
+pub mod revert;
 pub mod rollback;
 pub mod running;
 #[cfg(test)]

@@ -161,7 +161,7 @@ pub fn complete_status_target(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// The argument of `why`.
 pub fn complete_why_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, kinds::MACHINE_OR_NODE, kinds::WHY)
+    names(current, kinds::MACHINE_OR_NODE, kinds::STATUS)
 }
 
 /// The argument of `where` and `override check`.
@@ -171,15 +171,22 @@ pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// The argument of `pause`.
 pub fn complete_pause_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = names(current, &[], kinds::PAUSE);
+    let mut all = names(current, &[Kind::Cluster], kinds::PAUSE);
     all.extend(rollouts(current));
     all
 }
 
 /// The argument of `resume`.
 pub fn complete_resume_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = names(current, &[Kind::Machine], kinds::RESUME);
+    let mut all = names(current, &[Kind::Machine], kinds::STATUS);
     all.extend(rollouts(current));
+    all
+}
+
+/// The argument of `start` and `cancel`.
+pub fn complete_change(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = rollouts(current);
+    all.extend(names(current, &[Kind::Patch, Kind::Machine], kinds::STATUS));
     all
 }
 

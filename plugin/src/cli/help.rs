@@ -25,10 +25,8 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Change the software",
         &["upgrade", "rollback", "extensions", "config"],
     ),
-    (
-        "Maintain the cluster",
-        &["reboot", "shutdown", "pause", "resume", "backup"],
-    ),
+    ("Maintain the cluster", &["reboot", "shutdown", "backup"]),
+    ("Control a change", &["start", "pause", "resume", "cancel"]),
     ("Work with Git", &["where", "override"]),
     ("Other commands", &["completion", "version"]),
 ];

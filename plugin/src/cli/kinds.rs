@@ -52,7 +52,7 @@ pub struct Named {
     pub kind: Option<Kind>,
 }
 
-/// The types of `status`.
+/// The types of `status`, `why`, `start`, `resume` and `cancel`.
 pub(super) const STATUS: &[Kind] = &[
     Kind::Cluster,
     Kind::Machine,
@@ -60,12 +60,8 @@ pub(super) const STATUS: &[Kind] = &[
     Kind::Operation,
     Kind::Patch,
 ];
-/// The types of `why`.
-pub(super) const WHY: &[Kind] = &[Kind::Machine, Kind::Node, Kind::Operation, Kind::Patch];
-/// The types of `pause`.
-pub(super) const PAUSE: &[Kind] = &[Kind::Operation, Kind::Cluster];
-/// The types of `resume`.
-pub(super) const RESUME: &[Kind] = &[Kind::Machine, Kind::Operation, Kind::Cluster, Kind::Patch];
+/// The types of `pause` and `rollback`.
+pub(super) const PAUSE: &[Kind] = &[Kind::Operation, Kind::Cluster, Kind::Machine, Kind::Node];
 /// The types that Git can manage.
 pub(super) const DECLARED: &[Kind] = &[Kind::Machine, Kind::Cluster, Kind::Patch];
 /// A machine, by its own name or that of its Node.

@@ -49,10 +49,17 @@ pub struct AddArgs {
 
 /// Arguments of `rollback`.
 #[derive(Args, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct RollbackArgs {
-    /// Names of TalosMachines or their Nodes
-    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
-    pub machines: Vec<String>,
+    /// TalosMachines, by name, Node or address. A TalosCluster or its last upgrade selects all of its upgraded machines
+    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = super::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
+    pub machines: Vec<super::Named>,
+    /// Undo the whole upgrade: cancel it, roll back every upgraded machine, and set the target versions back. Opens a pull request if the cluster is managed from Git
+    #[arg(long, conflicts_with_all = ["role", "selector"])]
+    pub revert: bool,
+    /// Pass the health checks that fail now
+    #[arg(long)]
+    pub ignore_checks: bool,
     /// Select all machines that run the last upgrade
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub all: bool,
@@ -80,8 +87,8 @@ impl RollbackArgs {
     /// Converts to the selection that `reboot` uses.
     pub fn selection(&self) -> SelectionArgs {
         SelectionArgs {
-            machines: self.machines.clone(),
-            all: self.all,
+            machines: self.machines.iter().map(|own| own.name.clone()).collect(),
+            all: self.all || self.revert,
             pending: false,
             role: self.role.clone(),
             selector: self.selector.clone(),

@@ -10,7 +10,7 @@ use super::parse::{parse_machine_or_node, parse_pause_target, parse_resume_targe
 /// The machines of `reboot` and `plan reboot`.
 #[derive(Args, Debug)]
 pub struct SelectionArgs {
-    /// Names of TalosMachines or their Nodes
+    /// TalosMachines, by name, Node or address
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "pending"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
     pub machines: Vec<String>,
     /// Select all approved machines
@@ -59,23 +59,23 @@ pub struct OperateArgs {
     pub dry_run: DryRun,
 }
 
-/// The object that `pause` or `resume` acts on.
+/// The object that `resume` acts on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A TalosCluster.
     Cluster(String),
-    /// A TalosOperation or, for `resume`, a TalosMachine.
+    /// A TalosOperation or a TalosMachine.
     Work(String),
-    /// For `resume`, a TalosConfigPatch.
+    /// A TalosConfigPatch.
     Patch(String),
 }
 
 /// Arguments of `pause`.
 #[derive(Args, Debug)]
 pub struct PauseArgs {
-    /// A TalosOperation, or a TalosCluster as tcl/NAME
+    /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
     #[arg(value_name = "NAME", value_parser = parse_pause_target, add = ArgValueCompleter::new(complete_pause_target))]
-    pub target: Target,
+    pub target: Option<super::Named>,
     /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
@@ -84,13 +84,16 @@ pub struct PauseArgs {
 /// Arguments of `resume`.
 #[derive(Args, Debug)]
 pub struct ResumeArgs {
-    /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional with --skip
-    #[arg(value_name = "NAME", required_unless_present = "skip", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_resume_target))]
+    /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional if only one operation is paused
+    #[arg(value_name = "NAME", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_resume_target))]
     pub target: Option<Target>,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
     #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
     pub skip: Vec<String>,
-    /// Skip the confirmation prompt when resuming a TalosCluster
+    /// Let other machines change although the machine NAME has not recovered from its last change. Requires the RBAC verb override
+    #[arg(long, requires = "target", conflicts_with = "skip")]
+    pub accept_loss: bool,
+    /// Skip confirmation prompts
     #[arg(short, long)]
     pub yes: bool,
     /// Unpause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override

@@ -46,7 +46,14 @@ fn check_name(name: &str) -> Result<String, String> {
 /// Accepts `NAME`, or `TYPE/NAME` for one of `kinds`, as printed by `-o name`.
 fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
     let Some((kind, name)) = text.split_once('/') else {
-        return check_name(text).map(|name| Named { name, kind: None });
+        let is_address = text.parse::<std::net::IpAddr>().is_ok()
+            || text.parse::<std::net::SocketAddr>().is_ok();
+        let name = if is_address && kinds.contains(&Kind::Machine) {
+            text.to_owned()
+        } else {
+            check_name(text)?
+        };
+        return Ok(Named { name, kind: None });
     };
     let found = Kind::find(kind, kinds).ok_or_else(|| {
         let valid: Vec<_> = kinds.iter().map(ToString::to_string).collect();
@@ -81,16 +88,12 @@ pub(super) fn parse_status_target(text: &str) -> Result<Named, String> {
     parse_named(text, kinds::STATUS)
 }
 
-pub(super) fn parse_why_target(text: &str) -> Result<Named, String> {
-    parse_named(text, kinds::WHY)
-}
-
-pub(super) fn parse_pause_target(text: &str) -> Result<Target, String> {
-    parse_named(text, kinds::PAUSE).map(target)
+pub(super) fn parse_pause_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::PAUSE)
 }
 
 pub(super) fn parse_resume_target(text: &str) -> Result<Target, String> {
-    parse_named(text, kinds::RESUME).map(target)
+    parse_named(text, kinds::STATUS).map(target)
 }
 
 /// A bare name never selects a cluster, because resuming one releases all of its held work.
@@ -134,4 +137,10 @@ pub(super) fn parse_namespace(text: &str) -> Result<String, String> {
         return Ok(String::new());
     }
     check_name(text)
+}
+
+pub(super) fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_mins(1)..=Duration::from_hours(168);
+    let lifetime = parse_timeout(text)?.0.filter(|time| allowed.contains(time));
+    lifetime.ok_or_else(|| "must be between 1m and 168h".to_owned())
 }

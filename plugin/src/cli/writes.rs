@@ -83,19 +83,20 @@ pub struct RemoveArgs {
 /// What a gated write is done to, and how.
 #[derive(Args, Clone, Debug)]
 pub struct GatedWriteArgs {
-    /// Names of TalosMachines
+    /// TalosMachines, by name or address
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
     pub names: Vec<String>,
     /// Skip prompts. For approve, accepts the reported fingerprint. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// Set to "server" to run admission and show the Git change without persisting anything
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
     pub dry_run: DryRun,
 }
 
 /// Arguments of `approve` and `reject`.
 #[derive(Args, Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct GatedArgs {
     /// What it is done to.
     #[command(flatten)]
@@ -109,6 +110,9 @@ pub struct GatedArgs {
     /// See [`DeletePatchWriteArgs::now`].
     #[arg(skip)]
     pub now: bool,
+    /// See [`DeletePatchWriteArgs::start`].
+    #[arg(skip)]
+    pub start: bool,
 }
 
 /// Arguments of `approve`.
@@ -134,11 +138,14 @@ pub struct UpdatePatchWriteArgs {
     /// With an override, start on the machines without waiting for spec.configuration.settle
     #[arg(long)]
     pub now: bool,
+    /// With an override, also pass the maintenance windows and spec.rollout.paused, as the command start does
+    #[arg(long)]
+    pub start: bool,
     /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// Set to "server" to run admission and show the Git change without persisting anything
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
     pub dry_run: DryRun,
 }
 
@@ -162,11 +169,14 @@ pub struct DeletePatchWriteArgs {
     /// With an override, start on the machines without waiting for spec.configuration.settle
     #[arg(long)]
     pub now: bool,
+    /// With an override, also pass the maintenance windows and spec.rollout.paused, as the command start does
+    #[arg(long)]
+    pub start: bool,
     /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// Set to "server" to run admission and show the Git change without persisting anything
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
     pub dry_run: DryRun,
 }
 
@@ -182,6 +192,7 @@ impl DeletePatchWriteArgs {
             override_,
             replace_member: false,
             now: self.now,
+            start: self.start,
         }
     }
 }

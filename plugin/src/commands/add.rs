@@ -134,6 +134,7 @@ pub async fn run(
     } else {
         io.lines_to_stderr &= output != Some(Output::Name);
         let approval = GatedArgs {
+            start: false,
             write: GatedWriteArgs {
                 names: vec![args.name.clone()],
                 yes: args.yes,

@@ -6,6 +6,7 @@ use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::session::Session;
+use crate::start::WithPatch;
 use crate::write::Joining;
 use crate::write::flow::{Call, Interrupt};
 use crate::write::plan::Action;
@@ -37,8 +38,12 @@ pub async fn run_until(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, words(action).command)?;
     let mut code = exit::DONE;
-    crate::write::flow::check_now(args.now, args.override_)?;
+    crate::write::flow::check_now(args.now, args.start, args.override_)?;
     for (index, name) in args.write.names.iter().enumerate() {
+        let name = &match action {
+            Action::DeletePatch => name.clone(),
+            _ => crate::target::machine_at(session, name).await?,
+        };
         let shown = Shown {
             action,
             output,
@@ -58,7 +63,25 @@ pub async fn run_until(
             None
         };
         let known = fingerprint.clone();
+        let asks = !shown.silent && !shown.dry_run;
+        // An earlier marker would start the values of the patches that are yet to be deleted.
+        let is_last = index + 1 == args.write.names.len() && code == exit::DONE;
+        let start = if args.start && (index == 0 || is_last) {
+            Some(
+                Box::pin(WithPatch::prepare(
+                    session,
+                    name,
+                    &args.write.names,
+                    asks,
+                    io,
+                ))
+                .await?,
+            )
+        } else {
+            None
+        };
         let mut call = Call {
+            start: start.as_ref().filter(|_| is_last),
             now: args.now,
             summary: "",
             session,

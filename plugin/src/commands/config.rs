@@ -101,6 +101,13 @@ pub async fn diff(
         None => None,
     };
     let all = resources::machines(session, Some(namespace), None).await?;
+    if all.is_empty()
+        && resources::clusters(session, Some(namespace), None)
+            .await?
+            .is_empty()
+    {
+        return Err(resources::no_cluster(session, "config diff").await);
+    }
     let patches = patches(session).await;
     session.tell(io);
     let patches = patches?;

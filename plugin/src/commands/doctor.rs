@@ -1,6 +1,6 @@
 //! `kubectl ichor doctor`: reads the installation and runs the checks.
 
-mod bases;
+pub(super) mod bases;
 mod evidence;
 mod health_checks;
 

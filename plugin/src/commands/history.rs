@@ -32,7 +32,7 @@ pub async fn run(
         output::document(io, form, &entries)?;
     } else if entries.is_empty() {
         let none = "No finished removals or operations found.";
-        io.note(&resources::or_elsewhere(session, all, none, "history").await);
+        io.note(&resources::or_elsewhere(session, &clusters, none, "history").await);
     } else {
         io.out_lines(history::lines(&entries, &session.format(io)));
     }

@@ -14,12 +14,14 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use tokio::time::Instant;
 
+use super::explain::{self, Topic};
 use crate::cli::{DryRun, GatedWriteArgs};
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::resources;
 use crate::session::Session;
+use crate::view::config::base;
 
 /// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
 /// mode.
@@ -74,6 +76,7 @@ pub async fn confirmed(
         printable(shown.hardware_uuid.as_deref().unwrap_or("none")),
         if disks.is_empty() { "none reported".to_owned() } else { disks.join("\n                 ") },
     ));
+    Box::pin(warn_of_base(session, &cluster, &machine, io)).await;
     if !args.yes && !io.in_is_terminal {
         io.note(&format!("{name} will not join until its fingerprint is confirmed. Run the command in a terminal, or add --yes to accept this fingerprint."));
         return Ok(None);
@@ -92,6 +95,29 @@ pub async fn confirmed(
         what: format!("fingerprint not confirmed; {name} will not join the cluster"),
         next: String::new(),
     })
+}
+
+/// A base that was derived from another machine can name that machine's disk.
+async fn warn_of_base(
+    session: &Session,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    io: &mut Io<'_>,
+) {
+    let Some(secret) = super::doctor::bases::audit(session, cluster, &[machine]).await else {
+        return;
+    };
+    let source = format!("Secret {}", secret.name);
+    match &secret.audit {
+        Err(_) => io.note(&format!("Warning: the install disk was not checked, because {source} or a patch could not be read. If no patch names a disk, the join wipes the disk that the Secret names.")),
+        Ok(audit) => {
+            let doctor = format!("kubectl ichor doctor{}", session.given.flags());
+            let stale = base::stale(audit, &source).map(|message| (message, doctor));
+            for (message, command) in base::disks(audit).into_iter().chain(stale) {
+                io.note(&format!("Warning: {}\n  {command}", printable(&message)));
+            }
+        }
+    }
 }
 
 /// The ID of the etcd member that `--replace-member` removes.
@@ -285,6 +311,14 @@ pub async fn follow(
         ));
     }
     followed?;
+    if code == exit::WAIT {
+        let topic = Topic {
+            cluster: machine.spec.cluster_ref.name.clone(),
+            operation: None,
+            reason: String::new(),
+        };
+        explain::print(session, Vec::new(), Some(topic), io).await;
+    }
     if code == exit::DONE && machine.is_control_plane() {
         is_counted(session, &machine).await;
     }

@@ -151,8 +151,7 @@ impl Operate<'_> {
     }
 
     fn cancel_command(&self, operation: &str) -> String {
-        self.session
-            .suggest("kubectl delete talosoperation", operation, "")
+        self.session.suggest("kubectl ichor cancel", operation, "")
     }
 
     /// An unfinished operation that does the same. An automatic one does not count, because it

@@ -6,6 +6,7 @@ use ichor_diagnosis::operation::{action, single_machine};
 use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
 
+use super::explain::{self, Topic};
 use super::operate;
 use super::remove::admitted;
 use super::status::Known;
@@ -56,6 +57,11 @@ impl Submission<'_> {
         Ok(())
     }
 
+    /// Creates the operation.
+    pub async fn request(&self, io: &mut Io<'_>) -> Result<TalosOperation, Error> {
+        admitted(io, async || self.create(false).await).await
+    }
+
     /// Creates the operation, runs `then`, and reports. A dry run only says so.
     pub async fn submit(
         &self,
@@ -64,7 +70,7 @@ impl Submission<'_> {
     ) -> Result<u8, Error> {
         let kind = match self.dry_run {
             DryRun::None => {
-                let operation = admitted(io, async || self.create(false).await).await?;
+                let operation = self.request(io).await?;
                 then.await?;
                 return Box::pin(self.report(operation, "created", io)).await;
             }
@@ -121,7 +127,7 @@ impl Submission<'_> {
         }
     }
 
-    async fn report(
+    pub async fn report(
         &self,
         operation: TalosOperation,
         result: &str,
@@ -140,12 +146,18 @@ impl Submission<'_> {
         }
         let operation = operate::first_report(session, operation).await;
         let format = session.format(io);
-        io.out_lines(operate::lines(&operation, self.machines, None, &format));
+        explain::print(
+            session,
+            operate::lines(&operation, self.machines, None, &format),
+            Topic::of(&operation),
+            io,
+        )
+        .await;
         if !operation.phase().is_over() {
             io.note(&format!(
                 "To watch:\n  {}\nTo cancel:\n  {}",
                 session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
-                session.suggest("kubectl delete talosoperation", &name, "")
+                session.suggest("kubectl ichor cancel", &name, "")
             ));
         }
         Ok(match operation.phase() {
@@ -177,7 +189,15 @@ pub async fn status(
         match form {
             Some(form) => output::document(io, form, &operation)?,
             None if output == Some(Output::Name) => output::name(io, &operation),
-            None => io.out_lines(lines(&operation, &machines, &session.format(io))),
+            None => {
+                explain::print(
+                    session,
+                    lines(&operation, &machines, &session.format(io)),
+                    Topic::of(&operation),
+                    io,
+                )
+                .await;
+            }
         }
         return Ok(exit::DONE);
     }
@@ -187,27 +207,33 @@ pub async fn status(
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let changes = follow::changes(api, config, OPERATIONS, Some(namespace));
     let mut known: Known<TalosOperation> = Known(None);
-    Box::pin(follow::run(session, io, changes, |change, format| {
-        if let Some(change) = change {
-            known.take(change);
-        }
-        let Some(found) = &mut known.0 else {
-            return Frame::NotYet;
-        };
-        let Some(operation) = found.values_mut().next() else {
-            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
-        };
-        operation.metadata.managed_fields = None;
-        let frame = match form {
-            Some(form) => Frame::document(form, &*operation),
-            None => Frame::Show(lines(operation, &machines, format)),
-        };
-        if operation.phase().is_over() {
-            frame.last()
-        } else {
-            frame
-        }
-    }))
+    Box::pin(explain::follow(
+        session,
+        io,
+        changes,
+        |change, format, topic| {
+            if let Some(change) = change {
+                known.take(change);
+            }
+            let Some(found) = &mut known.0 else {
+                return Frame::NotYet;
+            };
+            let Some(operation) = found.values_mut().next() else {
+                return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
+            };
+            operation.metadata.managed_fields = None;
+            *topic = Topic::of(operation).filter(|_| form.is_none());
+            let frame = match form {
+                Some(form) => Frame::document(form, &*operation),
+                None => Frame::Show(lines(operation, &machines, format)),
+            };
+            if operation.phase().is_over() {
+                frame.last()
+            } else {
+                frame
+            }
+        },
+    ))
     .await?;
     Ok(exit::DONE)
 }

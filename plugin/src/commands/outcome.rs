@@ -94,6 +94,13 @@ impl Shown {
             call.session.tell(io);
             code = self.show(&ended, call.name, io)?;
         }
+        if let Some(Err(error)) = call
+            .start
+            .map(|start| start.result(call.session, call.name))
+        {
+            io.note(&error.render());
+            code = error.exit_code();
+        }
         let content_refused = match &ended {
             Err(failed) => failure::content_refused(&failed.error),
             Ok(_) => None,

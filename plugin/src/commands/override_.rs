@@ -45,6 +45,7 @@ pub async fn run(
         }
     };
     let args = GatedArgs {
+        start: false,
         write: write.clone(),
         override_: true,
         replace_member: false,

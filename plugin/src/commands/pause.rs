@@ -1,18 +1,20 @@
 //! `kubectl ichor pause`: pauses one rollout, or the automatic rollouts of a cluster.
 
 use ichor_api::operation::OperationPhase;
+use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use crate::cli::{Output, PauseArgs, Target};
+use crate::cli::{Output, PauseArgs};
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
+use crate::target::{self, Found};
 use crate::write::flow::Call;
 use crate::write::gather::Gathered;
 use crate::write::plan::Action;
@@ -28,36 +30,39 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "pause")?;
-    let target = match &args.target {
-        Target::Work(name) => {
-            let operation = resources::operation(session, name).await.map_err(|error| {
-                if error.is_not_found() {
-                    no_operation(session, name)
-                } else {
-                    error
-                }
-            })?;
-            require_rollout(session, &operation, "pause")?;
-            let patch = json!({"metadata": {"annotations": {names::PAUSE: "true"}}});
-            resources::patch(session, &operation, patch).await?;
-            let line = format!("talosoperation.{} {name:?} paused", names::GROUP);
-            output::changed(session, output, "pause", &operation, &line, io).await?;
-            name.clone()
-        }
-        Target::Patch(_) => {
-            return Err(Error::Usage(
-                "pause takes a TalosOperation or tcl/NAME, not a TalosConfigPatch".to_owned(),
-            ));
-        }
-        Target::Cluster(name) => {
-            let cluster = resources::cluster(session, name).await?;
+    let found = match &args.target {
+        Some(name) => Some(Found::named(session, name).await?),
+        None => None,
+    };
+    let target = match found {
+        Some(Found::Cluster(cluster)) => {
+            let name = name_of(&cluster.metadata);
             let route = route(session, &cluster, Action::Pause, args.override_, env).await?;
+            let mut operations = resources::operations(session, Some(&session.namespace)).await;
+            if cluster.rollout().paused && !operations.as_ref().is_err_and(Error::is_not_found) {
+                let all = operations?;
+                end_starts(session, &cluster, &all).await?;
+                operations = Ok(all);
+            }
             let code = set_paused(session, &cluster, Action::Pause, route, output, env, io).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
-            warn_of_requested_rollouts(session, name, io).await;
+            warn_of_requested_rollouts(session, name, &operations.unwrap_or_default(), io);
             format!("tcl/{name}")
+        }
+        found => {
+            let operation = rollout(session, found).await?;
+            let name = name_of(&operation.metadata);
+            require_rollout(session, &operation, "pause")?;
+            let mut patch = json!({"metadata": {"annotations": {names::PAUSE: "true"}}});
+            if operation.annotation(names::START).is_some() {
+                patch["metadata"]["annotations"][names::START] = json!(null);
+            }
+            resources::patch(session, &operation, patch).await?;
+            let line = format!("talosoperation.{} {name:?} paused", names::GROUP);
+            output::changed(session, output, "pause", &operation, &line, io).await?;
+            name.to_owned()
         }
     };
     let flag = if args.override_ { "--override" } else { "" };
@@ -68,15 +73,44 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-fn no_operation(session: &Session, name: &str) -> Error {
-    Error::NotFound {
-        what: format!("TalosOperation {name}"),
-        namespace: session.namespace.clone(),
-        hint: Some(format!(
-            "For a TalosCluster, use tcl/NAME. To list the operations:\n  kubectl get talosoperations{}",
-            session.given.at(&session.namespace)
-        )),
+/// The named operation, or else the only rollout of the named machine or of the namespace.
+async fn rollout(session: &Session, found: Option<Found>) -> Result<TalosOperation, Error> {
+    if let Some(Found::Operation(operation)) = found {
+        return Ok(*operation);
     }
+    let mut all = resources::operations(session, Some(&session.namespace)).await?;
+    all.retain(|o| is_active_rollout(o) && found.iter().all(|own| own.has_operation(o)));
+    target::only(
+        session,
+        "pause",
+        all.into_iter()
+            .map(|o| (name_of(&o.metadata).to_owned(), o))
+            .collect(),
+    )
+    .await
+}
+
+/// Stops the changes that were started during an earlier pause, which this pause does not edit.
+async fn end_starts(
+    session: &Session,
+    cluster: &TalosCluster,
+    operations: &[TalosOperation],
+) -> Result<(), Error> {
+    if cluster.annotation(names::START).is_some() {
+        resources::patch(session, cluster, Start::patch(None)).await?;
+    }
+    for operation in operations
+        .iter()
+        .filter(|o| o.spec.cluster_ref.name == name_of(&cluster.metadata))
+    {
+        if operation.is_automatic()
+            && is_active_rollout(operation)
+            && operation.annotation(names::START).is_some()
+        {
+            resources::patch(session, operation, Start::patch(None)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Fails unless `operation` is an unfinished rollout.
@@ -92,7 +126,7 @@ pub(super) fn require_rollout(
     let (cause, next) = if operation.phase().is_over() || operation.is_being_deleted() {
         ("it has ended or was canceled", String::new())
     } else {
-        let cancel = session.suggest("kubectl delete talosoperation", name, "");
+        let cancel = session.suggest("kubectl ichor cancel", name, "");
         (
             "it is not a rollout of several machines",
             format!("To cancel it:\n  {cancel}"),
@@ -168,6 +202,7 @@ pub(super) async fn set_paused(
             dry_run: false,
         };
         let mut call = Call {
+            start: None,
             now: false,
             summary: "",
             session,
@@ -215,9 +250,13 @@ pub(super) async fn set_paused(
     Ok(exit::DONE)
 }
 
-async fn warn_of_requested_rollouts(session: &Session, cluster: &str, io: &mut Io<'_>) {
-    let operations = resources::operations(session, Some(&session.namespace)).await;
-    for operation in operations.iter().flatten() {
+fn warn_of_requested_rollouts(
+    session: &Session,
+    cluster: &str,
+    operations: &[TalosOperation],
+    io: &mut Io<'_>,
+) {
+    for operation in operations {
         if is_active_rollout(operation)
             && operation.spec.cluster_ref.name == cluster
             && operation.phase() != OperationPhase::Paused

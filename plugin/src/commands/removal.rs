@@ -89,6 +89,7 @@ pub struct Around {
     clusters: Option<Vec<TalosCluster>>,
     machines: Vec<TalosMachine>,
     operations: Vec<TalosOperation>,
+    patches: Vec<ichor_api::TalosConfigPatch>,
 }
 
 impl Around {
@@ -101,7 +102,9 @@ impl Around {
             resources::machines(session, namespace, cluster),
             resources::operations(session, namespace),
         );
+        let is_damaged = ichor_diagnosis::findings::damage(machine).is_some();
         Self {
+            patches: super::explain::patches(session, namespace, is_damaged).await,
             clusters: clusters.ok(),
             machines: machines.unwrap_or_default(),
             operations: operations.unwrap_or_default(),
@@ -123,6 +126,7 @@ impl Around {
         let mut groups = ichor_diagnosis::group_all(clusters, machines, &self.operations, None);
         Group {
             is_cluster_unknown: self.clusters.is_none(),
+            patches: &self.patches,
             ..groups.swap_remove(0)
         }
     }
@@ -226,16 +230,27 @@ async fn watch_machine(
     let namespace = session.namespace.clone();
     let api: Api<TalosMachine> = Api::namespaced(session.client(), &namespace);
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    // An old copy of the cluster would make the agent look silent. The watch works without it.
+    let own = watcher::Config::default()
+        .fields(&format!("metadata.name={}", machine.spec.cluster_ref.name));
+    let cluster = follow::changes(
+        Api::namespaced(session.client(), &namespace),
+        own,
+        resources::CLUSTERS,
+        Some(&namespace),
+    )
+    .filter(|change| std::future::ready(matches!(change, Ok(Change::All(_) | Change::Applied(_)))))
+    .map(|c| c.map(|c| Either::Clusters(Box::new(c))));
     let changes = select(
         follow::changes(api, config, MACHINES, Some(&namespace))
             .map(|c| c.map(|c| Either::Machines(Box::new(c)))),
-        operations(session, Some(&namespace)),
+        select(operations(session, Some(&namespace)), cluster),
     )
     .map(|change| change.map(Either::change));
     let mut latest: Option<TalosMachine> = None;
     let mut around = Around::of(session, machine).await;
     let mut known = Known(None);
-    let followed = follow::run(session, io, changes, |change, format| {
+    let followed = follow::run(session, io, Box::pin(changes), |change, format| {
         match change {
             Some(Change::Applied(Either::Machines(change))) => match *change {
                 Change::All(all) => match all.into_iter().find(|m| m.metadata.uid == uid) {
@@ -247,6 +262,11 @@ async fn watch_machine(
                     latest = Some(found);
                     return Frame::End(Vec::new());
                 }
+                _ => {}
+            },
+            Some(Change::Applied(Either::Clusters(change))) => match *change {
+                Change::All(all) => around.clusters = Some(all),
+                Change::Applied(one) => around.clusters = Some(vec![one]),
                 _ => {}
             },
             Some(Change::Applied(Either::Operations(change))) => {

@@ -409,6 +409,7 @@ async fn join(
 ) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
     let args = GatedArgs {
+        start: false,
         now: false,
         write: GatedWriteArgs {
             names: vec![name.to_owned()],

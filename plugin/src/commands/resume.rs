@@ -26,6 +26,33 @@ pub async fn run(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "resume")?;
     match (&args.target, &args.skip[..]) {
+        (Some(Target::Work(name)), _) if args.accept_loss => {
+            Box::pin(super::consent::accept_loss(
+                session, name, args.yes, output, io,
+            ))
+            .await
+        }
+        _ if args.accept_loss => Err(Error::Usage(
+            "--accept-loss applies only to a machine".to_owned(),
+        )),
+        (None, []) => {
+            let all = resources::operations(session, Some(&session.namespace)).await?;
+            let paused = all
+                .iter()
+                .filter(|o| o.phase() == OperationPhase::Paused)
+                .map(|o| name_of(&o.metadata));
+            let name = crate::target::only(
+                session,
+                "resume",
+                paused.map(|name| (name.to_owned(), name)).collect(),
+            )
+            .await?;
+            // An empty variable in a script must not resume anything.
+            if !args.yes {
+                crate::start::confirm(&format!("Resume TalosOperation {name}?"), io)?;
+            }
+            Box::pin(work(session, name, output, io)).await
+        }
         (Some(Target::Cluster(name)), []) => {
             Box::pin(resume_cluster::run(session, name, args, output, env, io)).await
         }
@@ -36,9 +63,19 @@ pub async fn run(
         (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, output, io)).await,
         (Some(Target::Work(name)), []) => Box::pin(work(session, name, output, io)).await,
         (Some(Target::Work(name)), machines) => {
-            Box::pin(skip::run(session, Some(name), machines, output, io)).await
+            Box::pin(skip::run(
+                session,
+                Some(name),
+                machines,
+                args.yes,
+                output,
+                io,
+            ))
+            .await
         }
-        (None, machines) => Box::pin(skip::run(session, None, machines, output, io)).await,
+        (None, machines) => {
+            Box::pin(skip::run(session, None, machines, args.yes, output, io)).await
+        }
     }
 }
 
@@ -88,15 +125,16 @@ async fn work(
 ) -> Result<u8, Error> {
     let here = session.given.at(&session.namespace);
     let operations = resources::operations(session, Some(&session.namespace)).await?;
+    let named = operations.iter().find(|o| name_of(&o.metadata) == name);
+    let machine = match resources::find_machine(session, name).await {
+        Err(error) if error.is_not_found() || named.is_some() => None,
+        machine => Some(machine?),
+    };
+    let name = machine.as_ref().map_or(name, |m| name_of(&m.metadata));
     let paused_at_machine = operations.iter().find(|operation| {
         let mut machines = operation.entries().iter();
         operation.phase() == OperationPhase::Paused && machines.any(|m| m.name == name)
     });
-    let named = operations.iter().find(|o| name_of(&o.metadata) == name);
-    let machine = match resources::machine(session, name).await {
-        Err(error) if error.is_not_found() || named.is_some() => None,
-        machine => Some(machine?),
-    };
     if let Some(machine) = &machine
         && let Some(failure) = machine.boot_failure()
     {
@@ -140,7 +178,7 @@ async fn work(
             ),
         });
     }
-    let what = match (named.map(TalosOperation::phase), machine) {
+    let what = match (named.map(TalosOperation::phase), &machine) {
         (Some(phase), _) => format!(
             "cannot resume TalosOperation {name}: its phase is {}, not Paused",
             phase.as_str()
@@ -148,6 +186,9 @@ async fn work(
         (None, Some(_)) => format!(
             "nothing to resume: {name} has no paused operation and no reverted configuration"
         ),
+        (None, None) if super::config::patch::get(session, name).await.is_ok() => {
+            return Box::pin(patch(session, name, output, io)).await;
+        }
         (None, None) => {
             let command = session.suggest("kubectl ichor resume", &format!("tcl/{name}"), "");
             return Err(Error::NotFound {

@@ -1,33 +1,41 @@
 //! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
 
+mod checks;
+mod revert;
+
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
 use ichor_api::operation::{NodeAction, RollbackOperation};
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_rollout::Kind;
 use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
 
+use self::checks::{ignore, ignored_checks};
 use super::operate::Selection;
 use super::operation::Submission;
-use crate::cli::{DryRun, Output, RollbackArgs};
+use crate::cli::{self, DryRun, Named, Output, RollbackArgs};
 use crate::error::Error;
-use crate::io::Io;
-use crate::output;
+use crate::io::{Env, Io};
 use crate::plan::gather::{Snapshot, plans_in};
 use crate::plan::render;
 use crate::resources::{self, name_of};
 use crate::session::Session;
+use crate::target::Found;
+use crate::{output, start};
 
 /// How many machines an operation can name.
 const MOST_NAMES: usize = 256;
+const HOLD: &str = "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them.";
 
 /// Lists the machines and their images, asks for confirmation, and requests the operation.
 pub async fn run(
     session: &Session,
     args: &RollbackArgs,
     output: Option<Output>,
+    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "rollback")?;
@@ -36,40 +44,38 @@ pub async fn run(
     if asks && !io.in_is_terminal {
         return Err(Error::Usage("a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes".to_owned()));
     }
-    let selection = args.selection();
+    let mut selection = args.selection();
+    let whole = Box::pin(named_cluster(session, &args.machines)).await?;
+    if whole.is_some() {
+        (selection.machines, selection.all) = (Vec::new(), true);
+    }
+    let of = whole.as_ref().or(args.of.as_ref());
     let selection = Selection::new(&selection)?;
     let mut machines = selection.machines(session, Kind::Rollback).await?;
-    machines.retain(|m| {
-        args.of
-            .as_ref()
-            .is_none_or(|of| m.spec.cluster_ref.name == *of)
-    });
+    machines.retain(|m| of.is_none_or(|of| m.spec.cluster_ref.name == *of));
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
-    // A selector would also reach machines that are upgraded while the user reads the prompt.
-    let target = if machines.len() <= MOST_NAMES {
-        Selection::Names(&[])
-    } else {
-        selection
+    if args.revert {
+        return Box::pin(revert::run(
+            session, &cluster, &machines, args, output, env, io,
+        ))
+        .await;
     }
-    .target(&machines);
-    let submission = Submission {
-        session,
-        spec: TalosOperationSpec {
-            cluster_ref: selected[0].spec.cluster_ref.clone(),
-            rollback: Some(RollbackOperation { target }),
-            ..TalosOperationSpec::default()
-        },
-        machines: &machines,
-        watch: args.watch,
-        dry_run: args.dry_run,
-        output,
-    };
+    machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
+    let submission = submission(session, &cluster, &machines, selection, args, output);
     if let Some(existing) = submission.existing().await? {
         if args.dry_run != DryRun::None {
             io.out_lines(preview(&machines));
+            io.out_lines([HOLD]);
+        }
+        let ignored = ignored_checks(session, &cluster, args, io).await?;
+        if args.dry_run == DryRun::None && args.ignore_checks {
+            if asks {
+                start::confirm("Continue the rollback?", io)?;
+            }
+            Box::pin(ignore(session, &cluster, &existing, ignored, io)).await?;
+            return Box::pin(submission.report(existing, "continues", io)).await;
         }
         return Box::pin(submission.attach(existing, io)).await;
     }
@@ -90,27 +96,130 @@ pub async fn run(
     }
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
+    io.out_lines([HOLD]);
     warn_of_blockers(&machines, io);
-    let question = format!(
-        "Drain, roll back and reboot {} in TalosCluster {}/{} ({})?",
-        count(machines.len(), "machine"),
-        session.namespace,
-        name_of(&cluster.metadata),
-        printable(&session.place)
-    );
+    let ignored = ignored_checks(session, &cluster, args, io).await?;
     if asks {
-        let plans = async {
-            let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
-            plans_in(session, &snapshot, &machines, NodeAction::Reboot).await
-        };
-        for line in render::warnings("rollback", Box::pin(plans).await.as_deref()) {
-            io.note(&line);
-        }
-        if !io.confirm(&question) {
-            return Err(Error::declined());
-        }
+        Box::pin(warn_of_waits(
+            session,
+            name_of(&cluster.metadata),
+            &machines,
+            io,
+        ))
+        .await;
+        confirm(session, &cluster, &machines, io)?;
     }
-    Box::pin(submission.submit(std::future::ready(Ok(())), io)).await
+    if args.dry_run != DryRun::None {
+        return Box::pin(submission.submit(std::future::ready(Ok(())), io)).await;
+    }
+    let operation = submission.request(io).await?;
+    Box::pin(ignore(session, &cluster, &operation, ignored, io)).await?;
+    Box::pin(submission.report(operation, "created", io)).await
+}
+
+/// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
+async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<String>, Error> {
+    let is_whole =
+        |own: &Named| matches!(own.kind, Some(cli::Kind::Cluster | cli::Kind::Operation));
+    let found = match names {
+        [only] if is_whole(only) => Some(Found::named(session, only).await?),
+        [only] if resources::find_machine(session, &only.name).await.is_err() => {
+            Found::named(session, only).await.ok()
+        }
+        _ if names.iter().any(is_whole) => {
+            return Err(Error::Usage(
+                "name either machines, one TalosCluster or one TalosOperation".to_owned(),
+            ));
+        }
+        _ => None,
+    };
+    match found {
+        Some(Found::Cluster(cluster)) => Ok(cluster.metadata.name),
+        Some(Found::Operation(own)) => {
+            let cluster = resources::cluster(session, &own.spec.cluster_ref.name).await?;
+            let mut history = cluster
+                .upgrade_status()
+                .into_iter()
+                .flat_map(|s| &s.history);
+            let last =
+                history.rfind(|record| record.component == Component::Talos && record.to.is_some());
+            if last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
+                return Err(Error::Refused(format!(
+                    "cannot roll back TalosOperation {}, because it is not the cluster's last Talos upgrade",
+                    name_of(&own.metadata)
+                )));
+            }
+            Ok(cluster.metadata.name)
+        }
+        _ => Ok(None),
+    }
+}
+
+fn submission<'a>(
+    session: &'a Session,
+    cluster: &TalosCluster,
+    machines: &'a [TalosMachine],
+    selection: Selection<'_>,
+    args: &RollbackArgs,
+    output: Option<Output>,
+) -> Submission<'a> {
+    // A selector would also reach machines that are upgraded while the user reads the prompt.
+    let selection = if machines.len() <= MOST_NAMES {
+        Selection::Names(&[])
+    } else {
+        selection
+    };
+    let mut spec = TalosOperationSpec {
+        rollback: Some(RollbackOperation {
+            target: selection.target(machines),
+        }),
+        ..TalosOperationSpec::default()
+    };
+    name_of(&cluster.metadata).clone_into(&mut spec.cluster_ref.name);
+    Submission {
+        session,
+        spec,
+        machines,
+        watch: args.watch,
+        dry_run: args.dry_run,
+        output,
+    }
+}
+
+/// Warns of the drains and the safety rules that would block the reboots.
+async fn warn_of_waits(session: &Session, name: &str, machines: &[TalosMachine], io: &mut Io<'_>) {
+    let plans = async {
+        let snapshot = Snapshot::read(session, name).await?;
+        plans_in(session, &snapshot, machines, NodeAction::Reboot).await
+    };
+    for line in render::warnings("rollback", Box::pin(plans).await.as_deref()) {
+        io.note(&line);
+    }
+}
+
+fn confirm(
+    session: &Session,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let name = name_of(&cluster.metadata);
+    let action = if machines.is_empty() {
+        "Revert the upgrade".to_owned()
+    } else {
+        format!(
+            "Drain, roll back and reboot {}",
+            count(machines.len(), "machine")
+        )
+    };
+    start::confirm(
+        &format!(
+            "{action} in TalosCluster {}/{name} ({})?",
+            session.namespace,
+            printable(&session.place)
+        ),
+        io,
+    )
 }
 
 /// The cluster of all of `machines`. Fails if there are none.
@@ -165,7 +274,7 @@ fn unbooted(session: &Session, machine: &TalosMachine) -> Option<String> {
         ""
     };
     Some(format!(
-        "cannot roll back {name} yet: the machine has not booted since the installer {} ran, and a second installation can erase its working boot entry. Delete the unfinished upgrade, if there is one.{discard} To boot the new image once, even if that causes downtime, and then roll back:\n  {} && {}",
+        "cannot roll back {name} yet: the machine has not booted since the installer {} ran, and a second installation can erase its working boot entry. Cancel the unfinished upgrade, if there is one.{discard} To boot the new image once, even if that causes downtime, and then roll back:\n  {} && {}",
         printable(&pending.image),
         session.suggest("kubectl ichor reboot", name, "--override -w"),
         session.suggest("kubectl ichor rollback", name, ""),
@@ -209,10 +318,6 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
             format!("  Talos stays at {version}. This undoes only the last change of the schematic, such as an added extension.")
         }));
     }
-    lines.push(
-        "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them."
-            .to_owned(),
-    );
     lines
 }
 

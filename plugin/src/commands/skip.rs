@@ -23,6 +23,7 @@ pub(super) async fn run(
     session: &Session,
     target: Option<&str>,
     skip: &[String],
+    yes: bool,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
@@ -64,6 +65,14 @@ pub(super) async fn run(
             )));
         }
     };
+    Box::pin(super::consent::skip(
+        session,
+        operation,
+        &machines,
+        !yes && output.is_none() && io.out_is_terminal,
+        io,
+    ))
+    .await?;
     add_to_list(session, operation, &skipped).await?;
     let name = name_of(&operation.metadata);
     let line = format!(

@@ -48,6 +48,14 @@ pub async fn run(
         {
             return Box::pin(patch::status(session, &found, args.watch, output, io)).await;
         }
+        if matches!(shown, Err(Error::NotFound { .. }))
+            && resources::operation(session, name).await.is_ok()
+        {
+            return Box::pin(super::operation::status(
+                session, name, args.watch, output, io,
+            ))
+            .await;
+        }
         return shown;
     }
     if args.watch {
@@ -70,8 +78,13 @@ pub async fn run(
     // If operations cannot be listed, show the rest.
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
     let mut groups = ichor_diagnosis::group_all(&clusters, &machines, &operations, only);
+    let is_damaged = machines
+        .iter()
+        .any(|m| ichor_diagnosis::findings::damage(m).is_some());
+    let patches = super::explain::patches(session, namespace.as_deref(), is_damaged).await;
     for group in &mut groups {
         group.leaderless_since.clone_from(&leaderless_since);
+        group.patches = &patches;
     }
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {

@@ -15,6 +15,7 @@ use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::resources::{self, name_of};
 use crate::session::Session;
+use crate::start::WithPatch;
 use crate::write::content::{self, Content};
 use crate::write::flow::Call;
 use crate::write::plan::Action;
@@ -35,7 +36,7 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "update-patch")?;
-    crate::write::flow::check_now(args.now, overridden)?;
+    crate::write::flow::check_now(args.now, args.start, overridden)?;
     let update = Update {
         session,
         args,
@@ -97,7 +98,23 @@ impl Update<'_> {
             silent: silent || self.args.yes,
             dry_run: self.args.dry_run != DryRun::None,
         };
+        let (name, asks) = (&self.args.name, !self.args.yes && !shown.dry_run);
+        let start = if self.args.start {
+            Some(
+                Box::pin(WithPatch::prepare(
+                    self.session,
+                    name,
+                    std::slice::from_ref(name),
+                    asks,
+                    io,
+                ))
+                .await?,
+            )
+        } else {
+            None
+        };
         let mut call = Call {
+            start: start.as_ref(),
             now: self.args.now,
             summary: "",
             joining: None,

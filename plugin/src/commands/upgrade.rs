@@ -55,7 +55,10 @@ pub async fn run(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "upgrade")?;
     let cluster = with_targets(session, &args.versions).await?;
-    let (name, changes) = (name_of(&cluster.metadata), changes(&args.versions));
+    let (name, changes) = (
+        name_of(&cluster.metadata),
+        requested(&args.versions).map(change).collect::<Vec<_>>(),
+    );
     if changes.is_empty() {
         output::only(output, &[], "upgrade without a version")?;
         return Box::pin(watch::run(session, name, &args.versions, io)).await;
@@ -159,6 +162,7 @@ impl Request<'_> {
             dry_run,
         };
         let mut call = Call {
+            start: None,
             now: false,
             summary: self.summary,
             session,
@@ -192,15 +196,14 @@ fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String)> {
     versions.filter_map(|(component, version)| Some((component, version.as_ref()?.to_string())))
 }
 
-fn changes(args: &VersionsArgs) -> Vec<Change> {
-    let changes = requested(args).map(|(component, version)| Change {
+pub(super) fn change((component, version): (Component, String)) -> Change {
+    Change {
         path: match component {
             Component::Talos => &["spec", "talos", "version"],
             Component::Kubernetes => &["spec", "kubernetes", "version"],
         },
         value: version.into(),
-    });
-    changes.collect()
+    }
 }
 
 /// The cluster as it would be with the requested versions.

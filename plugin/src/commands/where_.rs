@@ -59,7 +59,7 @@ pub async fn run(
     let found = find(
         session,
         env,
-        &args.object,
+        &crate::target::declared(session, &args.object).await,
         io.in_is_terminal && io.err_is_terminal,
     )
     .await;

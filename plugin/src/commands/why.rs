@@ -1,21 +1,18 @@
 //! `kubectl ichor why [NAME]`: explains what is blocked and how to fix it.
 
-use ichor_api::conditions::{BlockedReason, ConfigurationReason};
-use ichor_api::machine::DrainPodStatus;
-use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_diagnosis::advice::{self, Advice};
-use ichor_diagnosis::{Finding, Group, Subject, findings, group_all, operation};
-use kube::api::{Api, ListParams};
+use ichor_api::TalosMachine;
+use ichor_diagnosis::advice;
+use ichor_diagnosis::{Finding, Group, findings, group_all, operation};
 
+use super::explain::advise;
 use crate::cli::{Kind, Named, Output};
 use crate::commands::config::patch;
 use crate::commands::removal;
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::format::Format;
-use crate::hold::hold;
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, PATCHES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::status::is_under_pressure;
 use crate::view::why;
@@ -59,7 +56,12 @@ pub async fn run(
     let name = subject.map(|subject| subject.name.as_str());
     // A removed machine may still have leftovers to explain.
     let mut gone = None;
+    let kind = subject.and_then(|subject| subject.kind);
     let machine = match name {
+        Some(name) if kind == Some(Kind::Cluster) => {
+            resources::cluster(session, name).await?;
+            None
+        }
         Some(name) => match removal::find(session, name).await {
             Ok(machine) => Some(machine),
             Err(missing @ Error::NotFound { .. }) => {
@@ -78,12 +80,7 @@ pub async fn run(
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
         resources::operations(session, namespace),
-        all_patches(
-            session,
-            namespace,
-            name.is_none()
-                || machine.is_some_and(|m| m.damage().is_some() || !m.workload_losses().is_empty())
-        ),
+        super::explain::patches(session, namespace, true),
     );
     session.tell(io);
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
@@ -95,10 +92,20 @@ pub async fn run(
         .filter(|o| !o.phase().is_over())
         .and_then(operation::reset_machine)
         .or(name);
+    let only = name.filter(|name| {
+        machine.is_none()
+            && named.is_none()
+            && clusters.iter().any(|c| name_of(&c.metadata) == *name)
+    });
+    let (name, gone) = if only.is_some() {
+        (None, None)
+    } else {
+        (name, gone)
+    };
     let format = session.format(io);
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
-    for mut group in group_all(&clusters, &machines, &operations, None) {
+    for mut group in group_all(&clusters, &machines, &operations, only) {
         group.patches = &patches;
         group.leaderless_since.clone_from(&leaderless_since);
         let mut matters = match name {
@@ -155,21 +162,6 @@ pub async fn run(
     })
 }
 
-/// The patches in one or all namespaces. Empty if they are not needed or cannot be listed.
-async fn all_patches(
-    session: &Session,
-    namespace: Option<&str>,
-    is_needed: bool,
-) -> Vec<TalosConfigPatch> {
-    if !is_needed {
-        return Vec::new();
-    }
-    let request = Request::many("list", PATCHES, namespace);
-    let path = resources::path("talosconfigpatches", namespace);
-    let listed = session.list::<TalosConfigPatch, TalosConfigPatch>(request, &path, "");
-    listed.await.unwrap_or_default()
-}
-
 /// Everything to report about the machine `name`, which may no longer exist.
 fn select<'a>(
     group: &Group<'a>,
@@ -199,63 +191,4 @@ fn select<'a>(
     matters.extend(findings::restore_hold(group).filter(|_| is_held));
     matters.extend(agent);
     matters
-}
-
-async fn advise(
-    session: &Session,
-    matter: &Finding<'_>,
-    group: &Group<'_>,
-    format: &Format,
-) -> Advice {
-    if group.agents_silence(format.clock).is_some() {
-        return advice::of(matter, group, format);
-    }
-    if let Subject::Configuration(machine) = matter.subject
-        && matter.on.reason == ConfigurationReason::Reverted.as_str()
-    {
-        let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), group.namespace);
-        let request = Request::many("list", PATCHES, Some(group.namespace));
-        // Without permission to list patches, the advice only lacks their names.
-        if let Ok(patches) = session
-            .bounded(request, api.list(&ListParams::default()))
-            .await
-        {
-            return advice::reverted(machine, &patches.items, group, format);
-        }
-    }
-    let is_draining = (matches!(matter.subject, Subject::Machine(_))
-        || blocking_pod(matter).is_some())
-        && matter.on.reason == BlockedReason::DrainFailed.as_str();
-    if !is_draining || matter.is_held(group) {
-        return advice::of(matter, group, format);
-    }
-    match blocking_pod(matter) {
-        Some(pod) => {
-            advice::drain(pod, &hold(session, pod).await, format).then_resume(matter, group, format)
-        }
-        None => Advice::note("The agent keeps retrying the drain."),
-    }
-}
-
-/// The first pod that blocks a drain.
-fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
-    let machine = match matter.subject {
-        Subject::Machine(machine) => machine,
-        Subject::Operation(operation) => {
-            let mut entries = operation.status.as_ref()?.machines.iter();
-            let is_subject = |name: &str| {
-                name == matter.on.name || name_of(&operation.metadata) == matter.on.name
-            };
-            return entries.find_map(|entry| {
-                entry
-                    .blocking_pod
-                    .as_ref()
-                    .filter(|_| is_subject(&entry.name))
-            });
-        }
-        _ => return None,
-    };
-    let drain = machine.drain_under_way()?;
-    let stays = |pod: &&DrainPodStatus| pod.budget.is_some();
-    drain.pods.iter().find(stays).or(drain.pods.first())
 }

@@ -3,6 +3,7 @@
 mod admission;
 mod backup;
 mod bases;
+mod changes;
 mod credentials;
 mod election;
 mod etcd;
@@ -36,6 +37,7 @@ use serde_json::Value;
 
 use self::admission::{authority, gitops, webhook};
 pub use self::bases::JoinSecret;
+pub use self::changes::{is_stopped_change, stopped_changes};
 pub use self::credentials::needs_credentials;
 use self::credentials::{clusters, namespaces};
 pub use self::health_checks::{Access, Matches};
@@ -106,6 +108,10 @@ pub struct Evidence {
     pub secrets: BTreeMap<(String, String), Time>,
     /// The join Secrets of migrated clusters.
     pub bases: Vec<JoinSecret>,
+    /// Why the join Secret of a cluster is unusable, by the cluster's namespace and name.
+    pub unusable_bases: BTreeMap<(String, String), String>,
+    /// The damaged machines and the stopped operations.
+    pub changes: Vec<Check>,
     /// The paused owners of overridden objects.
     pub paused_syncs: std::collections::BTreeSet<PausedSync>,
     /// The upgrade objects of tuppr.
@@ -225,6 +231,8 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
             .iter()
             .flat_map(|secret| bases::checks(found, secret)),
     );
+    checks.extend(bases::rebuilds(found));
+    checks.extend_from_slice(&found.evidence.changes);
     checks.extend(tuppr::conflict(found));
     checks.extend(machines(found, clock));
     // A restart helps only pods that have been running and ready for a while.

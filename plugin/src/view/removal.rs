@@ -37,6 +37,7 @@ fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Opti
     let trouble = findings::awaiting_power_on(machine, group)
         .or_else(|| findings::unready(machine))
         .or_else(|| findings::control_plane(machine))
+        .or_else(|| findings::damage(machine))
         .or_else(|| findings::configuration(machine))?;
     Some(advice::of(&trouble, group, format))
 }
@@ -123,8 +124,9 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
     let clock = format.clock;
     if !machine.is_being_deleted()
-        && let Some(matter) =
-            of_an_operation(machine, group).or_else(|| findings::awaiting_power_on(machine, group))
+        && let Some(matter) = of_an_operation(machine, group)
+            .or_else(|| findings::awaiting_power_on(machine, group))
+            .or_else(|| findings::damage(machine).filter(|_| machine.is(READY)))
     {
         let advice = advice::of(&matter, group, format);
         let mut told = vec![matter.headline(format.clock), matter.cause()];

@@ -80,6 +80,7 @@ pub fn state(machine: &TalosMachine) -> String {
         None if !is_ready(machine) => ready_word(machine),
         None => match machine.unready_control_plane() {
             Some(pods) => pods.reason.clone(),
+            None if findings::damage(machine).is_some() => "NotRecovered".to_owned(),
             None => restriction(machine)
                 .map_or("Ready", SchedulableReason::as_str)
                 .to_owned(),
@@ -367,7 +368,7 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
     }
     let (of_cluster, of_machines): (Vec<_>, Vec<_>) = matters
         .iter()
-        .filter(|matter| matter.needs_action(group))
+        .filter(|matter| matter.is_urgent(group))
         .partition(|matter| matches!(matter.subject, Subject::Cluster));
     let mut names: Vec<&str> = of_machines.iter().map(|m| m.on.name.as_str()).collect();
     if names.is_empty() {
@@ -513,7 +514,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         }
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
-        if silent || matters.iter().any(|matter| matter.needs_action(group)) {
+        if silent || matters.iter().any(|matter| matter.is_urgent(group)) {
             trouble_in.push(group.namespace);
         }
         let shown = if wide { matters.len() } else { MATTERS };
@@ -586,6 +587,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             [one] => lines.push(format!("{} is a healthy worker.", name_of(&one.metadata))),
             all => lines.push(format!("{} workers are healthy.", all.len())),
         }
+        lines.extend(first_step(&matters, group, format));
     }
     if trouble_in.is_empty() {
         let waits = |group: &Group<'_>| {
@@ -615,6 +617,25 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         lines.extend([String::new(), "For causes and fixes:".to_owned(), command]);
     }
     lines
+}
+
+/// The first step that `why` advises, unless the summary already has it.
+fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Vec<String> {
+    let first = matters.iter().find(|matter| matter.is_urgent(group));
+    let first = first
+        .filter(|matter| !matter.is_held(group) && group.agents_silence(format.clock).is_none());
+    let advice = first.and_then(|matter| advice::of(matter, group, format).first());
+    let advice = advice.filter(|advice| {
+        advice
+            .command
+            .iter()
+            .all(|command| !command.starts_with("kubectl ichor why"))
+    });
+    advice.map_or_else(Vec::new, |advice| {
+        std::iter::once(String::new())
+            .chain(advice.lines())
+            .collect()
+    })
 }
 
 /// The output of `-o json` and `-o yaml`.

@@ -692,7 +692,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
             &well,
             operation("Reboot", "Running", "Drain"),
             "demo: rebooting worker-1",
-            "delete talosoperation op-1",
+            "ichor cancel op-1",
         ),
         (
             &well,

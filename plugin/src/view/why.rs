@@ -1,5 +1,7 @@
 //! Renders `why`: the cause of each problem and the command that fixes it.
 
+use std::collections::BTreeMap;
+
 use ichor_api::restore::HeldWork;
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::{Activity, Finding, Group, Subject};
@@ -11,10 +13,25 @@ use crate::resources::name_of;
 
 /// How many causes are shown in full when they share their advice.
 const CAUSES: usize = 5;
+/// How many equal findings are shown in full when each has its own command.
+const EXAMPLES: usize = 3;
 
 /// One paragraph for each distinct piece of advice, after the causes that it addresses.
 pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<Vec<String>> {
     let mut grouped: Vec<(&Advice, Vec<&Finding<'_>>)> = Vec::new();
+    // Findings that differ only in their object's name. The first ones stand for the rest.
+    let mut alike: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let explained = explained.iter().filter(|(matter, advice)| {
+        let on = &matter.on;
+        let shape = [&on.message, &advice.text].map(|text| text.replace(&on.name, ""));
+        let names = alike.entry((on.reason.clone(), shape)).or_default();
+        let has_own_command = advice
+            .command
+            .iter()
+            .any(|command| command.split(' ').any(|word| word == on.name));
+        names.extend(has_own_command.then_some(on.name.as_str()));
+        !has_own_command || names.len() <= EXAMPLES
+    });
     for (matter, advice) in explained {
         let is_same = |other: &Advice| {
             other == advice || (advice.command.is_some() && other.command == advice.command)
@@ -41,7 +58,16 @@ pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<V
         lines.extend(advice.clone().lines());
         escaped(lines)
     });
-    paragraphs.collect()
+    let rest = alike
+        .iter()
+        .filter(|(_, names)| names.len() > EXAMPLES)
+        .map(|((reason, _), names)| {
+            escaped([format!(
+                "The same finding ({reason}) and advice apply to {}.",
+                abridged(&names[EXAMPLES..], 20)
+            )])
+        });
+    paragraphs.chain(rest).collect()
 }
 
 /// The document that `-o json` and `-o yaml` print.

@@ -52,6 +52,8 @@ pub struct Call<'a> {
     pub override_asked: bool,
     /// `--now`.
     pub now: bool,
+    /// `--start`.
+    pub start: Option<&'a crate::start::WithPatch>,
     /// The change in the user's terms, for the pull request. Empty if the fields say it all.
     pub summary: &'a str,
     /// Whether the API server validates the write without persisting it. Nothing is proposed.
@@ -169,15 +171,16 @@ pub enum Response {
     Declined,
 }
 
-/// Checks that `--now` comes with `--override`.
+/// Checks that `--now` and `--start` come with `--override`.
 ///
 /// # Errors
 /// [`Error::Usage`] otherwise.
-pub fn check_now(now: bool, overridden: bool) -> Result<(), Error> {
-    if now && !overridden {
-        return Err(Error::Usage(
-            "--now skips a safety delay, so it requires --override".to_owned(),
-        ));
+pub fn check_now(now: bool, start: bool, overridden: bool) -> Result<(), Error> {
+    if (now || start) && !overridden {
+        let flag = if now { "--now" } else { "--start" };
+        return Err(Error::Usage(format!(
+            "{flag} skips a safety delay, so it requires --override"
+        )));
     }
     Ok(())
 }

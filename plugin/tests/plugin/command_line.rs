@@ -135,7 +135,7 @@ fn names_are_completed_for_every_type_and_flag() {
     for (typed, expected) in [
         ("why tcp/", "tcp/p1"),
         ("why top/", "top/rolling"),
-        ("why tcl/", ""),
+        ("why tcl/", "tcl/demo"),
         ("status tcl/", "tcl/demo"),
         ("status node/w", "node/w-1 node/w-2"),
         ("status w-1", "w-1"),

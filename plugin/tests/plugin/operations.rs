@@ -97,10 +97,7 @@ fn an_operation_that_stays_queued_never_exits_4() {
     let cluster = blocked_by_agent();
     cluster.world().forbids = "DELETE";
     let ran = cluster.exits(1, "reboot cp-2");
-    assert!(
-        ran.err.contains("kubectl delete talosoperation created"),
-        "{ran:?}"
-    );
+    assert!(ran.err.contains("kubectl ichor cancel created"), "{ran:?}");
     // A later command does not cancel an operation that it did not create.
     cluster.world().forbids = "";
     let before = cluster.writes();

@@ -103,6 +103,8 @@ const CASES: &[(&str, &[&str], bool)] = &[
         true,
     ),
     ("shutdown", &["w-1", "w-1 --dry-run"], true),
+    ("start", &["tcp/p1 -y", "tcp/p1 --dry-run"], true),
+    ("cancel", &["rolling", "rolling --dry-run", "cp-new"], true),
     ("pause", &["rolling", "tcl/demo"], true),
     ("resume", &["w-2", "tcl/demo --yes", "--skip w-1"], true),
     ("approve", &["w-new -y"], true),
@@ -156,7 +158,7 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
             let cluster = Cluster::start();
             cluster.pause_a_reboot();
             crate::backup::configure(&cluster);
-            if matches!(*command, "pause" | "resume" | "status" | "why") {
+            if matches!(*command, "cancel" | "pause" | "resume" | "status" | "why") {
                 cluster.roll(json!({}));
             }
             if command.starts_with("extensions") {

@@ -172,7 +172,8 @@ fn only_an_unfinished_rollout_can_be_paused() {
     for words in [
         "pause paused",
         "pause rolling",
-        "pause demo",
+        "pause w-2",
+        "pause",
         "resume paused --skip w-2",
         "resume --skip w-2",
     ] {

@@ -72,6 +72,7 @@ TalosCluster:
   - {field: resume-upgrade, values: [token]}
   - {field: skip-storage-wait, values: ["true"]}
   - {field: ignore-storage, values: [a/b]}
+  - {field: start, needs: override, values: [token]}
 TalosMachine:
   - {field: spec.address, values: [192.0.2.2]}
   - {field: spec.approved, values: [true]}
@@ -150,3 +151,4 @@ TalosOperation:
   - {field: skip-storage-wait, values: ["true"]}
   - {field: ignore-storage, values: [a/b]}
   - {field: wait-for-storage, values: ["true"]}
+  - {field: start, needs: override, values: [token]}

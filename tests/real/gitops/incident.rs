@@ -1,4 +1,5 @@
-//! Follows the override guide for a bad patch, with the agent's default durations.
+//! Follows the override guide for a bad patch outside its window, and then reverts an upgrade, with the
+//! agent's default durations.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,8 @@ use serde_json::{Value, json};
 use super::Controller;
 
 const WORKERS: [&str; 2] = ["m1", "worker-1"];
-const BAD: &str = "8191";
-const FIXED: &str = "4194304";
+const BAD: &str = "25";
+const FIXED: &str = "250";
 
 fn options(manager: Manager) -> BedOptions {
     BedOptions {
@@ -135,26 +136,25 @@ async fn until_listed(env: &TestEnv, wanted: [&str; 4]) {
 }
 
 async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>) {
-    let text = |value: &str| {
-        format!("machine: {{sysctls: {{fs.inotify.max_user_watches: \"{value}\"}}}}\n")
-    };
+    let text =
+        |value: &str| format!("machine: {{kubelet: {{extraArgs: {{max-pods: \"{value}\"}}}}}}\n");
     let having = |value: &str| {
         WORKERS
             .iter()
             .filter(|name| {
                 env.machine_of(name)
-                    .config()
+                    .active_config()
                     .contains(&format!("\"{value}\""))
             })
             .count()
     };
     let gitea = env.real_git().gitea();
     let manifest = format!(
-        "apiVersion: ichor.maesh.dev/v1alpha1\nkind: TalosConfigPatch\nmetadata: {{name: inotify, namespace: default}}\nspec:\n  clusterRef: {{name: demo}}\n  target: {{role: worker}}\n  patch: |\n    {}",
+        "apiVersion: ichor.maesh.dev/v1alpha1\nkind: TalosConfigPatch\nmetadata: {{name: kubelet, namespace: default}}\nspec:\n  clusterRef: {{name: demo}}\n  target: {{role: worker}}\n  patch: |\n    {}",
         text(BAD)
     );
     gitea
-        .write("clusters/demo/inotify.yaml", &manifest)
+        .write("clusters/demo/kubelet.yaml", &manifest)
         .await
         .unwrap();
     controller.resume(env, &gitea.head().await.unwrap()).await;
@@ -173,11 +173,18 @@ async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>
     else {
         panic!("the guide has other steps");
     };
-    eventually("the bad patch", async || having(BAD) == 2).await;
+    types(
+        env,
+        "admin",
+        "kubectl wait tcp/kubelet --for=condition=Ready --timeout=12m",
+        0,
+    )
+    .await;
+    commit_upgrade(env, controller, "0s").await;
 
     // Without the pause, the fix is lost before it has settled.
-    let said = types(env, "editor", &fix.replace(" --now", ""), 0).await;
-    assert!(said.contains("opened pull request"));
+    let said = types(env, "editor", &fix.replace(" --start", ""), 0).await;
+    assert!(said.contains("opened pull request") && said.contains("which opens on"));
     assert!(said.find("To pause syncing").unwrap() < said.find("under override").unwrap());
     eventually("the record of the revert", async || {
         env.overrides()
@@ -207,7 +214,7 @@ async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>
     };
     let (_, took) = tokio::join!(types(env, "editor", fix, 0), first);
     println!(
-        "proof: from --override --now to the first machine with {}: {took:.1?}",
+        "proof: from --override --start to the first machine with {}: {took:.1?}",
         env.manager_name()
     );
     until_listed(env, ["Pending", "2/2", "open", "paused"]).await;
@@ -239,4 +246,65 @@ async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>
         (having(FIXED), env.calls_of("ApplyConfiguration").len()),
         (2, changes)
     );
+    assert!(env.calls_of("Upgrade").is_empty());
+    Box::pin(start_and_revert(env, controller)).await;
+}
+
+/// Commits the TalosCluster with a newer Talos version, and a window that is open one minute a year.
+async fn commit_upgrade(env: &TestEnv, controller: Controller, delay: &str) {
+    let live: Value =
+        serde_json::from_str(&types(env, "admin", "kubectl get tcl demo -o json", 0).await)
+            .unwrap();
+    let mut spec = live["spec"].clone();
+    spec["talos"]["version"] = "v1.14.2".into();
+    spec["rollout"] = json!({"allowDowntime": true, "delay": delay, "windows": [{"schedule": "0 3 1 7 *", "duration": "1m"}]});
+    let manifest = json!({"apiVersion": live["apiVersion"], "kind": "TalosCluster", "metadata": {"name": "demo", "namespace": "default"}, "spec": spec});
+    let gitea = env.real_git().gitea();
+    gitea
+        .write(
+            "clusters/demo/cluster.yaml",
+            &serde_saphyr::to_string(&manifest).unwrap(),
+        )
+        .await
+        .unwrap();
+    controller.resume(env, &gitea.head().await.unwrap()).await;
+    until_reported(env, "top", "WindowClosed").await;
+}
+
+async fn until_reported(env: &TestEnv, kind: &str, reason: &str) {
+    let wait = format!(
+        "timeout 480 sh -c 'until kubectl get {kind} -o yaml | grep -q \"reason: {reason}\"; do sleep 2; done'"
+    );
+    types(env, "admin", &wait, 0).await;
+}
+
+async fn start_and_revert(env: &TestEnv, controller: Controller) {
+    commit_upgrade(env, controller, "1h").await;
+    let overrides = env.overrides().await.len();
+    types(env, "editor", "kubectl ichor start --yes", 0).await;
+    until_reported(env, "top", "Delay").await;
+    assert_eq!(env.overrides().await.len(), overrides);
+    let said = types(
+        env,
+        "editor",
+        "timeout 480 kubectl ichor rollback --revert --yes -w",
+        0,
+    )
+    .await;
+    assert!(said.contains("opened pull request"));
+    until_reported(env, "tcl", "RolledBack").await;
+    let gitea = env.real_git().gitea();
+    let last = gitea
+        .pulls()
+        .await
+        .unwrap()
+        .iter()
+        .map(|pull| pull.number)
+        .max();
+    gitea.merge(last.unwrap()).await.unwrap();
+    controller.resume(env, &gitea.head().await.unwrap()).await;
+    until_reported(env, "tcl", "VersionsMatch").await;
+    types(env, "editor", "kubectl ichor why", 0).await;
+    assert_eq!(env.machine_of("cp-1").system().version, "v1.14.1");
+    assert_eq!(env.calls_of("Upgrade").len(), 2);
 }

@@ -95,3 +95,26 @@ fn a_finalizer_does_not_block_the_deletion_of_a_backup_operation() {
         world.gone(OPERATION, "backup").await;
     });
 }
+
+#[test]
+fn storage_waivers_on_the_cluster_are_audited() {
+    super::steps::on_workers(0, async |world| {
+        for (waiver, detail) in [
+            ("skip-storage-wait=true", "StorageWaitSkipped"),
+            ("ignore-storage=shop/data", "shop/data"),
+        ] {
+            world
+                .types(&format!(
+                    "kubectl annotate tcl demo ichor.maesh.dev/{waiver}"
+                ))
+                .await;
+            world
+                .until(1, "the waiver is recorded", || {
+                    world.cluster()["status"]["audit"]
+                        .to_string()
+                        .contains(detail)
+                })
+                .await;
+        }
+    });
+}

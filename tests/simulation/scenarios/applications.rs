@@ -107,7 +107,7 @@ fn the_only_node_is_judged_after_its_upgrade_and_the_loss_can_be_accepted() {
             world,
             "kubectl ichor why",
             4,
-            &["default/photos", "rollback cp-1"],
+            &["default/photos", "rollback --revert"],
         )
         .await;
         assert!(

@@ -146,7 +146,7 @@ fn an_operation_cannot_choose_a_destination_or_restore() {
         for (spec, replacement) in [
             (
                 json!({"etcdSnapshot": {"destination": place}}),
-                "kubectl ichor backup create",
+                "spec.backup",
             ),
             (
                 json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": place}}),

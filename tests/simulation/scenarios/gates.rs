@@ -14,6 +14,7 @@ use crate::api::resources::{
     DEPLOYMENT, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, OPERATION, PATCH, POD, VOLUME,
 };
 use crate::api::text;
+use crate::scenarios::steps::advises;
 use crate::world::World;
 
 const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
@@ -126,10 +127,11 @@ fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waive
         is_held(
             world,
             "StorageRecovering",
-            "ignore-storage=default/stored",
+            "claim default/stored",
             &["worker-1"],
         )
         .await;
+        advises(world, "why", "ignore-storage=default/stored").await;
         world
             .types(&format!("kubectl annotate top roll {waiver}"))
             .await;

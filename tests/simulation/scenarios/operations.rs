@@ -114,3 +114,20 @@ pub fn rebooted(world: &World) -> Vec<String> {
     names.sort();
     names
 }
+
+#[test]
+fn why_groups_equal_failures() {
+    super::steps::on_workers(0, async |world| {
+        for number in 0..40 {
+            world.create(
+                OPERATION,
+                &format!("failed-{number}"),
+                json!({"reboot": {"target": {"role": "worker"}}}),
+            );
+        }
+        crate::clock::minutes(1).await;
+        let output = world.run_command("kubectl ichor why").await.text();
+        assert!(output.lines().count() < 20 && output.contains("and 17 more"));
+        assert_eq!(world.why().await.1.len(), 40);
+    });
+}

@@ -326,35 +326,85 @@ fn a_healthy_trial_that_an_outage_leaves_no_time_to_prove_is_repeated() {
     });
 }
 
+/// Leaves cp-3 with a staged change and a trial that waits for the end of a pause.
+async fn with_waiting_trial(world: &World) {
+    world.create_patch(
+        "boot",
+        "cp-3",
+        &json!({"machine": {"env": {"BOOT_value": "1"}}}),
+    );
+    world
+        .machine_with("cp-3", "ConfigApplied", "RebootPending")
+        .await;
+    world.create_patch(
+        "pods",
+        "cp-3",
+        &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
+    );
+    world.reach("after-Trial", "cp-3").await;
+    world.edit_cluster(json!({"rollout": {"paused": true}}));
+    world.stop_agents();
+    clock::seconds(320).await;
+    world.start_agents(BySamePod);
+    world
+        .until(5, "the trial waits", || {
+            status(world, "cp-3")["trial"]["waiting"] == true
+        })
+        .await;
+}
+
 #[test]
 fn a_trial_that_waits_to_be_repeated_does_not_block_the_verification_of_a_boot() {
     without_workers(async |world| {
-        world.create_patch(
-            "boot",
-            "cp-3",
-            &json!({"machine": {"env": {"BOOT_value": "1"}}}),
-        );
-        world
-            .machine_with("cp-3", "ConfigApplied", "RebootPending")
-            .await;
-        world.create_patch(
-            "pods",
-            "cp-3",
-            &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
-        );
-        world.reach("after-Trial", "cp-3").await;
-        world.edit_cluster(json!({"rollout": {"paused": true}}));
-        world.stop_agents();
-        clock::seconds(320).await;
-        world.start_agents(BySamePod);
-        world
-            .until(5, "the trial waits", || {
-                status(world, "cp-3")["trial"]["waiting"] == true
-            })
-            .await;
+        with_waiting_trial(world).await;
         reboot(world, "reboot", "cp-3");
         until_complete(world, "reboot").await;
         world.edit_cluster(json!({"rollout": {"paused": false}}));
         world.settle().await;
+    });
+}
+
+#[test]
+fn the_revert_of_a_failed_boot_does_not_start_a_waiting_trial() {
+    without_workers(async |world| {
+        with_waiting_trial(world).await;
+        let machine = world.machine("cp-3");
+        let before = machine.now().boot_id;
+        reboot(world, "reboot", "cp-3");
+        world
+            .until(10, "cp-3 boots", || machine.now().boot_id != before)
+            .await;
+        world.faults().hung_boots.insert(machine.now().boot_id);
+        world
+            .until(40, "the boot is reverted", || {
+                status(world, "cp-3")["bootFailure"]["reverted"] == true
+            })
+            .await;
+        clock::minutes(5).await;
+        assert_eq!(world.trials(), ["cp-3"]);
+        world.edit_cluster(json!({"rollout": {"paused": false}}));
+        world
+            .until(15, "the trial is kept", || {
+                machine.config().contains("max-pods") && !machine.is_on_trial()
+            })
+            .await;
+    });
+}
+
+#[test]
+fn an_old_alarm_does_not_hide_that_etcd_has_no_leader() {
+    without_workers(async |world| {
+        world.stop_agents();
+        let alarm = json!({"memberID": world.cluster()["status"]["etcd"]["members"][0]["id"], "alarm": "NOSPACE"});
+        let mut lost = world.cluster().condition("Healthy").clone();
+        (lost["status"], lost["reason"]) = (json!("False"), json!("QuorumLost"));
+        let status = json!({"etcd": {"leader": null, "alarms": [alarm]}, "conditions": [lost]});
+        world.edit(
+            crate::api::resources::CLUSTER,
+            "demo",
+            json!({"status": status}),
+        );
+        super::steps::advises(world, "why", "service etcd").await;
+        super::steps::advises(world, "doctor --timeout 0", "alarms may be outdated").await;
     });
 }

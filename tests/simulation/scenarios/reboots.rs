@@ -11,6 +11,7 @@ use crate::api::resources::{ATTACHMENT, DEPLOYMENT, EVENT, MACHINE, NODE, OPERAT
 use crate::api::{RequestFault, items, text};
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::{
     adopt_spare, assert_unchanged, blocked, cordoned, pods_of, run_on, unlocked, with_workers,
     without_workers,
@@ -164,11 +165,8 @@ fn abnormal_reboot_pauses_the_rollout_until_resumed() {
                 machine.disk_replaced();
                 world.restore_power("cp-1").await;
             }
-            let message = reaches(world, "rolling", "Paused", part).await;
-            assert!(
-                message.contains("kubectl ichor resume rolling"),
-                "{message}"
-            );
+            reaches(world, "rolling", "Paused", part).await;
+            advises(world, "why", "kubectl ichor resume rolling").await;
             assert_eq!(world.calls("Reboot"), ["cp-1"]);
             unlocked(world).await;
         });

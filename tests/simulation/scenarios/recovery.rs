@@ -3,6 +3,7 @@
 mod containment;
 mod interference;
 mod plans;
+mod reverts;
 mod rollbacks;
 
 use std::time::Duration;
@@ -155,7 +156,7 @@ fn accepting_a_loss_requires_override_and_covers_one_machine() {
         prints(
             world,
             &format!("{accept} --context editor"),
-            1,
+            3,
             &["override"],
         )
         .await;

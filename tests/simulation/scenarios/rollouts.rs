@@ -16,6 +16,7 @@ use super::steps::{
 use crate::api::resources::{OPERATION, POD};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::world::Resumed::BySamePod;
 use crate::world::{Topology, World};
 
@@ -92,7 +93,8 @@ fn a_dead_worker_counts_until_it_is_skipped() {
         world.cut_power("worker-2").await;
         clock::minutes(1).await;
         reboot_all(world, "roll", &WORKERS[..3]);
-        until_message(world, "roll", "--skip worker-2").await;
+        until_message(world, "roll", "worker-2: cannot check").await;
+        advises(world, "why", "--skip worker-2").await;
         stops_after(world, &[]).await;
         unlocked(world).await;
         world

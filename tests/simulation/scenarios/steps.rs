@@ -441,3 +441,9 @@ pub fn orphan_osd(world: &World) {
     });
     world.api.create(POD, "default", pod);
 }
+
+/// Checks that `kubectl ichor VIEW` prints `command`.
+pub async fn advises(world: &World, view: &str, command: &str) {
+    let output = world.run_command(&format!("kubectl ichor {view}")).await;
+    assert_mentions(&output.stdout, &[command]);
+}

@@ -13,6 +13,7 @@ use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, NODE, POD};
 use crate::api::{RequestFault, User};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::{
     adopt_spare, assert_unchanged, blocked, changes, condition, cordoned, crash_agents, create,
     create_cluster, delete_cluster, identity, manifest, pods_of, ready, run_on, unmanage,
@@ -88,8 +89,8 @@ fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
 
         // Without the cluster, no machine is changed and the removal can only be canceled.
         remove(world, "worker-2");
-        let message = blocked(world, "worker-2", "ClusterMissing").await;
-        assert!(message.contains("--cancel"), "{message}");
+        blocked(world, "worker-2", "ClusterMissing").await;
+        advises(world, "why worker-2", "--cancel").await;
         world.api.intercept(|_| None);
         world.annotate(MACHINE, "worker-2", names::CANCEL_REMOVAL, "true");
         world.gone(MACHINE, "worker-2").await;

@@ -214,7 +214,7 @@ fn changed_hardware_uuid_is_explained_and_the_upgrade_continues_once_accepted() 
         world.operation_with("IdentityMismatch").await;
         let why = world.run_command("kubectl ichor why").await.text();
         let accept =
-            format!("kubectl annotate tm cp-2 ichor.maesh.dev/accept-hardware={uuid} -n default");
+            format!("kubectl annotate tm cp-2 ichor.maesh.dev/accept-hardware={uuid} --overwrite");
         assert!(why.contains(&world.machine("cp-2").hardware_uuid) && why.contains(&accept));
         world.types(&accept).await;
         world.settle().await;

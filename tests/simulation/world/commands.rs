@@ -66,7 +66,7 @@ impl World {
         });
         let result = match words.as_slice() {
             ["kubectl", "ichor", arguments @ ..] => {
-                return Box::pin(self.plugin(user, arguments, &["--yes"], limit)).await;
+                return Box::pin(self.plugin(user, arguments, &["--yes"], limit, None)).await;
             }
             ["kubectl", "get" | "describe" | "logs", ..] => Some(Ok(())),
             ["kubectl", arguments @ ..] => self.kubectl(user, arguments).await,
@@ -103,7 +103,12 @@ impl World {
 
     /// Runs the plugin as a script would: without a terminal, and without adding `--yes`.
     pub async fn run_unconfirmed(&self, arguments: &[&str]) -> Output {
-        Box::pin(self.plugin(User::Admin, arguments, &[], None)).await
+        Box::pin(self.plugin(User::Admin, arguments, &[], None, None)).await
+    }
+
+    /// Runs the plugin on a terminal, and types `answer` at its prompt.
+    pub async fn run_on_terminal(&self, arguments: &[&str], answer: &str) -> Output {
+        Box::pin(self.plugin(User::Admin, arguments, &[], None, Some(answer))).await
     }
 
     /// The recorded Talos calls, from Ichor and from talosctl, in order of arrival.
@@ -118,6 +123,7 @@ impl World {
         arguments: &[&str],
         flags: &[&str],
         limit: Option<Duration>,
+        answer: Option<&str>,
     ) -> Output {
         let parse = |extra: &[&str]| {
             let words = ["kubectl-ichor"].iter().chain(arguments).chain(extra);
@@ -136,13 +142,18 @@ impl World {
         let client = self.client_while(user, || true);
         let session = Session::over(
             client,
-            "default".into(),
+            cli.connection.namespace.clone().unwrap_or("default".into()),
             "simulation".into(),
             Timeout::default(),
             0,
         );
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        let mut io = Io::new(&mut stdout, &mut stderr, std::io::empty());
+        let mut io = Io::new(
+            &mut stdout,
+            &mut stderr,
+            answer.unwrap_or_default().as_bytes(),
+        );
+        [io.in_is_terminal, io.out_is_terminal, io.err_is_terminal] = [answer.is_some(); 3];
         // No scenario may reach an Image Factory.
         let env = Env {
             vars: [("ICHOR_FACTORY".to_owned(), "none".to_owned())].into(),

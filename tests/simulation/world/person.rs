@@ -70,12 +70,44 @@ impl World {
                     self.violate(Invariant::AdviceResolves, &step.reason);
                 }
                 self.check_blocked_plans().await;
+                self.check_other_views().await;
                 self.follow(&step).await;
                 done.push(step);
                 asks_at = clock::elapsed() + PATIENCE;
             }
         }
         done
+    }
+
+    /// Checks that a person who reads `status` or `upgrade -w` would begin with a safe command of `why`.
+    async fn check_other_views(&self) {
+        let (_, found) = self.why().await;
+        let first = found.iter().filter_map(|item| {
+            items(&item["advice"]["steps"])
+                .iter()
+                .chain([&item["advice"]])
+                .find_map(|step| step["command"].as_str())
+        });
+        let first: Vec<_> = first.collect();
+        for view in ["kubectl ichor status", "kubectl ichor upgrade -w"] {
+            let output = self
+                .run_for(view, Some(Duration::from_millis(1500)))
+                .await
+                .stdout;
+            let mut commands = output.lines().filter_map(|line| line.strip_prefix("  "));
+            if let Some(command) =
+                commands.find(|line| line.starts_with("kubectl ") || line.starts_with("talosctl "))
+                && !(first.contains(&command)
+                    || command.starts_with("kubectl ichor why")
+                    || command == "kubectl ichor doctor")
+            {
+                self.note(format_args!("$ {view}\n{output}"));
+                self.violate(
+                    Invariant::AdviceResolves,
+                    format!("{view} disagrees with why: {command}"),
+                );
+            }
+        }
     }
 
     /// Checks the commands that were needed after a fault that ends by itself.
@@ -142,12 +174,16 @@ fn as_responder(command: &str) -> String {
     format!("{command} --context {}", User::Responder.name())
 }
 
-/// The steps of some advice, without those that only confirm the fault.
+/// The steps of some advice, without those that only confirm the fault. Nobody has fixed the machine,
+/// so the skip replaces a resume that depends on that.
 pub fn choices(advice: &Value) -> impl Iterator<Item = &Value> {
+    let skip = items(&advice["alternatives"])
+        .last()
+        .filter(|_| text(&advice["text"]).starts_with("If you have fixed the machine"));
     let steps = items(&advice["steps"]).iter();
     steps
         .filter(|step| !ichor_bed::advice::is_inspection(text(&step["command"])))
-        .chain([advice])
+        .chain([skip.unwrap_or(advice)])
 }
 
 /// Such a command changes nothing and never ends, so following it means to keep waiting.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use ichor_api::TalosCluster;
 use ichor_backup::layers::Recipients;
 use ichor_backup::store::Config;
-use ichor_gates::window::next_time;
+use ichor_schedule::window::next_time;
 use ichor_text::printable;
 
 use crate::access::override_permission;

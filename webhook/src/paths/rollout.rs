@@ -8,7 +8,7 @@ use futures::future::join_all;
 use ichor_api::TalosCluster;
 use ichor_api::rollout::{HealthCheck, RolloutSpec};
 use ichor_gates::health::{self, Collection};
-use ichor_gates::window;
+use ichor_schedule::window;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
 
 use crate::access::override_permission;

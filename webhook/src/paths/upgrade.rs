@@ -41,14 +41,30 @@ pub(super) async fn cluster(
         let machines = judge.reader.machines_of(&request.namespace, request.name());
         if let Ok(Ok(machines)) = tokio::time::timeout(judge.limits.lookup / 2, machines).await {
             let plan = ichor_upgrade::plan(&new, machines.iter());
-            admitted.warnings.extend(
-                plan.blockers
-                    .first()
-                    .map(|blocker| format!("the upgrade is blocked: {blocker}")),
-            );
+            if let Some(blocker) = plan.blockers.first()
+                && !is_rolling_back(judge, request).await
+            {
+                admitted
+                    .warnings
+                    .push(format!("the upgrade is blocked: {blocker}"));
+            }
         }
     }
     Ok(admitted)
+}
+
+/// `rollback --revert` lowers the target while the machines still run the newer version.
+async fn is_rolling_back(judge: &Judge, request: &Request) -> bool {
+    let of_cluster = format!("spec.clusterRef.name={}", request.name());
+    let listed = judge
+        .reader
+        .list::<ichor_api::TalosOperation>(&request.namespace, Some(&of_cluster));
+    let listed = tokio::time::timeout(judge.limits.lookup / 4, listed).await;
+    listed
+        .iter()
+        .flatten()
+        .flatten()
+        .any(|o| o.spec.rollback.is_some() && !o.phase().is_over())
 }
 
 /// Labels that choose an installer require the permission to set that installer. This includes the

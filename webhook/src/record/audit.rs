@@ -24,19 +24,54 @@ pub(super) type Action = (AuditAction, String);
 
 /// The sensitive actions in an admitted request. Git has the history of a sync.
 pub(super) fn actions(kind: Kind, request: &Request) -> Vec<Action> {
-    match kind {
-        _ if request.exempt => None,
-        Kind::Cluster => on_cluster(request),
-        Kind::Operation => on_operation(request),
-        Kind::Machine | Kind::Patch => None,
+    let actions = match kind {
+        Kind::Cluster if !request.exempt => on_cluster(request),
+        Kind::Operation if !request.exempt => on_operation(request),
+        _ => return Vec::new(),
+    };
+    actions
+        .into_iter()
+        .flatten()
+        .chain(start(request))
+        .collect()
+}
+
+/// The value that the request gives the annotation `key`, if that is a new one.
+fn newly_set<'r>(request: &'r Request, key: &str) -> Option<&'r str> {
+    let [old, new] = [&request.old_object, &request.object]
+        .map(|object| object.as_ref()?["metadata"]["annotations"][key].as_str());
+    new.filter(|_| new != old)
+}
+
+fn start(request: &Request) -> Option<Action> {
+    let start: ichor_api::start::Start =
+        serde_json::from_str(newly_set(request, names::START)?).ok()?;
+    let mut parts = vec![format!(
+        "started outside the schedule until {}",
+        start.expires.0
+    )];
+    parts.extend(start.settled.iter().map(|name| format!("patch {name}")));
+    if !start.ignored_checks.is_empty() {
+        parts.push(format!(
+            "ignoring {}",
+            ichor_text::count(start.ignored_checks.len(), "health check")
+        ));
     }
-    .unwrap_or_default()
+    Some((AuditAction::Resumed, parts.join(", ")))
+}
+
+fn storage_waivers(request: &Request) -> impl Iterator<Item = Action> {
+    let all = (newly_set(request, names::SKIP_STORAGE_WAIT) == Some("true")).then_some("");
+    let details = all
+        .into_iter()
+        .chain(newly_set(request, names::IGNORE_STORAGE));
+    details.map(|detail| (AuditAction::StorageWaitSkipped, detail.to_owned()))
 }
 
 fn on_cluster(request: &Request) -> Option<Vec<Action>> {
     let new: TalosCluster = request.wanted().ok()?;
     let old: Option<TalosCluster> = request.stored().ok();
-    let mut actions = Vec::new();
+    let mut actions: Vec<_> = storage_waivers(request).collect();
     if sets_destination(old.as_ref(), &new) {
         let location = new.backup_location()?;
         actions.push((AuditAction::BackupDestinationSet, location));
@@ -96,26 +131,17 @@ fn on_operation(request: &Request) -> Option<Vec<Action>> {
         || (changes(names::RESUME) && new.annotation(names::RESUME).is_some());
     let skipped = new.annotation(names::SKIP).unwrap_or("none");
     let is_owned = objects::gains_an_owner(request.old_object.as_ref(), request.object.as_ref()?);
-    let skips_wait = turns_on(names::SKIP_STORAGE_WAIT);
-    let ignored = new
-        .annotation(names::IGNORE_STORAGE)
-        .filter(|_| changes(names::IGNORE_STORAGE));
     let actions = [
         (turns_on(names::PAUSE), AuditAction::Paused, ""),
         (resumes, AuditAction::Resumed, ""),
         (changes(names::SKIP), AuditAction::Skipped, skipped),
-        (skips_wait, AuditAction::StorageWaitSkipped, ""),
-        (
-            ignored.is_some(),
-            AuditAction::StorageWaitSkipped,
-            ignored.unwrap_or_default(),
-        ),
         (is_owned, AuditAction::OwnerAdded, ""),
     ];
     let taken = actions.into_iter().filter(|(is_taken, ..)| *is_taken);
     Some(
         taken
             .map(|(_, action, detail)| (action, detail.to_owned()))
+            .chain(storage_waivers(request))
             .collect(),
     )
 }

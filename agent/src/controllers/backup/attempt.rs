@@ -13,7 +13,7 @@ use ichor_backup::pipeline::Prepared;
 use ichor_backup::snapshot::sha256;
 use ichor_backup::spool::Spool;
 use ichor_backup::store::{self, Config, Store};
-use ichor_gates::window::next_time;
+use ichor_schedule::window::next_time;
 use ichor_talos::config::TalosConfig;
 use ichor_text::printable;
 use jiff::Timestamp;

@@ -6,8 +6,8 @@ use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::BackupReason;
 use ichor_backup::layers::RecipientError;
 use ichor_backup::{pipeline, snapshot, store};
-use ichor_gates::window::WindowError;
 use ichor_k8s::reader::ReadError;
+use ichor_schedule::window::WindowError;
 use ichor_talos::CallError;
 use ichor_text::printable;
 
@@ -16,9 +16,7 @@ use crate::runtime::credentials::CredentialsError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    #[error(
-        "the TalosCluster does not exist or has no spec.backup. For its fields, run: kubectl explain taloscluster.spec.backup"
-    )]
+    #[error("the TalosCluster does not exist or has no spec.backup")]
     NotConfigured,
     #[error("spec.backup.{0}")]
     Schedule(#[from] WindowError),

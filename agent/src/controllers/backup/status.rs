@@ -6,7 +6,7 @@ use ichor_api::{ConditionStatus, TalosCluster};
 use ichor_backup::catalog::is_misdated;
 use ichor_backup::snapshot::sha256;
 use ichor_backup::store;
-use ichor_gates::window::next_time;
+use ichor_schedule::window::next_time;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 

@@ -11,7 +11,6 @@ use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_lock::{Holder, LeaseKey, LeaseRecord, LeaseStore as _};
 use ichor_rules::deletion::list;
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
@@ -161,8 +160,7 @@ async fn unfinished(ctx: &Context, cluster: &TalosCluster) -> Result<Option<Stri
     let nodes: Vec<Node> = reader.list_all().await?;
     let cordoned = nodes.iter().find(|node| awaits_uncordon(node, &machines));
     Ok(cordoned.map(Node::name_any).map(|node| {
-        let uncordon = Command::new("kubectl uncordon").arg(&node);
-        format!("the machine of the cordoned Node {node} to become healthy. To continue without that: {uncordon}")
+        format!("the machine of the cordoned Node {node} to become healthy, or for a user to uncordon the Node")
     }))
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::Api;
@@ -183,13 +182,9 @@ async fn must_not(
         return Some((
             ClusterReason::Held,
             format!(
-                "the deletion of this TalosCluster is blocked until it is confirmed. To proceed with deletionPolicy {}: {}",
+                "the deletion of this TalosCluster with deletionPolicy {} is blocked until the annotation {} confirms it",
                 cluster.spec.deletion_policy.as_str(),
-                Command::new("kubectl annotate")
-                    .object("tcl", cluster.metadata.name.as_deref().unwrap_or_default())
-                    .arg(format_args!("{}=true", names::ALLOW_DELETE))
-                    .words("--overwrite")
-                    .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default())
+                names::ALLOW_DELETE
             ),
         ));
     }

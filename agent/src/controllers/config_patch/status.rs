@@ -20,7 +20,6 @@ use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text as text;
-use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
@@ -46,7 +45,7 @@ impl<'m> MachineView<'m> {
     pub fn new(wanted: Arc<Wanted>, machine: &'m TalosMachine) -> Self {
         let recorded = on_record(machine);
         let condition = machine.condition(CONFIG_APPLIED).filter(|condition| {
-            let mut refusals = recorded.iter().filter_map(|own| refusal(own, machine));
+            let mut refusals = recorded.iter().filter_map(refusal);
             !refusals.any(|(_, message)| message == condition.message)
                 && !reports_held_change(machine)
                 && condition.reason != ConfigurationReason::Reverted.as_str()
@@ -117,7 +116,6 @@ pub(super) fn of(
         })
     };
     let is_conflict = |m: &PatchedMachine| m.reason == ConfigurationReason::Conflict.as_str();
-    let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
     let needs_reboot = |m: &&PatchedMachine| {
         m.state == PatchState::Staged || m.reason == ConfigurationReason::RebootPending.as_str()
     };
@@ -154,16 +152,7 @@ pub(super) fn of(
             ),
         ),
         Ok(_) if rebooting > 0 && applied + rebooting == meant => {
-            let all: Vec<_> = machines.iter().map(|view| view.machine).collect();
-            let command = boot::reboot_command(&all, |machine| {
-                let mut pending = told.iter().filter(needs_reboot);
-                said.reaches(machine)
-                    && pending.any(|m| machine.metadata.name.as_ref() == Some(&m.name))
-            });
-            let message = format!(
-                "reboot required on {rebooting} of {total} (staged on {staged}). To reboot: {}",
-                command.namespace(namespace)
-            );
+            let message = format!("reboot required on {rebooting} of {total} (staged on {staged})");
             (PatchReason::RebootPending, message)
         }
         Ok(_) if applied < meant => {
@@ -253,18 +242,12 @@ fn legacy_rules(said: &ParsedPatch) -> Option<(LegacyRulesReason, String)> {
 
 /// How to give `patch` a new generation.
 fn change_spec(patch: &TalosConfigPatch) -> String {
-    let edit = Command::new("kubectl edit")
-        .object(
-            "talosconfigpatch",
-            patch.metadata.name.as_deref().unwrap_or_default(),
-        )
-        .namespace(patch.metadata.namespace.as_deref().unwrap_or_default());
     let example = if patch.spec.patch_from.is_some() {
         "changing spec.priority"
     } else {
         "adding a comment to spec.patch"
     };
-    format!("change the patch's spec, for example by {example}: {edit}")
+    format!("change the patch's spec, for example by {example}")
 }
 
 /// The condition of a patch that sets nothing. `dormancy` reads it back.
@@ -419,11 +402,7 @@ fn progress_of(
             since: None,
         };
     }
-    if let Some((reason, message)) = recorded
-        .iter()
-        .flatten()
-        .find_map(|own| refusal(own, machine))
-    {
+    if let Some((reason, message)) = recorded.iter().flatten().find_map(|own| refusal(own)) {
         return PatchedMachine {
             name,
             state: PatchState::Refused,

@@ -8,7 +8,6 @@ use ichor_rules::belonging::{Belonging, belonging};
 use super::found::Found;
 use crate::probe::facts::Answer;
 use crate::probe::node_name;
-use crate::runtime::commands;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 
@@ -23,7 +22,6 @@ pub fn conflict(
     cluster: &TalosCluster,
 ) -> Option<Found> {
     use MachineReadyReason as Reason;
-    let cluster_uid = cluster.metadata.uid.clone().unwrap_or_default();
     let identity = machine.identity();
     if let (Belonging::Replaced { .. }, Some(recorded)) =
         (belonging(machine, Some(cluster)), &identity.cluster_uid)
@@ -31,15 +29,8 @@ pub fn conflict(
         return Some(Found::not_ready(
             Reason::ClusterReplaced,
             format!(
-                "TalosCluster {} was recreated after this machine was adopted (previous UID {recorded}). If it is the same cluster, adopt the machine again: {}",
-                key.cluster,
-                commands::annotate(
-                    &key.name,
-                    &key.namespace,
-                    names::ADOPT_CLUSTER,
-                    &cluster_uid
-                )
-                .words("--overwrite")
+                "TalosCluster {} was recreated after this machine was adopted (previous UID {recorded})",
+                key.cluster
             ),
         ));
     }
@@ -79,7 +70,7 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
         return Some(Found::not_ready(
             Reason::RoleMismatch,
             format!(
-                "Talos reports machine type {}, but spec.role is {}. Delete the TalosMachine, then run kubectl ichor add with the correct role",
+                "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role",
                 answered.machine_type,
                 machine.spec.role.as_str()
             ),

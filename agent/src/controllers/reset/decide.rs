@@ -10,7 +10,6 @@ use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pendi
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::controllers::operation::admission::WAIT as ADMISSION_WAIT;
@@ -102,8 +101,7 @@ fn without_admission(facts: &Facts<'_>) -> Report {
         Report::new(Pending, RemovalStep::Check.as_str(), message)
     } else {
         let message = format!(
-            "{name} was not reset, because the operation has no admission record: it is older than the TalosMachine or this release of Ichor, or the webhook was interrupted. {}",
-            retry(facts)
+            "{name} was not reset, because the operation has no admission record: it is older than the TalosMachine or this release of Ichor, or the webhook was interrupted. {RETRY}"
         );
         Report::new(Failed, NOT_ACTED_ON, message)
     }
@@ -112,27 +110,22 @@ fn without_admission(facts: &Facts<'_>) -> Report {
 /// Why the removal must not start.
 fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
     let cluster = facts.cluster.filter(|cluster| !cluster.is_being_deleted());
-    let why = command(facts, "kubectl ichor why");
     Some(if facts.operation.is_being_deleted() {
         "the operation was deleted".to_owned()
     } else if machine.is_being_deleted() {
-        format!("it is already being removed. For details: {why}")
+        "it is already being removed".to_owned()
     } else if has_run_before(facts, machine) {
         format!(
-            "an operation of this name has run before, and Git or a backup tool may have recreated that operation. {}",
-            retry(facts)
+            "an operation of this name has run before, and Git or a backup tool may have recreated that operation. {RETRY}"
         )
     } else if facts.age >= facts.expires_after {
         let limit = minutes(facts.expires_after);
-        format!(
-            "the operation did not start within {limit}. {}",
-            retry(facts)
-        )
+        format!("the operation did not start within {limit}. {RETRY}")
     } else if belonging(machine, cluster) != Belonging::Governed {
-        format!("its TalosCluster was deleted or recreated. For details: {why}")
+        "its TalosCluster was deleted or recreated".to_owned()
     } else if !machine.has_finalizer() || machine.identity().node_id.is_none() {
         // The removal would delete such an object without wiping the machine.
-        format!("it is not approved or has not joined the cluster. For details: {why}")
+        "it is not approved or has not joined the cluster".to_owned()
     } else {
         return None;
     })
@@ -173,8 +166,7 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
     let own = &facts.operation.metadata.name;
     let Some(record) = removals.find(|r| r.uid == *uid && r.operation == *own) else {
         return Report::failed(format!(
-            "the reset did not finish, because TalosMachine {name} was deleted or replaced. {}",
-            retry(facts)
+            "the reset did not finish, because TalosMachine {name} was deleted or replaced. {RETRY}"
         ));
     };
     let is_saved = status.is_some_and(|s| s.taken_back.iter().any(|entry| entry.uid == *uid));
@@ -185,9 +177,8 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
     }
     let complete = |result: &str| {
         let message = format!(
-            "{name} {result} (requested by {}). To let it rejoin: {}",
-            printable(&admission.requested_by),
-            command(facts, "kubectl ichor approve")
+            "{name} {result} (requested by {}). The machine rejoins after an approval",
+            printable(&admission.requested_by)
         );
         Report::new(Complete, Complete.as_str(), message)
     };
@@ -203,12 +194,4 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
     }
 }
 
-fn retry(facts: &Facts<'_>) -> String {
-    let reset = command(facts, "kubectl ichor reset");
-    format!("If the reset is still needed: {reset}")
-}
-
-fn command(facts: &Facts<'_>, words: &'static str) -> Command {
-    let namespace = facts.operation.namespace().unwrap_or_default();
-    Command::new(words).arg(facts.name).namespace(namespace)
-}
+const RETRY: &str = "If the reset is still needed, request it again";

@@ -130,7 +130,7 @@ impl Start<'_> {
         let node = observed.node.as_ref().map(|(client, name)| (client, name));
         let mut step = Step {
             entries: new.iter().copied().map(recovery::step_entry).collect(),
-            checks: recovery::passed_checks(ctx, self.cluster),
+            checks: recovery::passed_checks(ctx, self.cluster, &self.cluster.metadata),
             is_live,
             ..Step::default()
         };

@@ -87,7 +87,7 @@ pub(super) async fn observe(
         .is_none_or(|at| started.saturating_sub(at) >= settle)
         && ctx
             .patch_changes()
-            .are_urgent(&key.namespace, &key.cluster, settle, started);
+            .are_urgent(&cluster, &patches, settle, started);
     let wait = if is_urgent {
         std::time::Duration::ZERO
     } else {

@@ -8,7 +8,6 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
 use ichor_machine_config::{Entry, title};
 use ichor_rules::deletion::list;
-use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;
@@ -36,21 +35,15 @@ pub fn titles(changes: &[BootChange]) -> String {
     )
 }
 
-pub fn command(words: &'static str, machine: &TalosMachine) -> Command {
-    Command::new(words)
-        .arg(machine.name_any())
-        .namespace(machine.namespace().unwrap_or_default())
-}
-
 /// The message of a machine that is queued behind `first`.
 pub fn waits_for(first: &TalosMachine) -> String {
-    let (name, why) = (first.name_any(), command("kubectl ichor why", first));
+    let name = first.name_any();
     match reported_reason(first) {
-        Some(Reason::NotWell | Reason::Reverted) => format!(
-            "rollout blocked: {name} is unhealthy after a configuration change. For details: {why}"
-        ),
+        Some(Reason::NotWell | Reason::Reverted) => {
+            format!("rollout blocked: {name} is unhealthy after a configuration change")
+        }
         Some(Reason::Refused) => {
-            format!("rollout blocked: the configuration was rejected on {name}. For details: {why}")
+            format!("rollout blocked: the configuration was rejected on {name}")
         }
         _ => format!("waiting for {name} to pass its health check after a configuration change"),
     }
@@ -62,14 +55,10 @@ pub fn waits_for(first: &TalosMachine) -> String {
 pub fn reverted(machine: &TalosMachine) -> Option<String> {
     let failure = machine.boot_failure()?;
     let next = match &failure.operation {
-        _ if failure.reverted => format!(
-            "The change was reverted and its rollout is stopped. Fix the patch, or retry the same value: {}",
-            command("kubectl ichor resume", machine)
-        ),
-        Some(operation) => format!(
-            "The reboot that reverts the change is TalosOperation {operation}. If that operation has failed or was deleted: {}",
-            command("kubectl ichor reboot", machine)
-        ),
+        _ if failure.reverted => "The change was reverted and its rollout is stopped".to_owned(),
+        Some(operation) => {
+            format!("The reboot that reverts the change is TalosOperation {operation}")
+        }
         None => "Ichor reverts such a change automatically, with one more reboot".to_owned(),
     };
     Some(format!(
@@ -97,7 +86,7 @@ pub(super) fn verdict(
         );
     }
     let refused = of(EntryState::Failed).or(of(EntryState::Conflict));
-    if let Some(refused) = refused.and_then(|entry| refusal(entry, machine)) {
+    if let Some(refused) = refused.and_then(refusal) {
         return refused;
     }
     if let Some(message) = &withheld.reverted {
@@ -111,10 +100,7 @@ pub(super) fn verdict(
             }
             Hold::Upgrade => "after the pending upgrade".to_owned(),
             Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
-            Hold::SoleControlPlane => format!(
-                "only during an authorized reboot, because this is the only control plane: {}",
-                command("kubectl ichor reboot", machine).words("--override")
-            ),
+            Hold::SoleControlPlane => "only during an authorized reboot, because this is the only control plane".to_owned(),
         };
         return (
             Reason::RebootPending,
@@ -169,7 +155,7 @@ pub fn reports_held_change(machine: &TalosMachine) -> bool {
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
-pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Reason, String)> {
+pub fn refusal(entry: &ConfigurationEntry) -> Option<(Reason, String)> {
     if !matches!(entry.state, EntryState::Failed | EntryState::Conflict) {
         return None;
     }
@@ -190,19 +176,13 @@ pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Re
             Some((
                 Reason::Refused,
                 format!(
-                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}. To retry the same value: {}",
-                    Command::new("kubectl ichor resume")
-                        .arg(format_args!("tcp/{patch}"))
-                        .namespace(machine.namespace().unwrap_or_default())
+                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}"
                 ),
             ))
         }
         EntryState::Conflict => Some((
             Reason::Conflict,
-            format!(
-                "{title} was changed outside Ichor. Remove the entry from TalosConfigPatch {patch} to keep that change, or overwrite it: {}",
-                command("kubectl ichor config apply", machine)
-            ),
+            format!("{title} was changed outside Ichor, and differs from TalosConfigPatch {patch}"),
         )),
         _ => None,
     }
@@ -256,4 +236,4 @@ pub fn reported_reason(machine: &TalosMachine) -> Option<Reason> {
     Reason::parse(&machine.condition(CONFIG_APPLIED)?.reason)
 }
 
-pub const OUTDATED_CRD: &str = "the installed TalosMachine CRD is older than the agent and cannot record this change. Update the CRDs; for the command, run: kubectl ichor doctor";
+pub const OUTDATED_CRD: &str = "the installed TalosMachine CRD is older than the agent and cannot record this change. Update the CRDs";

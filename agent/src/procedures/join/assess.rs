@@ -5,7 +5,6 @@ use ichor_api::{TalosMachine, names};
 use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::owners::replaced_member_id;
 use ichor_rules::unique::canonical;
-use ichor_text::shell::Command;
 
 use crate::probe::etcd::Observation;
 
@@ -64,7 +63,6 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
     let replaceable = recorded.filter(|_| identity.hardware_uuid.is_some());
     let replaced = replaced_member_id(machine).and(replaceable);
     let others = || members.all.iter().filter(|m| Some(m.listed.id) != replaced);
-    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let has_its_place = |member: &&Member| {
         let mut urls = member.listed.peer_urls.iter();
         let name = machine.spec.node_name.as_ref();
@@ -77,25 +75,10 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
     };
     if let Some(member) = others().find(has_its_place) {
         // Before joining, Talos removes any etcd member that has the machine's name.
-        let own = machine.metadata.name.as_ref() == member.machine.as_ref();
-        let way_out = match &member.machine {
-            Some(owner) if !own => Command::new("kubectl ichor remove")
-                .arg(owner)
-                .namespace(namespace),
-            Some(owner) if replaceable == Some(member.listed.id) => {
-                Command::new("kubectl ichor approve")
-                    .arg(owner)
-                    .words("--replace-member")
-                    .namespace(namespace)
-            }
-            _ => Command::new("talosctl etcd remove-member")
-                .arg(names::format_etcd_id(member.listed.id))
-                .words("-n HEALTHY_CONTROL_PLANE"),
-        };
         return Some((
             JoiningReason::NameTaken,
             format!(
-                "etcd member {} already has this machine's name or address. Remove that member first: {way_out}",
+                "etcd member {} already has this machine's name or address, so that member must be removed first",
                 member.listed
             ),
         ));

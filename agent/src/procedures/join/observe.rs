@@ -7,7 +7,6 @@ use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::maintenance::Maintenance;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 
 use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured};
 use super::decide::{Found, OldMember, Snapshot};
@@ -193,17 +192,13 @@ async fn identity_refusal(
     seen: &Maintenance,
 ) -> Result<Option<Refused>, PassError> {
     let name = machine.metadata.name.as_deref().unwrap_or_default();
-    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let wanted = machine.spec.join.as_deref().unwrap_or_default();
     let any = wanted == "Any" && machine.identity().node_id.is_none();
     if any && let Some(operation) = reset_by(machine, cluster) {
         return Ok(Some((
             JoiningReason::FingerprintChanged,
             format!(
-                "{name} needs a new approval, because TalosOperation {operation} reset it and spec.join: Any no longer applies. To let it rejoin: {}",
-                Command::new("kubectl ichor approve")
-                    .arg(name)
-                    .namespace(namespace)
+                "{name} needs a new approval, because TalosOperation {operation} reset it and spec.join: Any no longer applies"
             ),
         )));
     }
@@ -212,12 +207,8 @@ async fn identity_refusal(
             JoiningReason::FingerprintChanged,
             format!(
                 "the machine at {} has certificate fingerprint {}, which does not match spec.join. The fingerprint changes after a reboot or a clock or address change. \
-                 Compare it with the machine's console, then run: {}",
-                machine.spec.address,
-                seen.fingerprint,
-                Command::new("kubectl ichor approve")
-                    .arg(name)
-                    .namespace(namespace)
+                 Compare it with the machine's console before you approve it",
+                machine.spec.address, seen.fingerprint,
             ),
         )));
     }

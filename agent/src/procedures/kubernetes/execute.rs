@@ -112,10 +112,9 @@ impl UpgradeComponents<'_> {
             }
             Step::Pause(why) => Report::Paused(why),
             Step::GiveUp(why) => {
-                let (limit, talosctl) =
-                    (minutes(ctx.settings.configuration_boot), talosctl(machine?));
+                let limit = minutes(ctx.settings.configuration_boot);
                 Report::Paused(not_ready(&format!(
-                    "paused after waiting for {limit}: {why}. Nothing was reverted. To find the cause: {talosctl} logs kubelet"
+                    "paused after waiting for {limit}: {why}. Nothing was reverted"
                 )))
             }
             Step::Skip(why) => {

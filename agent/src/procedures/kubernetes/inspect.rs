@@ -10,10 +10,8 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::Namespace;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
-use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
@@ -56,17 +54,10 @@ pub async fn connect(
         }
         (TargetFact::Silent { why }, _) => (NodeUnreachable, why),
         (TargetFact::Credentials { why }, _) => (CredentialsInvalid, why),
-        _ => {
-            let why = Command::new("kubectl ichor why")
-                .arg(machine.name_any())
-                .namespace(machine.namespace().unwrap_or_default());
-            (
-                IdentityMismatch,
-                format!(
-                    "the machine at spec.address is not a known member of this cluster. To see why: {why}"
-                ),
-            )
-        }
+        _ => (
+            IdentityMismatch,
+            "the machine at spec.address is not a known member of this cluster".to_owned(),
+        ),
     };
     Err(Blocked::new(reason, printable(&message)))
 }
@@ -80,7 +71,6 @@ pub struct Inspection {
     pub serving: Serving,
     /// The next boot would use another configuration than the active one.
     has_pending_change: bool,
-    reboot: Command,
 }
 
 impl Inspection {
@@ -105,9 +95,6 @@ impl Inspection {
                 return Err(ComponentError::Missing(component).into());
             }
         }
-        let reboot = Command::new("kubectl ichor reboot")
-            .arg(machine.name_any())
-            .namespace(machine.namespace().unwrap_or_default());
         Ok(Self {
             serving: Box::pin(api_server::serving(ctx, machine, &talos)).await,
             answer,
@@ -115,7 +102,6 @@ impl Inspection {
             configuration,
             images,
             has_pending_change,
-            reboot,
         })
     }
 
@@ -127,10 +113,7 @@ impl Inspection {
         if !self.has_pending_change {
             return Ok(());
         }
-        let message = format!(
-            "the machine has a staged configuration or runs a trial. A trial ends within minutes. To apply a staged configuration: {}",
-            self.reboot
-        );
+        let message = "the machine has a staged configuration, which a reboot applies, or runs a trial, which ends within minutes";
         Err(Blocked::new(ConfigurationInProgress, message))
     }
 

@@ -197,7 +197,7 @@ async fn baseline(ctx: &Context, subject: &Objects) -> Result<Option<Box<Recover
     let node = machine.identity().node_name;
     let step = ichor_rollout::standing::Step {
         kubernetes_target: subject.operation.kubernetes_target().map(str::to_owned),
-        checks: recovery::passed_checks(ctx, cluster),
+        checks: recovery::passed_checks(ctx, cluster, &subject.operation.metadata),
         ..Default::default()
     };
     recovery::baseline(ctx, machine, client.as_ref().zip(node.as_ref()), step).await

@@ -4,12 +4,10 @@ use ichor_api::operation::NodeOperation;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::etcd::{Member, why_unhealthy};
-use ichor_text::shell::Command;
 
 use super::decide::{MemberError, Seen};
 use crate::probe::etcd::Observation;
 use crate::probe::facts::{NodeFact, TargetFact};
-use kube::ResourceExt as _;
 
 /// Why the machine cannot be rebooted or powered off, now or later.
 pub fn impossible(
@@ -34,12 +32,8 @@ pub fn impossible(
             "the TalosCluster of {name} was deleted or recreated"
         ));
     }
-    (!machine.has_finalizer() || machine.identity().node_id.is_none()).then(|| {
-        format!(
-            "Ichor has not identified {name} as a member of this cluster yet. To see why: {}",
-            Command::new("kubectl ichor status").arg(name)
-        )
-    })
+    (!machine.has_finalizer() || machine.identity().node_id.is_none())
+        .then(|| format!("Ichor has not identified {name} as a member of this cluster yet"))
 }
 
 /// Whether the Node is Ready in the current boot. A Node keeps its previous boot's status for a while.
@@ -64,16 +58,8 @@ pub fn identify(machine: &TalosMachine, target: TargetFact, node: &NodeFact) -> 
             if recorded.node_id.as_ref() == Some(&answer.node_id)
                 && expected != answer.hardware_uuid =>
         {
-            let accept = Command::new("kubectl annotate tm")
-                .arg(machine.name_any())
-                .arg(format_args!(
-                    "{}={}",
-                    ichor_api::names::ACCEPT_HARDWARE,
-                    answer.hardware_uuid
-                ))
-                .namespace(machine.namespace().unwrap_or_default());
             Seen::Other(format!(
-                "the machine at {address} has the recorded Talos node ID, but the hardware UUID {} instead of {expected}. If its mainboard or firmware has changed: {accept}",
+                "the machine at {address} has the recorded Talos node ID, but the hardware UUID {} instead of {expected}",
                 answer.hardware_uuid
             ))
         }

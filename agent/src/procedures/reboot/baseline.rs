@@ -24,7 +24,7 @@ pub(super) async fn read(
     let is_ready = observed.snapshot.node_ready == Some(true);
     // Only a rollout evaluates the health checks, and not for a repair.
     if operation.is_rollout() && is_ready {
-        step.checks = passed_checks(ctx, cluster);
+        step.checks = passed_checks(ctx, cluster, &operation.metadata);
     }
     if machine.pending_installation().is_some() {
         let planned = operation.planned_for().map(|(_, id)| id.to_owned());

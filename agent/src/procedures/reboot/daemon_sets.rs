@@ -10,7 +10,6 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_rollout::standing::is_same;
 use ichor_rules::drain::pod_name;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -160,10 +159,7 @@ impl Wait<'_> {
                     format!("waiting for {set} to create its pod"),
                 )
             } else {
-                let list = Command::new("kubectl describe").object("daemonset", &before.name);
-                let list = list.namespace(&before.namespace);
-                let message =
-                    format!("{set} has no pod on {machine} since its reboot. For details: {list}");
+                let message = format!("{set} has no pod on {machine} since its reboot");
                 (Outcome::Warn, message)
             };
         };
@@ -189,11 +185,9 @@ impl Wait<'_> {
                 ". The DaemonSet was updated, which may be the cause".to_owned(),
             ),
         };
-        let describe = Command::new("kubectl describe").object("pod", pod.name_any());
         let message = format!(
-            "pod {name} of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}. For details: {}",
-            minutes(limit),
-            describe.namespace(&before.namespace)
+            "pod {name} of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}",
+            minutes(limit)
         );
         (outcome, message)
     }

@@ -318,7 +318,7 @@ async fn execute(
 }
 
 const OUTDATED_CRD: &str = "the reboot was not requested because the installed TalosOperation CRD is older than the agent and cannot record the machine's DaemonSets. \
-    Update the CRDs; for the command, run: kubectl ichor doctor";
+    Update the CRDs";
 
 /// Records the DaemonSets to wait for after the reboot. Only a working Node has any. Returns false
 /// if the API server dropped the record.

@@ -5,7 +5,6 @@ use ichor_api::names;
 use ichor_rules::etcd::{ListedMember, LiveEtcd, Member, Members, Target, live_etcd};
 use ichor_rules::unique::same_address;
 use ichor_rules::{Rule, Verdict};
-use ichor_text::shell::Command;
 
 use super::facts::{
     Answer, Call, ClusterState, DrainFact, NodeFact, Snapshot, TargetFact, is_teardown,
@@ -18,7 +17,7 @@ use super::members::{
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
 use super::step::{LetGo, Step, blocked};
-use crate::runtime::commands::{annotate, talosctl};
+use crate::runtime::commands::talosctl;
 use crate::runtime::time::minutes;
 
 fn let_go(s: &Snapshot, why: LetGo) -> Step {
@@ -149,24 +148,14 @@ fn without_cluster(s: &Snapshot) -> Step {
     if s.machine.consent.cancel {
         return let_go(s, LetGo::Cancelled);
     }
-    let cancel = format!(
-        "cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged: {}",
-        s.machine.cancel()
-    );
+    let cancel =
+        "cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged";
     match &s.governing {
         ClusterState::Replaced { uid } => blocked(
             BlockedReason::ClusterReplaced,
             format!(
-                "the TalosCluster was recreated after this machine was adopted (new UID {uid}). \
-                 If it is the same cluster, adopt the machine again: {}. \
-                 Otherwise, {cancel}",
-                annotate(
-                    &s.machine.name,
-                    &s.machine.namespace,
-                    names::ADOPT_CLUSTER,
-                    uid
-                )
-                .words("--overwrite")
+                "the TalosCluster was recreated after this machine was adopted (new UID {uid}). If it is the same cluster, set the annotation {}. Otherwise, {cancel}",
+                names::ADOPT_CLUSTER
             ),
         ),
         _ => blocked(
@@ -185,9 +174,8 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(blocked(
             BlockedReason::Held,
             format!(
-                "the TalosMachine was deleted without the annotation {}: \"true\". Set the annotation to start the removal, or cancel the removal: {}",
-                names::ALLOW_DELETE,
-                s.machine.cancel()
+                "the TalosMachine was deleted without the annotation {}: \"true\". Set the annotation to start the removal, or cancel the removal",
+                names::ALLOW_DELETE
             ),
         ));
     }
@@ -197,12 +185,8 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(blocked(
             BlockedReason::Held,
             format!(
-                "the removal was blocked for {} and needs to be confirmed again. To continue: {}. To cancel: {}",
-                minutes(s.limits.hold_after),
-                Command::new("kubectl ichor remove")
-                    .arg(&s.machine.name)
-                    .namespace(&s.machine.namespace),
-                s.machine.cancel()
+                "the removal was blocked for {}, and continues only if it is confirmed again",
+                minutes(s.limits.hold_after)
             ),
         ));
     }
@@ -233,9 +217,8 @@ fn never_identified(s: &Snapshot) -> Step {
         return blocked(
             BlockedReason::IdentityMismatch,
             format!(
-                "etcd member {member} is healthy, but the Talos API at {} is unreachable. Correct spec.address, or cancel the removal: {}",
-                s.machine.address,
-                s.machine.cancel()
+                "etcd member {member} is healthy, but the Talos API at {} is unreachable. Correct spec.address, or cancel the removal",
+                s.machine.address
             ),
         );
     }
@@ -262,9 +245,9 @@ fn untold(s: &Snapshot, ran_at: &str) -> Step {
         format!(
             "the machine at {} is in maintenance mode, but this TalosMachine last ran at {ran_at} and Ichor has not wiped it. \
              Correct spec.address. \
-             If you wiped the machine yourself and its address changed, run: {}",
+             If you wiped the machine yourself and its address changed, set the annotation {}=true",
             s.machine.address,
-            s.machine.consent(names::SKIP_RESET)
+            names::SKIP_RESET
         ),
     )
 }
@@ -355,10 +338,8 @@ fn leave(s: &Snapshot) -> Step {
             BlockedReason::NodeUnreachable,
             format!(
                 "the machine's Talos API is unreachable ({why}). \
-                 Fix the connection, or power the machine off so that the removal continues after {}. \
-                 To cancel the removal: {}",
-                minutes(s.limits.dead_after),
-                s.machine.cancel()
+                 Fix the connection, or power the machine off so that the removal continues after {}. Otherwise, cancel the removal",
+                minutes(s.limits.dead_after)
             ),
         ),
         _ if belongs => by_id,
@@ -366,13 +347,12 @@ fn leave(s: &Snapshot) -> Step {
             BlockedReason::IdentityMismatch,
             format!(
                 "etcd member {member} was not removed: it has this machine's recorded ID, but neither its name ({}) nor its address. \
-                 Cancel the removal so that Ichor identifies the member again: {}",
+                 Cancel the removal so that Ichor identifies the member again",
                 s.machine
                     .identity
                     .etcd_member_name
                     .as_deref()
-                    .unwrap_or("none"),
-                s.machine.cancel()
+                    .unwrap_or("none")
             ),
         ),
     }
@@ -453,10 +433,10 @@ fn reset(s: &Snapshot) -> Step {
                 return blocked(
                     BlockedReason::NoPartitions,
                     format!(
-                        "the machine reports no partition to wipe, so its disk may have failed (to check: {}). If so, power the machine off, wait {}, and run: {}{}",
+                        "the machine reports no partition to wipe, so its disk may have failed (to check: {}). If so, power the machine off, wait {}, and set the annotation {}=true{}",
                         talosctl(&s.machine.address, "get volumestatus"),
                         minutes(s.limits.dead_after),
-                        s.machine.consent(names::SKIP_RESET),
+                        names::SKIP_RESET,
                         skip_reset_ignored(s)
                     ),
                 );
@@ -517,8 +497,8 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
         BlockedReason::SkipResetNeeded,
         format!(
             "the machine is down and has not been wiped, so it could return with its old data and keys. \
-             Power it on so that Ichor can wipe it, or finish the removal without a wipe: {}",
-            s.machine.consent(names::SKIP_RESET)
+             Power it on so that Ichor can wipe it. To finish the removal without a wipe, set the annotation {}=true",
+            names::SKIP_RESET
         ),
     )
 }

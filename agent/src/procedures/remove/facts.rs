@@ -9,7 +9,6 @@ use ichor_rules::Check;
 use ichor_rules::etcd::LiveEtcd;
 
 pub use crate::probe::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
-use crate::runtime::commands;
 
 /// The current state of the TalosMachine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,16 +40,6 @@ pub struct MachineFacts {
 }
 
 impl MachineFacts {
-    /// The command that cancels the removal.
-    pub fn cancel(&self) -> String {
-        commands::cancel_removal(&self.name, &self.namespace).into()
-    }
-
-    /// The command that sets the consent annotation `key`.
-    pub fn consent(&self, key: &str) -> String {
-        commands::annotate(&self.name, &self.namespace, key, "true").into()
-    }
-
     /// Whether `step` is done.
     pub fn did(&self, step: RemovalStep) -> bool {
         self.done.contains(&step)

@@ -38,8 +38,7 @@ pub(super) fn owned(s: &Snapshot) -> Option<Step> {
     Some(blocked(
         BlockedReason::DuplicateMachine,
         format!(
-            "TalosMachine {other} manages the same machine or Node, so Ichor will not drain or wipe it. To cancel the removal: {}",
-            s.machine.cancel()
+            "TalosMachine {other} manages the same machine or Node, so Ichor will not drain or wipe it. Cancel the removal"
         ),
     ))
 }
@@ -70,10 +69,10 @@ pub(super) fn unidentified(s: &Snapshot) -> Step {
         format!(
             "the machine has no hardware UUID, which Ichor needs to confirm the wipe. \
              Unless Talos runs in a container, set one: {}. \
-             If that fails, reset the machine ({}), power it off, and run: {}",
+             If that fails, reset the machine ({}), power it off, and set the annotation {}=true",
             uuid_override(&s.machine.address),
             talosctl(&s.machine.address, "reset"),
-            s.machine.consent(names::SKIP_RESET)
+            names::SKIP_RESET
         ),
     )
 }
@@ -91,10 +90,9 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
                     BlockedReason::Reinstalled,
                     format!(
                         "the machine was reinstalled after its removal was requested: its Talos node ID is {}, expected {}. \
-                         Cancel the removal so that Ichor adopts it again: {}",
+                         Cancel the removal so that Ichor adopts it again",
                         answer.node_id,
-                        recorded.node_id.as_deref().unwrap_or("none"),
-                        s.machine.cancel()
+                        recorded.node_id.as_deref().unwrap_or("none")
                     ),
                 ));
             }
@@ -102,10 +100,9 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
                 return Some(blocked(
                     BlockedReason::RoleMismatch,
                     format!(
-                        "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role. First cancel the removal: {}",
+                        "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role. First cancel the removal",
                         answer.machine_type,
-                        s.machine.role.as_str(),
-                        s.machine.cancel()
+                        s.machine.role.as_str()
                     ),
                 ));
             }

@@ -3,7 +3,6 @@
 use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
-use ichor_text::shell::Command;
 
 use super::facts::{
     Answer, IntentFacts, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine,
@@ -214,11 +213,7 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
             not_wiped: true,
         };
     }
-    let patch = Command::new("kubectl patch tm")
-        .arg(&s.machine.name)
-        .namespace(&s.machine.namespace)
-        .words(r#"--type=merge -p '{"spec":{"address":"ADDRESS"}}'"#);
-    let moved = format!("If its address has changed: {patch}");
+    let moved = "If its address has changed, correct spec.address";
     let minutes = crate::runtime::time::minutes(done_after);
     blocked(
         BlockedReason::AwaitingWipe,
@@ -236,9 +231,9 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
             format!(
                 "the machine has not come back at {} after its reset ({why}). \
                  If the machine is off, power it on. {moved}. \
-                 To finish the removal without confirming the wipe: {}",
+                 To finish the removal without confirming the wipe, set the annotation {}=true",
                 s.machine.address,
-                s.machine.consent(names::SKIP_RESET)
+                names::SKIP_RESET
             )
         },
     )
@@ -273,12 +268,12 @@ pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
         format!(
             "the machine was wiped, but then rejoined this cluster (Talos node ID {}){}. \
              Reset it with talosctl. \
-             To keep it for a new TalosMachine instead, make sure that it is not an etcd member, then run: {}{}",
+             To keep it for a new TalosMachine instead, make sure that it is not an etcd member, then set the annotation {}=true{}",
             answer.node_id,
             listed
                 .map(|m| format!(" as etcd member {m}"))
                 .unwrap_or_default(),
-            s.machine.consent(names::ACCEPT_REJOIN),
+            names::ACCEPT_REJOIN,
             skip_reset_ignored(s)
         ),
     )

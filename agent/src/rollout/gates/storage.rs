@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use crate::engine::Blocked;
 use ichor_api::conditions::RolloutReason::{StorageFaulted, StorageRecovering, StorageUnknown};
 use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
-use ichor_api::obstacle::storage_waiver;
 use ichor_api::rules_version::{CORRECTIONS, UNDO};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_k8s::DirectReader;
 use ichor_rollout::Storage::{Confined, Degraded, Recovered};
 use ichor_storage::{Problem, Recovery, Unrecovered};
-use kube::{Client, ResourceExt as _};
+use kube::Client;
 
 /// The most objects in one suggested waiver, which has to fit in a message.
 const WAIVED: usize = 10;
@@ -73,7 +72,7 @@ impl Storage {
         };
         Self {
             state,
-            closed: describe(&problems, cluster, operation),
+            closed: describe(&problems),
             nodes: is_known.then_some(recovery.nodes),
         }
     }
@@ -84,12 +83,8 @@ impl Storage {
     }
 }
 
-/// Lists all `problems`, but suggests a waiver only for the most urgent kind: the others may heal.
-fn describe(
-    problems: &[&Problem],
-    cluster: &TalosCluster,
-    operation: Option<&TalosOperation>,
-) -> Option<Blocked> {
+/// Lists all `problems`, but records only the most urgent kind for a waiver: the others may heal.
+fn describe(problems: &[&Problem]) -> Option<Blocked> {
     let state = problems.first()?.state;
     let (reason, result) = match state {
         Unrecovered::Faulted => (
@@ -110,12 +105,7 @@ fn describe(
         .filter_map(|problem| problem.object.clone())
         .take(WAIVED)
         .collect();
-    let waive = storage_waiver(cluster, operation, &objects)
-        .namespace(cluster.namespace().unwrap_or_default());
-    let message = format!(
-        "{result}: {}. To continue although volumes may go offline: {waive}",
-        Problem::list(problems)
-    );
+    let message = format!("{result}: {}", Problem::list(problems));
     Some(Blocked {
         objects,
         ..Blocked::new(reason, message)

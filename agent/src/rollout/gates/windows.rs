@@ -3,39 +3,18 @@
 use crate::engine::Blocked;
 use ichor_api::TalosCluster;
 use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
-use ichor_gates::window::closed_until;
-use ichor_text::shell::Command;
+use ichor_schedule::window::{self, Closed, closed_until};
 use jiff::Timestamp;
-use kube::ResourceExt as _;
 
 /// Whether the agent may start automatic work at `now`.
 pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Blocked> {
-    let (name, rollout) = (cluster.name_any(), cluster.rollout());
-    if rollout.paused {
-        let resume = Command::new("kubectl ichor resume")
-            .arg(format_args!("tcl/{name}"))
-            .namespace(cluster.namespace().unwrap_or_default());
-        let message = format!(
-            "automatic rollouts are paused by spec.rollout.paused of TalosCluster {name}. To continue: {resume}"
-        );
-        return Err(Blocked::new(RolloutPaused, message));
-    }
-    let mut openings = Vec::new();
-    for (index, window) in rollout.windows.iter().enumerate() {
-        openings.push(closed_until(window, now).map_err(|error| {
-            let message = format!("the maintenance windows stay closed until TalosCluster {name} is corrected: spec.rollout.windows[{index}].{error}");
-            Blocked::new(WindowClosed, message)
-        })?);
-    }
-    // An open window is `None`, which sorts first.
-    let Some(next) = openings.into_iter().min().flatten() else {
-        return Ok(());
-    };
-    let message = format!(
-        "waiting for the next maintenance window, which opens on {}. To start earlier, add a window to spec.rollout.windows of TalosCluster {name}",
-        next.strftime("%a %Y-%m-%d at %H:%M %Q"),
-    );
-    Err(Blocked::new(WindowClosed, message))
+    window::check(cluster, now).map_err(|closed| {
+        let reason = match closed {
+            Closed::Paused(_) => RolloutPaused,
+            Closed::Invalid(..) | Closed::Until(_) => WindowClosed,
+        };
+        Blocked::new(reason, closed.to_string())
+    })
 }
 
 /// The next time at which a window opens that is closed at `now`.
@@ -60,7 +39,7 @@ mod tests {
             (false, &[20, 12], None, ""),
             (false, &[20, 15, 10], Some(WindowClosed), "15:00 UTC"),
             (false, &[12, 25], Some(WindowClosed), "windows[1].schedule"),
-            (true, &[12], Some(RolloutPaused), "tcl/demo"),
+            (true, &[12], Some(RolloutPaused), "TalosCluster demo"),
         ] {
             let window = |hour| json!({"schedule": format!("0 {hour} * * *"), "duration": "1h"});
             let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}, "spec": {

@@ -8,7 +8,6 @@ use ichor_api::recovery::ExpectedWorkload;
 use ichor_api::rollout::EvictedWorkload;
 use ichor_rollout::workloads::{Census, Owner, Phase, Tally};
 use ichor_text::count;
-use ichor_text::shell::Command;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::engine::Blocked;
@@ -95,11 +94,10 @@ fn shortfall(workload: &EvictedWorkload, current: &Tally) -> Option<String> {
             .any(|pod| matches!(pod.phase, Phase::Starting | Phase::Broken));
     (current.ready < workload.ready && is_replaced).then(|| {
         format!(
-            "{} has {} of {} Ready. To inspect them: {}",
+            "{} has {} of {} Ready",
             owner(workload),
             current.ready,
-            count(workload.ready, "pod"),
-            Command::new("kubectl get pods").namespace(&workload.namespace)
+            count(workload.ready, "pod")
         )
     })
 }

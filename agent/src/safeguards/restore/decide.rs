@@ -9,7 +9,6 @@ use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, TalosMachine,
 use ichor_rules::etcd::Members;
 use ichor_rules::owners::member_id_of;
 use ichor_rules::split::{Split, is_discarded};
-use ichor_text::shell::Command;
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -146,37 +145,33 @@ pub(crate) fn update(
     if held_for != Some(suspicion.reason()) {
         record.hold = Some(hold_token(&cluster.uid().unwrap_or_default()));
     }
-    let (value, reason, message) = if record.hold.as_ref()
-        == cluster.annotations().get(names::RESUME)
-    {
-        // Acknowledging an outage must not hide a restore that the index reveals later.
-        record.boots.clear();
-        record
-            .raft_index
-            .take_if(|_| suspicion == Suspicion::IndexDecreased);
-        *record = advanced(record, &assessment.evidence);
-        let message =
-            "an administrator resumed the work that was held after a possible etcd restore";
-        (
-            ConditionStatus::False,
-            RestoredReason::Acknowledged,
-            message.to_owned(),
-        )
-    } else {
-        record.held = pending;
-        let resume = Command::new("kubectl ichor resume")
-            .arg(format_args!("tcl/{}", cluster.name_any()))
-            .namespace(cluster.namespace().unwrap_or_default());
-        let value = match suspicion {
-            Suspicion::Unreachable => ConditionStatus::Unknown,
-            _ => ConditionStatus::True,
+    let (value, reason, message) =
+        if record.hold.as_ref() == cluster.annotations().get(names::RESUME) {
+            // Acknowledging an outage must not hide a restore that the index reveals later.
+            record.boots.clear();
+            record
+                .raft_index
+                .take_if(|_| suspicion == Suspicion::IndexDecreased);
+            *record = advanced(record, &assessment.evidence);
+            let message =
+                "an administrator resumed the work that was held after a possible etcd restore";
+            (
+                ConditionStatus::False,
+                RestoredReason::Acknowledged,
+                message.to_owned(),
+            )
+        } else {
+            record.held = pending;
+            let value = match suspicion {
+                Suspicion::Unreachable => ConditionStatus::Unknown,
+                _ => ConditionStatus::True,
+            };
+            let message = format!(
+                "removals, reboots, joins and configuration changes are held because {suspicion}. \
+             A restore brings back requests that were canceled or completed"
+            );
+            (value, suspicion.reason(), message)
         };
-        let message = format!(
-            "removals, reboots, joins and configuration changes are held because {suspicion}. \
-             A restore brings back requests that were canceled or completed. To review them and let them run: {resume}"
-        );
-        (value, suspicion.reason(), message)
-    };
     let generation = cluster.metadata.generation;
     Conditions(conditions, generation).set(RESTORED, value, reason.as_str(), &message);
 }

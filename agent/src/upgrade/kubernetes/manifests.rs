@@ -77,8 +77,7 @@ impl Upgrade<'_> {
         if self.included().count() < self.machines.len() || self.absent.iter().any(is_down) {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
-        let message =
-            format!("{problem}. To see its pods: kubectl get pods -n kube-system -o wide");
+        let message = problem;
         // An automatic upgrade needs no consent to finish once the workload has recovered.
         let phase = if self.operation.is_automatic() {
             *waiting = Some(AppliedManifests(applied, timers));
@@ -97,7 +96,12 @@ impl Upgrade<'_> {
             .kubernetes(self.cluster)
             .await
             .map_err(|error| failed(error.into()))?;
-        if let Some(failed) = health::failures(&managed, self.cluster).await.first() {
+        let failures = health::failures(&managed, self.cluster).await;
+        let change = crate::rollout::requests::change(&self.operation, Some(self.cluster));
+        if let Some(failed) = failures
+            .iter()
+            .find(|check| !change.ignores(&check.stored.digest))
+        {
             return Err(failed.into());
         }
         self.send(true).await

@@ -10,7 +10,6 @@ use ichor_api::kubernetes::KubernetesReason::{
 use ichor_api::operation::OperationPhase::Pending;
 use ichor_k8s::DirectReader;
 use ichor_rules::nodes::NodeSummary;
-use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 use ichor_upgrade::check_kubelet;
 use ichor_upgrade::kubernetes::{Component, image_version, removed};
@@ -21,7 +20,7 @@ use super::{Stop, Upgrade};
 use crate::engine::Blocked;
 use crate::probe::components::{self, Images};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
-use crate::rollout::progress::skip_advice;
+
 use crate::status::events;
 use crate::upgrade::kubernetes::bootstrap::Admin;
 use ichor_api::reason::Reason;
@@ -117,7 +116,7 @@ impl Upgrade<'_> {
                 )?;
                 Ok((machine.name_any(), found.images))
             });
-        checked.map_err(|why| self.on_machine(machine, why))
+        checked.map_err(|why| Self::on_machine(machine, why))
     }
 
     async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Blocked> {
@@ -135,16 +134,12 @@ impl Upgrade<'_> {
         };
         Box::pin(pulled)
             .await
-            .map_err(|why| self.on_machine(machine, why))
+            .map_err(|why| Self::on_machine(machine, why))
     }
 
-    fn on_machine(&self, machine: &TalosMachine, why: Blocked) -> Blocked {
+    fn on_machine(machine: &TalosMachine, why: Blocked) -> Blocked {
         let name = machine.name_any();
-        let mut sentences = vec![format!("{name}: {}", why.message)];
-        let is_skippable =
-            !machine.is_control_plane() && ichor_api::reason::is_obstacle(why.reason.as_str());
-        sentences.extend(is_skippable.then(|| skip_advice(&self.operation, &name)));
-        Blocked::new(why.reason, sentences.join(". "))
+        Blocked::new(why.reason, format!("{name}: {}", why.message))
     }
 
     async fn read_nodes(&self) -> Result<Vec<NodeSummary>, Blocked> {
@@ -190,9 +185,8 @@ impl Upgrade<'_> {
             .map_err(Blocked::check)?;
         for resource in removed::resources(from, &self.version) {
             if admin.has_objects(resource).await.map_err(Blocked::check)? {
-                let list = Command::new("kubectl get --raw").arg(format!("/apis/{resource}"));
                 let message = format!(
-                    "Kubernetes {} cannot read the cluster's {resource}. Delete them. To list them: {list}",
+                    "Kubernetes {} cannot read the cluster's {resource}, so they must be deleted first",
                     self.version
                 );
                 return Err(Blocked::new(RemovedFeatureInUse, message));

@@ -14,7 +14,6 @@ use ichor_rollout::stored::is_slow_start;
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_text::count;
-use ichor_text::shell::Command;
 use ichor_upgrade::{Hop, Minor, Plan, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -83,12 +82,6 @@ impl Facts<'_> {
 
     fn members(&self) -> impl Iterator<Item = &TalosMachine> {
         self.machines.iter().filter(|m| may_be_member(m))
-    }
-
-    fn command(&self, words: &'static str, object: String) -> Command {
-        Command::new(words)
-            .arg(object)
-            .namespace(self.cluster.namespace().unwrap_or_default())
     }
 
     /// The hold without the components whose target has changed, unless the hold has ended.
@@ -321,25 +314,15 @@ impl Facts<'_> {
     }
 
     fn stopped(&self, plan: &Plan, status: &mut UpgradeStatus) -> Option<(Reason, String)> {
-        let resume = self.command(
-            "kubectl ichor resume",
-            format!("tcl/{}", self.cluster.name_any()),
-        );
         if self.cluster.restore_hold().is_some() {
             return Some((
                 Reason::Restored,
-                format!(
-                    "the upgrade is held, because etcd may have been restored. To review and continue: {resume}"
-                ),
+                "the upgrade is held, because etcd may have been restored".to_owned(),
             ));
         }
         if let Some(failed) = self.failed().filter(|_| status.hold.is_none()) {
             status.operation = Some(failed.name_any());
-            let delete = self.command("kubectl delete talosoperation", failed.name_any());
-            return Some((
-                Reason::UpgradeStalled,
-                format!("{}. To retry: {delete}", progress(failed, self.machines).1),
-            ));
+            return Some((Reason::UpgradeStalled, progress(failed, self.machines).1));
         }
         if let Some(hold) = &status.hold {
             let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
@@ -350,14 +333,8 @@ impl Facts<'_> {
             return Some((
                 Reason::parse(&hold.reason).unwrap_or(Reason::UpgradeCanceled),
                 format!(
-                    "automatic upgrades are held until the {held} target changes, because {}{}",
-                    hold.message,
-                    // Resuming would install the image that was rolled back.
-                    if hold.reason == Reason::RolledBack.as_str() {
-                        String::new()
-                    } else {
-                        format!(". To continue: {resume}")
-                    }
+                    "automatic upgrades are held until the {held} target changes, because {}",
+                    hold.message
                 ),
             ));
         }

@@ -134,7 +134,8 @@ impl Advisor<'_> {
             }
             Reason::NodeUnreachable if machine.is_being_deleted() => Advice::note(format!(
                 "Restore access to the Talos API of {name}, or power the machine off. After five minutes off, it counts as dead and the removal continues."
-            )),
+            ))
+            .or((!machine.is_past_return()).then(|| self.run("To cancel the removal:", cancel))),
             Reason::NodeUnreachable => Advice::note(format!(
                 "Power {name} on, or restore access to its Talos API. Ichor cannot reboot or shut down an unreachable machine."
             )),
@@ -152,7 +153,13 @@ impl Advisor<'_> {
             Reason::AwaitingWipe => self.run(
                 format!("If {name} is off, power it on. If its console shows a new address, update spec.address:"),
                 edit,
-            ),
+            )
+            .or([self
+                .run(
+                    "To finish the removal without confirming the wipe:",
+                    annotate(machine, names::SKIP_RESET),
+                )
+                .risky()]),
             Reason::SkipResetNeeded if machine.is_control_plane() => self.run(
                 format!("Power {name} on so that the agent can wipe it, unless etcd was restored while it was off: its old data could undo the restore. Or finish the removal and leave the data and keys on its disk:"),
                 annotate(machine, names::SKIP_RESET),
@@ -162,7 +169,7 @@ impl Advisor<'_> {
                 annotate(machine, names::SKIP_RESET),
             ),
             Reason::Held if machine.is_being_deleted() => {
-                self.run("To resume the removal:", resume)
+                self.run("To resume the removal:", resume).or([self.run("To cancel it:", cancel)])
             }
             Reason::Held => {
                 self.doctor("If the agent does not adopt the machine within a minute, check the agent:")

@@ -200,7 +200,10 @@ impl Advisor<'_> {
         if self.has_multiple_clusters() {
             return self.multiple_clusters();
         }
-        let alarms = status.map_or(&[][..], |etcd| &etcd.alarms);
+        // Without a leader, the alarms are outdated, and none could be disarmed.
+        let alarms = status
+            .filter(|etcd| etcd.leader.is_some())
+            .map_or(&[][..], |etcd| &etcd.alarms);
         if !alarms.is_empty() {
             if alarms.iter().all(|a| a.alarm == AlarmKind::NoSpace) {
                 return self.doctor("etcd is full. To see the commands that free space:");
@@ -310,12 +313,36 @@ impl Advisor<'_> {
         )
     }
 
+    /// The last resort for an unhealthy etcd member that has no TalosMachine.
+    pub(super) fn remove_unknown_member(&self) -> Option<Advice> {
+        let members = &self.group.cluster?.status.as_ref()?.etcd.as_ref()?.members;
+        let gone = members.iter().find(|m| m.machine.is_none() && !m.healthy)?;
+        let peer = members
+            .iter()
+            .filter(|m| m.healthy)
+            .find_map(|m| self.group.machine(m.machine.as_ref()?))?;
+        let text = format!(
+            "Only if the machine of member {} is permanently gone:",
+            gone.id
+        );
+        Some(
+            Advice::run(
+                text,
+                talosctl(&peer.spec.address, "etcd remove-member").arg(&gone.id),
+                "",
+            )
+            .risky(),
+        )
+    }
+
     pub(super) fn unknown_member(&self) -> Advice {
         if let Some(advice) = self.claimed_twice() {
             return advice;
         }
         let Some(machine) = pending(MachineRole::ControlPlane, self.group) else {
-            return self.declare("Create a TalosMachine for the unknown etcd member");
+            return self
+                .declare("Create a TalosMachine for the unknown etcd member")
+                .or(self.remove_unknown_member());
         };
         let approve = self.approve(machine);
         let name = name_of(&machine.metadata);

@@ -14,6 +14,7 @@ use super::etcd::has_left_etcd;
 use super::{
     AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, inspect, is_ready, talosctl,
 };
+use crate::findings::patch;
 use crate::objects::{name_of, node_of};
 use crate::operation::running_operation;
 use crate::reachability::{self, is_cut_off};
@@ -82,7 +83,10 @@ impl Advisor<'_> {
             Some(Ready::DuplicateAddress) => {
                 self.run("Correct spec.address or spec.nodeName:", edit)
             }
-            Some(Ready::IdentityMismatch) => self.run(
+            Some(Ready::IdentityMismatch) if let Some(uuid) = machine.status.as_ref().and_then(|s| s.unexpected_hardware_uuid.as_ref()) => self.run(
+format!("Check spec.address. If the mainboard or firmware of {name} has changed, accept the new UUID:"),
+Command::new("kubectl annotate tm").arg(name).arg(format_args!("{}={uuid}", names::ACCEPT_HARDWARE)).words("--overwrite")),
+Some(Ready::IdentityMismatch) => self.run(
                 format!(
                     "If the mainboard or firmware of {name} has changed, set the annotation {} to the new UUID. Otherwise, correct spec.address or spec.nodeName:",
                     names::ACCEPT_HARDWARE
@@ -166,6 +170,16 @@ impl Advisor<'_> {
                 format!("{name} has lost its configuration and its etcd data. To remove its old etcd member and join the machine again:"),
                 ichor("approve", name).words("--replace-member"),
             );
+        }
+        if machine
+            .condition(JOINING)
+            .is_some_and(|c| c.reason == ichor_api::conditions::JoiningReason::NameTaken.as_str())
+        {
+            let text =
+                "If that etcd member has a TalosMachine, remove the machine. To see the members:";
+            return self
+                .run(text, Command::new("kubectl ichor status -o wide"))
+                .or(self.remove_unknown_member());
         }
         if let Some(joining) = machine.condition(JOINING)
             && joining.reason != ichor_api::conditions::JoiningReason::FingerprintChanged.as_str()
@@ -303,7 +317,9 @@ impl Advisor<'_> {
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
             ),
-            Some(ConfigurationReason::Waiting) => {
+            Some(ConfigurationReason::Waiting) if patch::awaits_schedule(machine)
+&& let Some(name) = patch::pending(self.group.patches, &[machine]).first() => super::start(&format!("tcp/{name}"), &self.here),
+Some(ConfigurationReason::Waiting) => {
                 Advice::note("The agent applies the change when this wait ends.")
             }
             None => self.configuration_gate(machine, reason),
@@ -315,7 +331,9 @@ impl Advisor<'_> {
         let name = name_of(&machine.metadata);
         let is_reverted = |patch: &&TalosConfigPatch| {
             let mut machines = patch.status.iter().flat_map(|status| &status.machines);
-            machines.any(|m| m.name == name && m.reason == ConfigurationReason::Reverted.as_str())
+            patch.metadata.namespace == machine.metadata.namespace
+                && machines
+                    .any(|m| m.name == name && m.reason == ConfigurationReason::Reverted.as_str())
         };
         let reverted: Vec<_> = patches
             .iter()
@@ -327,6 +345,19 @@ impl Advisor<'_> {
         } else {
             format!("TalosConfigPatch {}", reverted.join(" or "))
         };
+        if let Some(failure) = machine.boot_failure().filter(|failure| !failure.reverted) {
+            let mut operations = self.group.operations.iter();
+            if failure.operation.is_some()
+                && !operations.any(|o| {
+                    o.metadata.name == failure.operation && o.phase() != OperationPhase::Failed
+                })
+            {
+                return self.run(
+                    "The reboot that reverts the change has failed or was deleted. To repeat it:",
+                    ichor("reboot", name),
+                );
+            }
+        }
         if machine.boot_failure().is_none() {
             return self.run(
                 format!("Correct or delete {patch}. To list the patches:"),

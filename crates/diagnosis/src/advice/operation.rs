@@ -21,7 +21,7 @@ impl Advisor<'_> {
         let action = action(operation);
         if operation.phase() == OperationPhase::Failed {
             let text = if operation.is_automatic() {
-                "Fix the cause, then delete the operation so that the agent retries"
+                "Fix the cause, then dismiss the operation so that the agent retries"
             } else {
                 "A failed operation is not retried. To dismiss it"
             };
@@ -183,10 +183,13 @@ impl Advisor<'_> {
             Remedy::CorrectUpgrade => {
                 match broken_peer().filter(|peer| !peer.is_control_plane() && machine.is_none()) {
                     Some(peer) => Some(self.skip(operation, name_of(&peer.metadata))),
-                    None => Some(self.cancel_operation(
-                        "The operation continues when the cause is fixed. To cancel it",
-                        name_of(&operation.metadata),
-                    )),
+                    None => Some(
+                        self.cancel_operation(
+                            "The operation continues when the cause is fixed. To cancel it",
+                            name_of(&operation.metadata),
+                        )
+                        .or(can_skip.then(|| self.leave_out(operation, name))),
+                    ),
                 }
             }
             Remedy::CheckAgent => Some(self.doctor("To check the agent and its TalosCluster:")),
@@ -203,15 +206,22 @@ impl Advisor<'_> {
     /// Advice to resume a paused operation, after `fix`.
     pub(super) fn resume(&self, operation: &TalosOperation, fix: Option<Advice>) -> Advice {
         let name = name_of(&operation.metadata);
-        let text = format!(
-            "To cancel the paused {}, run \"{}{}\". To continue it, fix the cause, then resume:",
-            action(operation),
-            Command::new("kubectl delete").object("talosoperation", name),
-            self.here
-        );
-        Advice {
-            steps: Vec::from_iter(fix),
-            ..self.run(text, ichor("resume", name))
+        let resume = |text| self.run(text, ichor("resume", name));
+        let cancel = self.cancel_operation(&format!("To cancel the {}", action(operation)), name);
+        match fix {
+            Some(mut skip) if skip.risky => resume("If you have fixed the machine, resume:")
+                .after(std::mem::take(&mut skip.steps))
+                .or([cancel, skip]),
+            Some(fix) => resume("When the cause is fixed, resume:").after([fix]),
+            None => {
+                let failed = operation
+                    .entries()
+                    .iter()
+                    .find(|entry| entry.phase == OperationPhase::Paused && operation.is_rollout());
+                resume("Fix the cause, then resume:")
+                    .or([cancel])
+                    .or(failed.map(|entry| self.leave_out(operation, &entry.name)))
+            }
         }
     }
 
@@ -238,10 +248,24 @@ impl Advisor<'_> {
 
     /// Advice for a machine that has installed an image, and has not booted it.
     pub(super) fn boot_image(&self, machine: &str) -> Advice {
-        let is_held = self
-            .group
-            .cluster
-            .is_some_and(|c| c.upgrade_hold().is_some());
+        let hold = self.group.cluster.and_then(|c| c.upgrade_hold());
+        if hold.is_some_and(|hold| hold.reason == Cause::RolledBack.as_str()) {
+            let is_complete = |m: &&TalosMachine| {
+                m.pending_installation().is_some_and(|own| {
+                    own.state == ichor_api::installation::InstallationState::Installed
+                })
+            };
+            let discard = self.group.machine(machine).filter(is_complete).map(|m| {
+let text = format!("To discard the image, drain the Node of {machine}. Then reboot into the old one:");
+Advice::run(text, super::talosctl(&m.spec.address, "rollback"), "") });
+            let text =
+                "To boot the image that was rolled back elsewhere, and risk the same damage:";
+            return self
+                .run(text, ichor("reboot", machine).words("--override"))
+                .risky()
+                .after(discard);
+        }
+        let is_held = hold.is_some();
         let resume = is_held.then(|| {
             self.run(
                 "Resume the upgrade, which verifies the boot:",
@@ -259,7 +283,6 @@ impl Advisor<'_> {
 
     /// `text` ends with the purpose, such as "To cancel it".
     pub(super) fn cancel_operation(&self, text: &str, name: &str) -> Advice {
-        let delete = Command::new("kubectl delete").object("talosoperation", name);
-        self.run(format!("{text}:"), delete)
+        self.run(format!("{text}:"), ichor("cancel", name))
     }
 }

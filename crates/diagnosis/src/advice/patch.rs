@@ -37,6 +37,9 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
             "To activate the patch, change it. Adding a comment is enough:",
             edit,
         )),
+        Some(PatchReason::Pending) if all.iter().any(crate::findings::patch::awaits_schedule) => {
+            return Some(super::start(&format!("tcp/{name}"), here));
+        }
         Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
         _ => Some((
             "To check whether other work blocks the rollout:",

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::SCHEDULABLE;
 use ichor_api::installation::InstallationState;
+use ichor_api::operation::OperationPhase;
 use ichor_api::recovery::{LossKind, Recovery};
-use ichor_api::{TalosMachine, names};
 use ichor_machine_config::boot::is_sole_control_plane;
 use ichor_machine_config::{on_record, title};
 use ichor_rollout::stored::restores_workloads_at_boot;
@@ -13,7 +14,10 @@ use ichor_rollout::stored::undoes_at_boot;
 use ichor_text::shell::Command;
 use serde_json::json;
 
+use super::release::has_image;
 use super::{AUTOMATIC, Advice, Advisor, edit, ichor, is_from_git};
+use crate::Group;
+use crate::objects::is_active_rollout;
 use crate::objects::{name_of, namespace_of};
 
 impl Advisor<'_> {
@@ -46,10 +50,13 @@ impl Advisor<'_> {
                 &self.here,
             );
         }
-        let has_image = |m: &TalosMachine| {
-            m.installation()
-                .is_some_and(|last| !last.rollback && last.rollback_image().is_some())
-        };
+        let is_recent =
+            self.group.age(Some(&record.changed_at)) < std::time::Duration::from_mins(10);
+        if is_recent && self.is_rolling_back(name) && !has_image(machine) {
+            return Advice::note(format!(
+                "{name} is being rolled back, and may need a few minutes to recover."
+            ));
+        }
         let can_roll_back = record.talos_target.is_some() && has_image(machine);
         // A drain would move the lost workloads to the other machines with that image.
         let is_exposed = |m: &TalosMachine| {
@@ -68,12 +75,7 @@ impl Advisor<'_> {
         // The version of etcd's data can block a control plane, and every machine after it.
         all.sort_by_key(|m| m.is_control_plane());
         let all: Vec<_> = all.iter().map(|m| name_of(&m.metadata)).collect();
-        let text = format!(
-            "If the new Talos image is the cause, roll {} back, which requires the RBAC verb override:",
-            ichor_text::abridged(&all, 5)
-        );
-        let rollback =
-            can_roll_back.then(|| self.run(text, Command::new("kubectl ichor rollback").args(all)));
+        let rollback = can_roll_back.then(|| self.roll_back(&all));
         let lost = machine.workload_losses();
         let wait = (record.losses.is_empty() && lost.iter().all(|loss| loss.starting))
             .then(|| Advice::note("The pods run without restarts, so they may still be starting."));
@@ -105,24 +107,40 @@ impl Advisor<'_> {
                 "The check passed after {name} was upgraded, so look for another cause first."
             ))
         });
-        Advice { steps: inspect.or(wait).into_iter().chain(rollback.or(boot))
-                .chain(release)
-                .chain(self.revert(machine))
-                .collect(),
-            ..self.run(
-                "If you fix the cause, the agent continues. To accept the loss and risk it on the next machine, which requires the RBAC verb override:",
-                Command::new("kubectl annotate tm")
-                    .arg(name)
-                    .arg(format_args!("{}={}", names::ACCEPT_LOSS, record.token()))
-                    .words("--overwrite"),
-            )
+        let mut steps: Vec<_> = inspect
+            .or(wait)
+            .into_iter()
+            .chain(rollback.or(boot))
+            .chain(release)
+            .chain(self.revert(machine))
+            .collect();
+        if steps.iter().all(|step| step.command.is_none()) {
+            steps.push(self.show_pods(machine));
         }
+        let text = format!(
+            "If you fix the cause, the agent continues. To accept the loss and risk the same damage on {}, which requires the RBAC verb override:",
+            next_at_risk(self.group, &[name]).unwrap_or("further machines")
+        );
+        self.run(text, ichor("resume", name).words("--accept-loss"))
+            .risky()
+            .after(steps)
     }
 
-    pub(super) fn show_checks(&self, text: &str) -> Advice {
-        let get = Command::new("kubectl get tcl").arg(self.group.name);
-        let get = get.flag("-o", "jsonpath={.spec.rollout.healthChecks}");
-        self.run(format!("{text} To see the checks:"), get)
+    pub(super) fn show_pods(&self, machine: &TalosMachine) -> Advice {
+        let selector = format!(
+            "spec.nodeName={}",
+            crate::objects::node_of(machine).unwrap_or_default()
+        );
+        let (place, flags) = match self.group.cluster {
+            Some(cluster) if !cluster.is_local() => (", run in the managed cluster", String::new()),
+            _ => ("", self.reader.given.flags()),
+        };
+        let text = format!("To see the pods on {}{place}:", name_of(&machine.metadata));
+        Advice::run(
+            text,
+            Command::new("kubectl get pods -A").flag("--field-selector", selector),
+            &flags,
+        )
     }
 
     /// Advice to revert the patches whose last change has damaged `machine`.
@@ -210,4 +228,24 @@ fn suspected(machine: &TalosMachine) -> Option<Recovery> {
         record.entries = own.suspected_entries.into_keys().collect();
     }
     Some(record)
+}
+
+/// The machine that changes next if the work continues without the machines `passed`.
+pub fn next_at_risk<'a>(group: &Group<'a>, passed: &[&str]) -> Option<&'a str> {
+    let rollouts = group.operations.iter().filter(|o| is_active_rollout(o));
+    let queued = rollouts.flat_map(|o| {
+        let waiting = o
+            .entries()
+            .iter()
+            .filter(|entry| entry.phase == OperationPhase::Pending && !o.skips(&entry.name));
+        waiting.map(|entry| entry.name.as_str())
+    });
+    let is_waiting =
+        |m: &&&TalosMachine| crate::findings::configuration(m).is_some_and(|own| own.on.moving);
+    let patched = group
+        .machines
+        .iter()
+        .filter(is_waiting)
+        .map(|m| name_of(&m.metadata));
+    queued.chain(patched).find(|name| !passed.contains(name))
 }

@@ -5,7 +5,6 @@ use ichor_api::conditions::{ClusterReason, READY, RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
-use serde_json::json;
 
 use super::{Advice, Advisor, ichor, talosctl, wipe};
 use crate::objects::name_of;
@@ -120,9 +119,7 @@ impl Advisor<'_> {
             ),
             HeldWorkKind::Join => self.run(
                 format!("The join of {name} is held. To cancel it:"),
-                Command::new("kubectl patch tm")
-                    .arg(name)
-                    .merge_patch(&json!({"spec": {"join": null}})),
+                ichor("cancel", name),
             ),
             HeldWorkKind::Configuration => self.run(
                 "Configuration changes are held. To cancel one, edit or delete its TalosConfigPatch. To list the changes:",

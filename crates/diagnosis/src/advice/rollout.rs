@@ -22,16 +22,16 @@ impl Advisor<'_> {
                 self.stopped_rollouts(reason.as_str())
             }
             Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
-            Reason::WindowClosed if operation.planned_for().is_some() => {
-                Advice::note("The upgrade continues when the maintenance window opens.")
-            }
+            Reason::WindowClosed => super::start(name, &self.here),
             Reason::BackupUnavailable => self.doctor(
                 "Fix the backup, or set spec.upgrades.backup to Skip. To check the backup:",
             ),
-            Reason::WindowClosed => self.run(
-                "The rollout continues when the maintenance window opens. To reboot now instead:",
-                Command::new("kubectl ichor reboot --pending"),
-            ),
+            Reason::HealthCheckFailed if operation.spec.rollback.is_some() => {
+                let text = "To roll back anyway, which requires the RBAC verb override:";
+                let start = self.run(text, ichor("start", name).words("--ignore-checks"));
+                self.show_checks("The rollback continues when the check passes.")
+                    .or([start.risky()])
+            }
             Reason::HealthCheckFailed | Reason::HealthCheckForbidden => self.health_check(reason),
             Reason::NotRecovered => self.not_recovered(),
             Reason::StorageRecovering | Reason::StorageUnknown | Reason::StorageFaulted => {
@@ -90,6 +90,7 @@ impl Advisor<'_> {
                 obstacle.map_or(&[], |obstacle| &obstacle.objects),
             ),
         )
+        .risky()
     }
 
     fn health_check(&self, reason: Reason) -> Advice {
@@ -102,7 +103,7 @@ impl Advisor<'_> {
         match reason {
             Reason::HealthCheckFailed if let Some(machine) = latest => Advice {
                 steps: self.damaged(machine).steps,
-                ..Advice::note("The rollout continues when the check passes.")
+                ..self.show_checks("The rollout continues when the check passes.")
             },
             Reason::HealthCheckFailed => {
                 self.show_checks("The rollout continues when the check passes.")
@@ -143,53 +144,67 @@ impl Advisor<'_> {
     /// Offers the rollback if a Talos upgrade has broken a DaemonSet.
     fn daemon_set(&self, operation: &TalosOperation) -> Advice {
         let resume = self.run(
-            "If you fix the pod, resume:",
+            "If you have fixed the pod, resume:",
             ichor("resume", name_of(&operation.metadata)),
         );
-        let mut entries = operation.entries().iter();
-        let failed = entries.find(|entry| entry.phase == OperationPhase::Paused);
-        let Some(machine) = failed.map(|entry| &entry.name) else {
+        let failed = operation
+            .entries()
+            .iter()
+            .find(|entry| entry.phase == OperationPhase::Paused);
+        let Some(machine) = failed.and_then(|entry| self.group.machine(&entry.name)) else {
             return resume;
         };
-        if operation.spec.upgrade.is_none() {
-            let mut machines = self.group.machines.iter();
-            let damaged = machines.find(|m| name_of(&m.metadata) == machine);
-            let mut steps = Vec::from_iter(damaged.and_then(|m| self.revert(m)));
-            steps.push(self.skip(operation, machine));
-            return Advice { steps, ..resume };
-        }
-        let text = format!(
-            "If the new Talos image broke the pod, roll {machine} back, which requires the RBAC verb override:"
-        );
-        Advice {
-            steps: vec![self.run(text, ichor("rollback", machine))],
-            ..resume
-        }
+        let name = name_of(&machine.metadata);
+        let undo = match operation.spec.upgrade {
+            Some(_) => Some(self.roll_back(&[name])),
+            None => self.revert(machine),
+        };
+        resume
+            .after(undo.into_iter().chain([self.show_pods(machine)]))
+            .or([self.leave_out(operation, name)])
     }
 
-    pub(super) fn skip(&self, operation: &TalosOperation, machine: &str) -> Advice {
-        let was_rebooted = operation
-            .entry(machine)
-            .is_some_and(|entry| entry.boot_id.is_some());
-        let condition = if was_rebooted {
-            ", which requires the RBAC verb override"
-        } else {
-            ""
-        };
-        self.run(
-            format!("Repair {machine}, or continue without it{condition}:"),
-            ichor("resume", name_of(&operation.metadata)).flag("--skip", machine),
+    /// Advice for a machine that stops a rollout. If it has booted the new image, the rollback comes first.
+    pub(super) fn skip(&self, operation: &TalosOperation, name: &str) -> Advice {
+        let is_upgraded = self.group.machine(name).is_some_and(|m| {
+            super::release::has_image(m)
+                && !super::is_unreachable(m)
+                && m.installation().map(|last| &last.operation_uid)
+                    == operation.metadata.uid.as_ref()
+        });
+        let rollback = is_upgraded.then(|| self.roll_back(&[name]));
+        let skip = self.leave_out(operation, name);
+        let log = self.group.machine(name).filter(|_| skip.risky).map(|m| {
+            Advice::run(
+                format!("To read the kubelet's log of {name}:"),
+                super::talosctl(&m.spec.address, "logs kubelet"),
+                "",
+            )
+        });
+        skip.after(
+            rollback
+                .into_iter()
+                .chain(self.if_unreachable(name).or(log)),
         )
-        .after(self.if_unreachable(machine))
+    }
+
+    pub(super) fn leave_out(&self, operation: &TalosOperation, machine: &str) -> Advice {
+        let skip = ichor("resume", name_of(&operation.metadata)).flag("--skip", machine);
+        if !objects::has_not_recovered(operation, machine) {
+            return self.run(format!("Repair {machine}, or continue without it:"), skip);
+        }
+        let risk = super::next_at_risk(self.group, &[machine])
+            .map(|next| format!(" and risk the same damage on {next}"));
+        let text = format!(
+            "To continue without {machine}{}, which requires the RBAC verb override:",
+            risk.unwrap_or_default()
+        );
+        self.run(text, skip).risky()
     }
 
     /// The step that confirms that the machine `name` is down, if the agent cannot reach it.
     fn if_unreachable(&self, name: &str) -> Option<Advice> {
-        let machine = self
-            .group
-            .machines
-            .iter()
-            .find(|m| name_of(&m.metadata) == name)?;
+        let machine = self.group.machine(name)?;
         (machine.ready_reason() == Some(ichor_api::conditions::MachineReadyReason::NodeUnreachable))
             .then(|| super::inspect(machine))
     }

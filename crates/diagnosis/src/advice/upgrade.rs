@@ -35,6 +35,7 @@ impl Advisor<'_> {
             };
         let text = format!("{text}, which requires the role ichor-admin:");
         Advice {
+            risky: reason == Reason::RolledBack,
             steps: Vec::from_iter(
                 self.keep_version()
                     .or_else(|| self.keep_extensions())
@@ -71,9 +72,17 @@ impl Advisor<'_> {
         let mut versions = versions.filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
         Some(if versions.all(|version| version == lowest) {
             self.run(
-                format!("To stay on Talos {lowest}:"),
+                if super::is_from_git(cluster) {
+                    format!(
+                        "To stay on Talos {lowest}, merge the pull request. To find or open it:"
+                    )
+                } else {
+                    format!("To stay on Talos {lowest}:")
+                },
                 ichor("upgrade", self.group.name).flag("--talos", lowest),
             )
+        } else if let Some(revert) = self.revert_release("Wait for a corrected release, or", &[]) {
+            revert
         } else {
             let all = Command::new("kubectl ichor rollback --all").flag("--of", self.group.name);
             self.run(format!("Wait for a corrected release, or return the other machines to Talos {lowest} too, which reboots them:"), all)

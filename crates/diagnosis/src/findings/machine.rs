@@ -98,8 +98,8 @@ pub(super) fn blocked_configuration<'a>(
     finding.needs_action(group).then_some(finding)
 }
 
-/// The losses of a machine, once they have lasted longer than those of an ordinary restart.
-pub(super) fn damage<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option<Finding<'a>> {
+/// The recorded losses of a machine. They need action only after those of an ordinary restart would have ended.
+pub fn damage(machine: &TalosMachine) -> Option<Finding<'_>> {
     let name = name_of(&machine.metadata);
     let own = machine
         .damage()
@@ -127,7 +127,7 @@ pub(super) fn damage<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option
         },
         subject: Subject::Damaged(machine),
     };
-    finding.needs_action(group).then_some(finding)
+    Some(finding)
 }
 
 /// The fault of `machine` that the `step` of its operation neither reports nor may be repairing.
@@ -137,11 +137,13 @@ pub(super) fn unreported_by<'a>(
     group: &Group<'_>,
 ) -> Option<Finding<'a>> {
     match Reason::parse(&step.on.reason)? {
-        Reason::AwaitingDaemonSets => damage(machine, group),
+        // The step itself names the pods, which take a moment after every reboot.
+        Reason::AwaitingDaemonSets => damage(machine)
+            .filter(|loss| group.age(loss.on.since.as_ref()) >= Duration::from_mins(1)),
         Reason::RolloutPaused if !super::has_moved(machine) => unready(machine)
             .or_else(|| control_plane(machine))
             .filter(|fault| group.age(fault.on.since.as_ref()) >= RESTART)
-            .or_else(|| damage(machine, group)),
+            .or_else(|| damage(machine)),
         _ => None,
     }
 }

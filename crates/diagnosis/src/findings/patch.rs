@@ -1,5 +1,7 @@
 //! Findings about TalosConfigPatches.
 
+use std::collections::BTreeSet;
+
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
@@ -64,4 +66,53 @@ pub(super) fn unusable<'a>(patch: &'a TalosConfigPatch, group: &Group<'_>) -> Op
         },
         subject: Subject::Patch(patch),
     })
+}
+
+/// Whether a pause or a closed window holds the machine's patches.
+pub fn awaits_schedule(machine: &TalosMachine) -> bool {
+    let reason = machine
+        .configuration_obstacle()
+        .and_then(|own| reason::Reason::parse(&own.reason));
+    matches!(
+        reason,
+        Some(reason::Reason::WindowClosed | reason::Reason::RolloutPaused)
+    )
+}
+
+/// The patches, including deleted ones, whose last change has yet to be sent to one of `targets`.
+pub fn pending<'a>(
+    patches: &'a [TalosConfigPatch],
+    targets: &[&'a TalosMachine],
+) -> BTreeSet<&'a str> {
+    let mut names = BTreeSet::new();
+    for machine in targets {
+        let own = || {
+            patches.iter().filter(|patch| {
+                patch.metadata.namespace == machine.metadata.namespace
+                    && patch.spec.cluster_ref == machine.spec.cluster_ref
+            })
+        };
+        let is_unsent = |m: &PatchedMachine| {
+            m.name == name_of(&machine.metadata)
+                && m.state == PatchState::Pending
+                && m.reason != ConfigurationReason::RebootPending.as_str()
+        };
+        let edited = own().filter(|patch| {
+            (readiness(patch).is_none()
+                && machine.spec.approved
+                && (patch.spec.target.includes(machine)
+                    || ichor_machine_config::on_record(machine)
+                        .iter()
+                        .any(|entry| entry.patch == name_of(&patch.metadata))))
+                || machines(patch).iter().any(is_unsent)
+        });
+        names.extend(edited.map(|patch| name_of(&patch.metadata)));
+        let recorded = ichor_machine_config::on_record(machine)
+            .iter()
+            .map(|entry| entry.patch.as_str());
+        names.extend(recorded.filter(|name| {
+            !name.is_empty() && own().all(|patch| name_of(&patch.metadata) != *name)
+        }));
+    }
+    names
 }

@@ -152,6 +152,27 @@ fn every_sequence_keeps_the_properties() {
 }
 
 #[test]
+fn a_start_finishes_one_change_and_no_other() {
+    for cluster in CLUSTERS {
+        for obstacle in [Event::Pause, Event::ClosedWindow, Event::Backup] {
+            for kind in [Type::Kubelet, Type::Restart, Type::Boot] {
+                let mut world = World::new(cluster, None);
+                let [waiting, started] =
+                    [Type::Talos, kind].map(|kind| Event::Change(kind, Harm::None));
+                for event in [obstacle, waiting, started, Event::Start, Event::Wait] {
+                    world.play(event).unwrap();
+                }
+                assert_eq!(
+                    [0, 1].map(|id| world.targets(id).len()),
+                    [world.hosts.len(), 0],
+                    "{obstacle:?} {kind:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn disabling_any_correction_produces_a_counterexample() {
     use Violation::{GatePassed, Spread, Stuck, UndoBlocked};
     for (correction, cluster, expected) in [

@@ -1,6 +1,6 @@
 //! Generates the manual's table of gates. `make generate` rewrites it.
 
-use ichor_rollout::gates::Rule;
+use ichor_rollout::gates::{Rule, Waiver};
 use ichor_rollout::{Gate, Purpose};
 
 const BEGIN: &str = "<!-- Generated from crates/rollout/src/gates.rs by `make generate`. -->\n\n";
@@ -33,7 +33,12 @@ fn row(gate: Gate) -> String {
             Rule::UnlessRollback => "Waits, except a rollback",
             Rule::UnlessFixed => "Ignores [the failures that it fixes](#undo-a-damaging-change)",
         });
-    format!("| {title} | {} |", cells.join(" | "))
+    let started = match gate.after_start() {
+        Waiver::None => "Unchanged",
+        Waiver::Whole => "Proceeds",
+        Waiver::Listed => "With `--ignore-checks`, ignores those that failed then",
+    };
+    format!("| {title} | {} | {started} |", cells.join(" | "))
 }
 
 #[test]
@@ -56,8 +61,7 @@ fn reference_is_current() {
     ]
     .map(row)
     .join("\n");
-    let header =
-        "| Check | Automatic | Requested | Correction | Undo | Repair |\n|---|---|---|---|---|---|";
+    let header = "| Check | Automatic | Requested | Correction | Undo | Repair | After [`start`](#start-a-change-now) |\n|---|---|---|---|---|---|---|";
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../docs/reference/rollouts.md"

@@ -17,7 +17,9 @@ use crate::error::Request;
 use crate::io::Env;
 use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
 use crate::session::Session;
-use crate::view::doctor::{Evidence, PausedSync, Seen, needs_credentials};
+use crate::view::doctor::{
+    Evidence, PausedSync, Seen, is_stopped_change, needs_credentials, stopped_changes,
+};
 
 #[derive(Deserialize)]
 struct Object {
@@ -56,9 +58,32 @@ pub(super) async fn gather(
     }
     for cluster in clusters.iter().flatten().flatten() {
         let namespace = namespace_of(&cluster.metadata);
-        evidence
-            .bases
-            .extend(Box::pin(super::bases::audit(session, cluster, machines)).await);
+        let name = resources::name_of(&cluster.metadata);
+        let mut own: Vec<_> = machines.iter().flatten().flatten().collect();
+        own.retain(|m| {
+            m.spec.approved
+                && namespace_of(&m.metadata) == namespace
+                && m.spec.cluster_ref.name == name
+        });
+        if let Some(cause) = Box::pin(super::bases::unusable(session, cluster, &own)).await {
+            evidence
+                .unusable_bases
+                .insert((namespace.to_owned(), name.to_owned()), cause);
+        } else {
+            evidence
+                .bases
+                .extend(Box::pin(super::bases::audit(session, cluster, &own)).await);
+        }
+        let format = crate::format::Format::plain(session.clock(), session.given.clone());
+        let changes = crate::commands::explain::cluster(
+            session,
+            namespace,
+            name,
+            &format,
+            is_stopped_change,
+            |found, group| stopped_changes(found, group, format.clock),
+        );
+        evidence.changes.extend(Box::pin(changes).await);
         evidence
             .paused_syncs
             .extend(Box::pin(paused_syncs(session, env, cluster)).await);

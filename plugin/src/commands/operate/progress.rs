@@ -11,6 +11,7 @@ use kube::api::Api;
 use kube::runtime::watcher;
 
 use super::blocked;
+use crate::commands::explain::{self, Topic};
 use crate::error::{Error, Request, exit};
 use crate::follow::{self, Change, Frame};
 use crate::format::Format;
@@ -94,7 +95,7 @@ pub(crate) fn lines(
     let message = rollout::own_message(operation).filter(|_| has_report(operation));
     let message = message.map_or_else(String::new, |message| format!(": {message}"));
     let (subject, verb) = (subject(operation), action(operation));
-    // No final period: the message can end with a command.
+
     let headline = format!("{subject}: {verb} {state}{progress}{message}");
     let mut lines = rollout::lines(operation, headline, machines, format);
     if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy.into()) {
@@ -121,7 +122,7 @@ pub(crate) async fn follow(
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let changes = follow::changes(api(session), config, OPERATIONS, Some(&session.namespace));
     let mut gone = false;
-    let followed = follow::run(session, io, changes, |change, format| {
+    let followed = explain::follow(session, io, changes, |change, format, topic| {
         let is_same = |o: &TalosOperation| o.metadata.uid == uid;
         match change {
             Some(Change::All(all)) => match all.into_iter().find(is_same) {
@@ -133,6 +134,7 @@ pub(crate) async fn follow(
             _ => {}
         }
         let phase = latest.phase();
+        *topic = Topic::of(&latest).filter(|_| !gone);
         if gone {
             Frame::End(vec![format!("TalosOperation {name} was deleted.")])
         } else if phase.is_over() || phase == OperationPhase::Paused {
@@ -146,7 +148,7 @@ pub(crate) async fn follow(
         io.note(&format!(
             "\nStopped watching. The {} was not canceled. To cancel:\n  {}",
             action(&latest),
-            session.suggest("kubectl delete talosoperation", &name, "")
+            session.suggest("kubectl ichor cancel", &name, "")
         ));
     }
     followed?;

@@ -14,7 +14,7 @@ use crate::write::plan::AccessReview;
 use crate::{access, output};
 
 /// Explains how overrides behave while no agent is running.
-const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions are rejected.";
+const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions of machines and clusters are rejected.";
 
 /// The result of `override check`.
 #[derive(Debug, Serialize)]
@@ -52,7 +52,11 @@ pub(super) async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::DOCUMENTS, "override check")?;
-    let checked = check(session, object, env).await;
+    let object = futures::future::OptionFuture::from(
+        object.map(|own| crate::target::declared(session, own)),
+    )
+    .await;
+    let checked = check(session, object.as_ref(), env).await;
     session.tell(io);
     let (checked, review) = checked?;
     let code = if checked.may {

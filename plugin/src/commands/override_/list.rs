@@ -24,13 +24,14 @@ pub(super) async fn run(
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     session.tell(io);
     let mut listed = Vec::new();
-    for cluster in clusters? {
-        let mut rows = Box::pin(rows::read(session, env, &cluster)).await;
+    let clusters = clusters?;
+    for cluster in &clusters {
+        let mut rows = Box::pin(rows::read(session, env, cluster)).await;
         let found = Box::pin(rows::add_pull_requests(
             session,
             env,
             io.is_interactive(),
-            &cluster,
+            cluster,
             &mut rows,
         ))
         .await;
@@ -49,7 +50,7 @@ pub(super) async fn run(
     }
     if listed.is_empty() {
         let none = "No overrides found.";
-        io.note(&resources::or_elsewhere(session, all, none, "override list").await);
+        io.note(&resources::or_elsewhere(session, &clusters, none, "override list").await);
         return Ok(exit::DONE);
     }
     let clock = session.clock();

@@ -20,6 +20,7 @@ const ACTION: Action = Action::DeleteMachine;
 impl Remove<'_> {
     fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
         Call {
+            start: None,
             now: false,
             summary: "",
             session: self.session,

@@ -10,6 +10,7 @@ use kube::runtime::watcher::Config;
 use kube::{Api, Resource};
 
 use crate::cli::VersionsArgs;
+use crate::commands::explain::{self, Topic};
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::format::Format;
@@ -68,7 +69,7 @@ pub(super) async fn run(
         .map_ok(|change| wrap(change, Update::Operation)),
     );
     let (mut clusters, mut operations, mut code) = (None, None, None);
-    let followed = follow::run(session, io, changes, |change, format| {
+    let followed = explain::follow(session, io, changes, |change, format, topic| {
         match change {
             Some(Change::Applied(Update::Cluster(change))) => store(&mut clusters, *change),
             Some(Change::Applied(Update::Operation(change))) => store(&mut operations, *change),
@@ -96,6 +97,20 @@ pub(super) async fn run(
             }
             Some(cluster) => describe(cluster, operations, &machines, format),
         };
+        let current = clusters
+            .first()
+            .and_then(|c| c.upgrade_status()?.operation.as_ref());
+        let operation = operations
+            .iter()
+            .find(|o| o.metadata.name.as_ref() == current);
+        *topic = operation.and_then(Topic::of).or_else(|| {
+            code.filter(|code| *code != exit::DONE)?;
+            Some(Topic {
+                cluster: name.to_owned(),
+                operation: None,
+                reason: String::new(),
+            })
+        });
         if code.is_some() {
             Frame::End(lines)
         } else {

@@ -60,6 +60,12 @@ impl<'a> Etcd<'a> {
         let (status, metadata) = (self.status, &self.cluster.metadata);
         let (name, namespace) = (name_of(metadata), namespace_of(metadata));
         let title = format!("etcd of {name} in {namespace}");
+        if status.leader.is_none() && !status.alarms.is_empty() {
+            let why = Command::new("kubectl ichor why").namespace(namespace);
+            let message =
+                "etcd reports no leader, so its last alarms may be outdated. For the steps:";
+            return Some(wrong(title, message, self.found.command(why)));
+        }
         // Disarming clears every alarm, so no other alarm may be active.
         if let Some(other) = status.alarms.iter().find(|a| a.alarm != AlarmKind::NoSpace) {
             let message = format!("etcd has raised the alarm {}. For the steps:", other.alarm);

@@ -111,7 +111,10 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             wrong(title, &ready.message, command)
         });
     }
-    if checks.is_empty() && !unasked {
+    let is_damaged = machines
+        .iter()
+        .any(|m| ichor_diagnosis::findings::damage(m).is_some());
+    if checks.is_empty() && !unasked && !is_damaged {
         let told = "all reachable and healthy";
         checks.push(check(NAME, State::Ok, told));
     }

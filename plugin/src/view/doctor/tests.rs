@@ -37,6 +37,7 @@ pub(super) fn well() -> Found {
     let webhook = json!({"webhooks": [{"name": "gate", "admissionReviewVersions": ["v1"], "sideEffects": "None",
         "clientConfig": {"caBundle": certificate_authority()}}]});
     let mut demo = cluster(&["cp-1"]);
+    demo.spec.talos.config_secret_ref = Some(from(json!({"name": "base"})));
     demo.status.as_mut().unwrap().talosconfig_expires_at = Some(ago(-265 * DAY));
     Found {
         agent: Ok(Some(from(agent))),

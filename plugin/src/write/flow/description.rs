@@ -111,6 +111,7 @@ impl Run<'_> {
             (Action::Pause, _) => " (pause automatic rollouts)",
             (Action::Resume, _) => " (resume automatic rollouts)",
             (Action::Extensions, _) => " (system extensions)",
+            _ if self.is_revert() => " (revert)",
             _ if overridden => "",
             (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
             (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
@@ -123,6 +124,11 @@ impl Run<'_> {
             body,
             overridden,
         }
+    }
+
+    /// Of the commands that set versions, only `rollback --revert` has a summary.
+    fn is_revert(&self) -> bool {
+        self.call.action == Action::Upgrade && !self.call.summary.is_empty()
     }
 
     /// With `--as`, the user name is that flag's value, so only the cluster's records have it.
@@ -153,7 +159,8 @@ impl Run<'_> {
             Action::UpdatePatch => {
                 format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
             }
-            Action::Upgrade | Action::Extensions => return None,
+            Action::Upgrade if self.is_revert() => "The upgrade is canceled, and a rollback has been requested for any upgraded machine. Merging ends the hold on automatic upgrades.".to_owned(),
+Action::Upgrade | Action::Extensions => return None,
             Action::Pause => format!(
                 "Automatic upgrades and reboots of cluster {cluster} start no further machine."
             ),

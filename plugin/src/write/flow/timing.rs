@@ -1,10 +1,15 @@
 //! Tells the user when an overridden patch reaches the machines, and what can delay it.
 
 use ichor_api::TalosCluster;
+use ichor_diagnosis::advice;
 use ichor_diagnosis::findings::obstacles;
+use ichor_machine_config::{self as machine_config, Effect};
+use ichor_rollout::stored::undoes;
+use ichor_schedule::window;
 
 use super::{Finished, Run};
 use crate::resources::{self, name_of};
+use crate::start::Scope;
 use crate::write::gather::Cluster;
 use crate::write::plan::Action;
 
@@ -20,7 +25,16 @@ impl Run<'_> {
             return;
         }
         let settle = self.settle(cluster).await;
-        finished.note(&if call.now {
+        let is_started = call
+            .start
+            .is_some_and(|start| start.result(call.session, call.name).is_ok());
+        let closed = window::check(cluster, call.session.clock().now)
+            .err()
+            .filter(|_| !is_started);
+        finished.note(&if let Some(closed) = closed && Box::pin(self.heeds_schedule(cluster)).await {
+let start = advice::start(&format!("tcp/{}", call.name), &call.session.given.at(&self.gathered.namespace));
+format!("No service restarts yet: {closed}. {}", start.lines().collect::<Vec<_>>().join("\n"))
+} else if call.now || is_started {
             format!(
                 "The first machine changes now, unless another patch changed in the last {settle}."
             )
@@ -33,8 +47,6 @@ impl Run<'_> {
         });
         let rollout = cluster.rollout();
         let gates = [
-            (rollout.paused, "spec.rollout.paused"),
-            (!rollout.windows.is_empty(), "spec.rollout.windows"),
             (
                 !rollout.health_checks.is_empty(),
                 "spec.rollout.healthChecks",
@@ -51,9 +63,59 @@ impl Run<'_> {
                 gates.join(", ")
             ));
         }
+        if call.content.is_some_and(|new| {
+            machine_config::entries(&new.text).is_ok_and(|all| machine_config::wait_for_boot(&all))
+        }) {
+            finished.note("Some settings of the patch take effect only after a reboot, which this command does not start.");
+        }
         for warning in obstacles(cluster, call.session.clock()) {
             finished.note(&warning);
         }
+    }
+
+    /// Whether the change restarts a service, and is no undo of damage. True if that is unknown.
+    async fn heeds_schedule(&self, cluster: &TalosCluster) -> bool {
+        let call = self.call;
+        let Ok(Scope {
+            machines,
+            mut patches,
+            ..
+        }) = Scope::read(call.session, cluster.clone()).await
+        else {
+            return true;
+        };
+        // A dry run has stored nothing.
+        patches.retain_mut(|patch| {
+            name_of(&patch.metadata) != call.name
+                || call
+                    .content
+                    .inspect(|new| patch.spec.patch.clone_from(&new.text))
+                    .is_some()
+        });
+        let patches: Vec<_> = patches
+            .into_iter()
+            .map(machine_config::ParsedPatch::new)
+            .collect();
+        let restarts = machines
+            .iter()
+            .filter(|m| m.has_finalizer())
+            .filter_map(|machine| {
+                let mut changes = machine_config::changes(
+                    &machine_config::wanted(&patches, machine),
+                    machine_config::on_record(machine),
+                );
+                changes.retain(|(entry, _)| {
+                    let risk = machine_config::risk(&entry.map, &entry.key, None);
+                    risk.class.effect() == Effect::Tried
+                        || (risk.restarts && risk.class.effect() == Effect::Live)
+                });
+                changes.first()?;
+                Some(!undoes(
+                    machine,
+                    changes.iter().map(|(entry, _)| entry.title()),
+                ))
+            });
+        restarts.min().unwrap_or(false)
     }
 
     /// The cluster's settle time, or the agent's default.

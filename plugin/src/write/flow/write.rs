@@ -30,7 +30,10 @@ impl Run<'_> {
             Write::Deletion => self.delete().await,
         };
         match answer {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.start(1).await;
+                Ok(())
+            }
             Err(error) => Err(failure::told(call.session, error, call.action, call.name).await),
         }
     }
@@ -39,10 +42,37 @@ impl Run<'_> {
     pub(super) async fn already(&self) -> Result<Finished, Error> {
         let mut finished = self.written(Written::Already);
         if self.call.now && self.wanted.write != Write::Deletion {
-            self.mark(self.marker(Urgent::Update, 0)).await?;
+            let (receipts, marker) = (
+                self.call.session.override_receipts(),
+                self.marker(Urgent::Update, 0),
+            );
+            let is_new =
+                self.gathered.object["metadata"]["annotations"][names::APPLY_NOW] != marker;
+            self.mark(marker).await?;
+            if is_new {
+                self.check_receipt(&mut finished, receipts);
+            }
+        }
+        if (self.call.now || self.call.start.is_some()) && self.wanted.write != Write::Deletion {
+            self.start(0).await;
             self.add_timing(&mut finished).await;
         }
         Ok(finished)
+    }
+
+    /// With `--start`, starts the generation that is `ahead` of the one that was read.
+    async fn start(&self, ahead: i64) {
+        if let Some(start) = self.call.start {
+            let generation = self.version()[1]
+                .as_i64()
+                .filter(|_| self.wanted.write != Write::Deletion);
+            Box::pin(start.store(
+                self.call.session,
+                generation.map(|read| read + ahead),
+                self.call.dry_run,
+            ))
+            .await;
+        }
     }
 
     /// The marker for the generation that is `ahead` of the one that was read.

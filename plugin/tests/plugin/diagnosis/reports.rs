@@ -380,7 +380,7 @@ fn a_failed_boot_is_attributed_to_its_machine_and_patch() {
         "etcd-tuning",
         "ichor resume cp-2",
         "ichor resume rolling",
-        "delete talosoperation rolling",
+        "ichor cancel rolling",
     ];
     expect(ichor(&server, "why cp-2"), 4, &advice, &[]);
 }

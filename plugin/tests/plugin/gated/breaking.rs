@@ -241,6 +241,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
     let (env, mut out, mut err) = (setup.env(), Vec::new(), Vec::new());
     let flags = kubectl_ichor::cli::ConnectionFlags::default();
     let args = GatedArgs {
+        start: false,
         now: false,
         write: GatedWriteArgs {
             names: vec!["m1".into(), "m2".into()],

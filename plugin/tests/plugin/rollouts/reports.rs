@@ -141,7 +141,14 @@ fn an_unreachable_machine_can_be_skipped_as_advised() {
     }
     let log = cluster.exits(4, "reboot --role worker -w").out;
     let log: Vec<_> = log.lines().collect();
-    assert_eq!(log, ["[1/3] w-1:", "demo: reboot PAUSED: the cause"]);
+    assert_eq!(
+        log[..3],
+        ["[1/3] w-1:", "demo: reboot PAUSED: the cause", ""]
+    );
+    assert!(
+        cluster.exits(4, "why").out.contains(&log[4..].join("\n")) && log.len() > 6,
+        "{log:?}"
+    );
 }
 
 #[test]

@@ -15,6 +15,7 @@ use crate::api::{User, items};
 use crate::clock;
 use crate::scenarios::operations::{most_cordoned, rebooted};
 use crate::scenarios::scenario;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::{assert_mentions, assert_unchanged, on_workers};
 use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
@@ -48,10 +49,8 @@ async fn remove_etcd_argument(world: &World) {
 fn etcd_argument_waits_for_a_requested_reboot() {
     on_cluster(AllPurpose, 1, V1_14, async |world| {
         let message = stage_etcd_argument(world).await;
-        assert!(
-            message.contains("kubectl ichor reboot --pending"),
-            "{message}"
-        );
+        assert_mentions(&message, &["reboot required on 3"]);
+        advises(world, "why tcp/etcd", "kubectl ichor reboot --pending").await;
         assert!(!machine(world, "worker-1").waits_for_boot());
         world.types("kubectl ichor reboot --pending -w").await;
         until(world, "etcd", "Applied").await;
@@ -115,8 +114,8 @@ fn three_nodes_try_the_argument_after_they_have_booted_with_the_file() {
     on_cluster(AllPurpose, 0, V1_13, async |world| {
         let reboot = "kubectl ichor reboot --pending";
         create(world, "oidc", "controlplane", AUTHENTICATION);
-        let message = until(world, "oidc", "RebootPending").await;
-        assert!(message.contains(reboot), "{message}");
+        until(world, "oidc", "RebootPending").await;
+        advises(world, "why tcp/oidc", reboot).await;
         let held = |name| items(&status(world, name)["heldChanges"]).len();
         let all_hold = || CONTROL_PLANES.map(held) == [2; 3];
         world.until(5, "each holds two changes", all_hold).await;
@@ -213,7 +212,7 @@ fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
     on_cluster(Single, 0, V1_13, async |world| {
         let command = "kubectl ichor reboot cp-1 --override";
         create(world, "oidc", "controlplane", AUTHENTICATION);
-        assert_mentions(&until(world, "oidc", "RebootPending").await, &[command]);
+        until(world, "oidc", "RebootPending").await;
         assert_eq!(items(&status(world, "cp-1")["heldChanges"]).len(), 2);
         assert_eq!(world.trials(), [""; 0]);
         for view in ["why", "why tcp/oidc", "config diff"] {

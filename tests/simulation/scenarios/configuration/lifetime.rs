@@ -14,6 +14,7 @@ use crate::api::resources::PATCH;
 use crate::api::{items, text};
 use crate::clock;
 use crate::scenarios::configuration::fixture::status;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::{
     assert_mentions, assert_unchanged, crash_agents, left_as, on_workers, put_secret,
 };
@@ -195,8 +196,9 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
         assert_eq!(having(world, "swappiness"), [""; 0]);
         assert_mentions(
             &until(world, "old", "NotActedOn").await,
-            &["kubectl edit talosconfigpatch old"],
+            &["adding a comment"],
         );
+        advises(world, "why tcp/old", "update-patch old").await;
         replace(world, "old", &format!("{SYSCTL} # reviewed"));
         until(world, "old", "Applied").await;
     });

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::api::resources::{MACHINE, PATCH, SECRET};
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::world::Topology::Single;
 
 const WORKER: &str = "worker-1";
@@ -31,9 +32,9 @@ fn external_change_blocks_patch_updates_until_overwritten() {
         replace(world, "swap", &SYSCTL.replace("10", "20"));
         let message = until(world, "swap", "Conflict").await;
         let key = "machine.sysctls[vm.swappiness]";
-        for part in [key, "kubectl ichor config apply worker-1"] {
-            assert!(message.contains(part), "{message}");
-        }
+        assert!(message.contains(key), "{message}");
+        advises(world, "why", "kubectl ichor config diff").await;
+        advises(world, "config diff", "kubectl ichor config apply worker-1").await;
         assert_eq!(worker.config(), theirs);
         let has_it = || other.config().contains("\"20\"");
         world.until(5, "worker-2 has the new value", has_it).await;

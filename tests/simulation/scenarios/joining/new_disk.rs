@@ -231,3 +231,45 @@ fn the_advised_command_reinstalls_a_control_plane_whose_etcd_does_not_start() {
         is_repaired(world, "cp-3").await;
     });
 }
+
+#[test]
+fn doctor_warns_if_a_machine_could_not_be_rebuilt() {
+    crate::scenarios::scenario(AllPurpose, async |world| {
+        let doctor = async || {
+            world
+                .run_command("kubectl ichor doctor --timeout 0")
+                .await
+                .text()
+        };
+        assert!(!doctor().await.contains("could not be rebuilt"));
+        for (secret, cause) in [
+            (json!({"name": "gone"}), "Secret gone does not exist"),
+            (json!({"name": "talos"}), "lacks the label"),
+            (json!(null), "is not set"),
+        ] {
+            world.edit_cluster(json!({"talos": {"configSecretRef": secret}}));
+            crate::scenarios::steps::assert_mentions(
+                &doctor().await,
+                &["could not be rebuilt", cause],
+            );
+        }
+    });
+}
+
+#[test]
+fn approve_warns_of_a_disk_that_no_patch_names_in_a_migrated_cluster() {
+    crate::scenarios::scenario(AllPurpose, async |world| {
+        let warns = async || {
+            world
+                .types("kubectl ichor approve cp-4 --dry-run")
+                .await
+                .contains("no patch names the install disk of cp-4")
+        };
+        world.declare("cp-4", false);
+        clock::minutes(1).await;
+        assert!(!warns().await);
+        let spec = json!({"adopt": true, "target": {"role": "controlplane"}, "patch": "machine: {sysctls: {vm.swappiness: '1'}}"});
+        world.create(crate::api::resources::PATCH, "imported", spec);
+        assert!(warns().await);
+    });
+}

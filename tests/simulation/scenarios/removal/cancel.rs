@@ -14,6 +14,7 @@ use super::{
 };
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::assert_unchanged;
 
 #[test]
@@ -53,7 +54,8 @@ fn removal_blocked_for_an_hour_must_be_requested_again() {
     removal_with(0, sooner, async |world| {
         remove(world, "cp-3");
         blocked(world, "cp-3", "BelowDeclaredCount").await;
-        assert_mentions(&blocked(world, "cp-3", "Held").await, &["--cancel"]);
+        assert_mentions(&blocked(world, "cp-3", "Held").await, &["confirmed again"]);
+        advises(world, "why", "--cancel").await;
         let is_held =
             || machine(world, "cp-3").reason("Removal") == "Held" && changes(world).is_empty();
         join_spare(world).await;

@@ -18,6 +18,7 @@ use crate::api::resources::{CLUSTER, LEASE, MACHINE, NODE, POD};
 use crate::api::{RequestFault, text};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::world::World;
 
 #[test]
@@ -179,8 +180,9 @@ fn unreachable_talos_api_on_a_ready_node_blocks_without_the_lock() {
         remove(world, "cp-3");
         assert_mentions(
             &blocked(world, "cp-3", "NodeUnreachable").await,
-            &["--cancel"],
+            &["unreachable"],
         );
+        advises(world, "why", "--cancel").await;
         unlocked(world).await;
         let transitions = || Some(world.object(LEASE, LOCK)?["spec"]["leaseTransitions"].clone());
         let before = transitions();

@@ -15,6 +15,7 @@ use super::{
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::advises;
 use crate::scenarios::steps::on_workers;
 use crate::world::Resumed::BySamePod;
 use crate::world::World;
@@ -106,7 +107,8 @@ fn wipe_is_confirmed_at_the_new_address_after_a_static_one_is_lost() {
             .set_after_wipe(AfterWipe::At(elsewhere));
         remove(world, "worker-1");
         let message = blocked(world, "worker-1", "AwaitingWipe").await;
-        assert_mentions(&message, &["kubectl patch tm worker-1"]);
+        assert_mentions(&message, &["spec.address"]);
+        advises(world, "why", "kubectl edit tm worker-1").await;
         assert!(!message.contains("skip-reset"), "{message}");
         unlocked(world).await;
         world.edit(MACHINE, "worker-1", json!({"spec": {"address": elsewhere}}));

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::api::resources::{DAEMON_SET, EVENT};
 use crate::api::text;
-use crate::scenarios::operations::{until_complete, until_reason};
+use crate::scenarios::operations::until_reason;
 use crate::scenarios::scenario_with;
 use crate::scenarios::steps::{assert_mentions, break_network, cordoned, pods_of, unlocked};
 use crate::world::Topology::AllPurpose;
@@ -48,7 +48,9 @@ fn a_broken_network_pod_stops_the_upgrade_and_the_advised_rollback_repairs_it() 
                     .unwrap(),
             )
             .await;
-        until_complete(world, upgrade.name()).await;
+        world
+            .gone(crate::api::resources::OPERATION, upgrade.name())
+            .await;
         world
             .until(10, "the rollback has ended", || {
                 world.unfinished_operations().is_empty()

@@ -10,12 +10,24 @@ pub fn is_destructive(command: &str) -> bool {
         "restore",
         "--replace-member",
         "--skip",
+        "--accept-loss",
         "--force",
     ]) && !has(&["--cancel", "--dry-run"])
 }
 
 /// Whether a command only looks at a machine, so that the reader goes on to the next step.
 pub fn is_inspection(command: &str) -> bool {
-    command.starts_with("talosctl ")
-        && (command.ends_with(" version") || command.contains(" logs "))
+    command.starts_with("kubectl get pods -A --field-selector spec.nodeName=")
+        || (command.starts_with("talosctl ")
+            && (command.ends_with(" version") || command.contains(" logs ")))
+}
+
+/// The first command in the output of the plugin, wherever it is in a line.
+pub fn first_command(output: &str) -> Option<&str> {
+    output.lines().find_map(|line| match line.find("kubectl ") {
+        Some(at) => Some(&line[at..]),
+        None => line
+            .strip_prefix("  ")
+            .filter(|rest| rest.starts_with("talosctl ")),
+    })
 }

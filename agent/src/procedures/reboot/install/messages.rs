@@ -5,7 +5,6 @@ use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::engine::Blocked;
@@ -27,12 +26,8 @@ pub fn unreadable(error: impl std::error::Error) -> Blocked {
 
 /// Why nothing else may be installed on the machine, and why it does not simply reboot.
 pub fn pending(machine: &TalosMachine, image: &str) -> Blocked {
-    let reboot = Command::new("kubectl ichor reboot")
-        .arg(machine.name_any())
-        .words("--override")
-        .namespace(machine.namespace().unwrap_or_default());
     let message = format!(
-        "{} has installed {image} but not booted it, so its next boot is an upgrade. To boot it: {reboot}",
+        "{} has installed {image} but not booted it, so its next boot is an upgrade",
         machine.name_any()
     );
     refusal(InstallReason::UpgradePending, message)

@@ -6,15 +6,11 @@ use super::*;
 fn removing_allow_delete_before_the_leave_holds_the_removal() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained] {
         for s in [at(phase), worker_at(phase)] {
-            let name = s.machine.name.clone();
             let s = with(s, |s| s.machine.consent.allow_delete = false);
             stands(
                 &s,
                 BlockedReason::Held,
-                &[
-                    "ichor.maesh.dev/allow-delete",
-                    &format!("kubectl ichor remove {name} --cancel -n default"),
-                ],
+                &["ichor.maesh.dev/allow-delete", "ancel the removal"],
             );
             assert!(matches!(
                 next(&s),

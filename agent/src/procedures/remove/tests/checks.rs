@@ -116,7 +116,7 @@ fn held_removal_continues_only_with_its_token() {
         stands(
             &held(wrong),
             BlockedReason::Held,
-            &["60 minutes", "kubectl ichor remove cp-1 -n default"],
+            &["60 minutes", "confirmed again"],
         );
     }
     gives(&held(Some("cafe")), Step::AcquireLock);
@@ -167,7 +167,7 @@ fn reinstalled_machine_blocks_the_removal() {
         stands(
             &s,
             BlockedReason::Reinstalled,
-            &["node-b", NODE_ID, "--cancel"],
+            &["node-b", NODE_ID, "Cancel the removal"],
         );
     }
 }
@@ -231,9 +231,7 @@ fn machine_without_a_hardware_uuid_is_sent_nothing() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained, Phase::Left] {
         for s in [at(phase), worker_at(phase)] {
             let s = without_uuid(s);
-            let name = s.machine.name.clone();
-            let reset_by_hand =
-                format!("kubectl annotate tm {name} ichor.maesh.dev/skip-reset=true");
+            let reset_by_hand = String::from("set the annotation ichor.maesh.dev/skip-reset=true");
             let words = ["talosctl -n 10.0.0.1 meta write 0x0f", &reset_by_hand];
             stands(&s, BlockedReason::NoHardwareUUID, &words);
             let given = with(s, |s| {

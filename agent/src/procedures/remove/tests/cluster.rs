@@ -39,7 +39,7 @@ fn missing_or_replaced_cluster_leaves_the_machine_untouched() {
         stands(
             &missing,
             BlockedReason::ClusterMissing,
-            &["kubectl ichor remove cp-1 --cancel"],
+            &["ancel the removal"],
         );
         let replaced = under(
             phase,
@@ -53,7 +53,7 @@ fn missing_or_replaced_cluster_leaves_the_machine_untouched() {
             &[
                 "other-uid",
                 "ichor.maesh.dev/adopt-cluster",
-                "kubectl ichor remove cp-1 --cancel",
+                "ancel the removal",
             ],
         );
         for s in [missing, replaced] {

@@ -48,7 +48,7 @@ fn new_node_id_is_reported_as_a_rejoin() {
         &[
             "node-b",
             "talosctl",
-            "kubectl annotate tm cp-1 ichor.maesh.dev/accept-rejoin=true",
+            "set the annotation ichor.maesh.dev/accept-rejoin=true",
         ],
     );
 }
@@ -102,8 +102,8 @@ fn unreachable_machine_holds_the_lock_for_five_minutes() {
         BlockedReason::AwaitingWipe,
         &[
             // The reset erases a static address along with the configuration.
-            "kubectl patch tm cp-1",
-            "kubectl annotate tm cp-1 ichor.maesh.dev/skip-reset=true",
+            "correct spec.address",
+            "set the annotation ichor.maesh.dev/skip-reset=true",
         ],
     );
     let consented = with(silent_for(5 * MINUTE), |s| {

@@ -296,7 +296,7 @@ fn target_listed(s: &Snapshot) -> bool {
 /// Whether a message tells the user what to do, or that no action is needed.
 fn names_a_next_step(message: &str) -> bool {
     [
-        "kubectl ",
+        "ancel the removal",
         "talosctl ",
         "ichor.maesh.dev/",
         "waiting for",

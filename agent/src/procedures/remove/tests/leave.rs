@@ -77,11 +77,7 @@ fn unreachable_talos_api_on_a_live_node_blocks_with_remedies() {
     stands(
         &s,
         BlockedReason::NodeUnreachable,
-        &[
-            "connection refused",
-            "5 minutes",
-            "kubectl ichor remove cp-1 --cancel",
-        ],
+        &["connection refused", "5 minutes", "ancel the removal"],
     );
 }
 

@@ -23,8 +23,7 @@ fn reset_is_never_sent_without_partitions() {
                 answer.partitions.clear();
             }
         });
-        let name = &s.machine.name;
-        let let_go = format!("kubectl annotate tm {name} ichor.maesh.dev/skip-reset=true");
+        let let_go = String::from("set the annotation ichor.maesh.dev/skip-reset=true");
         let words = ["get volumestatus", "5 minutes", let_go.as_str()];
         stands(&s, BlockedReason::NoPartitions, &words);
     }
@@ -215,7 +214,7 @@ fn machine_reconfigured_before_its_reset_is_not_wiped() {
         BlockedReason::Rejoined,
         &[
             "node-b",
-            "kubectl annotate tm cp-1 ichor.maesh.dev/accept-rejoin=true",
+            "set the annotation ichor.maesh.dev/accept-rejoin=true",
         ],
     );
     let accepted = with(s, |s| s.machine.consent.accept_rejoin = true);
@@ -237,13 +236,12 @@ fn unreachable_machine_that_is_not_dead_blocks_the_reset() {
 #[test]
 fn the_reset_of_a_dead_machine_is_skipped_only_by_consent() {
     for s in [at(Phase::Left), worker_at(Phase::Drained)] {
-        let name = s.machine.name.clone();
         let s = dead(s);
         stands(
             &s,
             BlockedReason::SkipResetNeeded,
-            &[&format!(
-                "kubectl annotate tm {name} ichor.maesh.dev/skip-reset=true"
+            &[&String::from(
+                "set the annotation ichor.maesh.dev/skip-reset=true",
             )],
         );
         // The removal does not take the lock while it waits for a user.

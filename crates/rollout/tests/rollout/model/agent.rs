@@ -225,6 +225,12 @@ impl World {
             now: self.timing(0).now.0,
             ..Fleet::default()
         };
+        fleet.change.start = self
+            .started
+            .filter(|(own, _)| *own == id)
+            .map(|(_, ignores)| ichor_rollout::Started {
+                ignored_checks: Vec::from_iter(ignores.then(|| CHECK.to_owned())),
+            });
         let keeps_quorum = |at: usize| {
             !self.hosts[at].control_plane
                 || self.hosts.iter().all(|h| h.powered || !h.control_plane)

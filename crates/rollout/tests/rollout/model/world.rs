@@ -43,6 +43,8 @@ pub enum Event {
     Backup,
     Pause,
     ClosedWindow,
+    /// A user starts the latest change, and ignores the health check if it fails.
+    Start,
     AcceptLoss,
     /// Work continues until it comes to rest.
     Wait,
@@ -79,6 +81,7 @@ impl Event {
             Self::Backup,
             Self::Pause,
             Self::ClosedWindow,
+            Self::Start,
             Self::AcceptLoss,
             Self::Wait,
         ]);
@@ -122,6 +125,8 @@ pub struct World {
     pub backup: bool,
     pub paused: bool,
     pub window_closed: bool,
+    /// The change that a user has started, and whether it ignores the health check.
+    pub started: Option<(usize, bool)>,
     pub disabled: Option<Correction>,
     last: usize,
 }
@@ -160,6 +165,10 @@ impl World {
                 .changes
                 .get(id)
                 .is_some_and(|c| !c.is_undone && !matches!(c.kind, Type::Kubelet | Type::Reboot)),
+            Event::Start => {
+                !self.changes.is_empty()
+                    && (self.paused || self.window_closed || self.check_fails())
+            }
             Event::AcceptLoss => self.changes.iter().any(|c| c.seen_on != 0),
             _ => true,
         }
@@ -169,7 +178,18 @@ impl World {
         let hit =
             |is_hit: fn(&Host) -> bool| self.hosts.iter().position(is_hit).unwrap_or(self.last);
         let (off, unapproved) = (hit(|h| !h.powered), hit(|h| !h.approved));
+        self.started
+            .take_if(|_| matches!(event, Event::Change(..) | Event::Pause | Event::Unapproval));
         match event {
+            Event::Start => {
+                let (id, ignores_check) = (self.changes.len() - 1, self.check_fails());
+                self.started = Some((id, ignores_check));
+                // The user has consented to the damage that only this check shows.
+                let change = &mut self.changes[id];
+                if ignores_check && change.harm.is_check() {
+                    (change.seen_on, change.shows_on) = (0, 0);
+                }
+            }
             Event::Change(kind, harm) => {
                 for old in &mut self.changes {
                     old.is_superseded |= old.kind == kind && kind.is_release();
@@ -210,6 +230,7 @@ impl World {
 
     /// A rollback holds all Talos upgrades.
     pub fn undo(&mut self, id: usize) {
+        self.started = None;
         let is_rollback = self.changes[id].kind == Type::Talos;
         for (other, change) in self.changes.iter_mut().enumerate() {
             change.is_undone |= other == id;
@@ -241,7 +262,7 @@ impl World {
                 };
             }
         }
-        self.last = 0;
+        (self.last, self.started) = (0, None);
         self.pass(1);
         self.pass(61);
     }
@@ -338,8 +359,10 @@ impl World {
         }
         let may_correct =
             change.kind.is_release() && self.hosts.iter().any(|h| h.release_fails_check);
-        let is_closed = (self.paused || self.window_closed) && self.is_automatic(id);
-        if is_closed || (self.check_fails() && !may_correct) {
+        let is_closed = (self.paused || self.window_closed)
+            && self.is_automatic(id)
+            && self.started.is_none_or(|(own, _)| own != id);
+        if is_closed || (self.check_fails() && !may_correct && self.started != Some((id, true))) {
             return Err(Violation::GatePassed);
         }
         Ok(())
@@ -402,6 +425,7 @@ impl World {
         (
             &self.changes,
             self.last,
+            self.started,
             [self.pods_fail, self.backup, self.paused, self.window_closed],
         )
             .hash(&mut key);

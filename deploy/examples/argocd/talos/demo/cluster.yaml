@@ -13,6 +13,8 @@ spec:
     # renovate: datasource=github-releases depName=siderolabs/talos
     version: v1.14.1
     credentialsSecretRef: {name: demo-talosconfig}
+    # The join Secret, which rebuilds a machine whose disk has failed.
+    configSecretRef: {name: demo-configurations}
   kubernetes:
     # renovate: datasource=docker depName=ghcr.io/siderolabs/kubelet
     version: v1.36.3

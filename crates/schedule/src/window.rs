@@ -62,6 +62,45 @@ pub fn next_time(
         .ok_or(WindowError::NeverOpens)
 }
 
+/// Why automatic work may not start now.
+#[derive(Debug, thiserror::Error)]
+pub enum Closed {
+    /// `spec.rollout.paused` is set on this cluster.
+    #[error("automatic rollouts are paused by spec.rollout.paused of TalosCluster {0}")]
+    Paused(String),
+    /// The window of this cluster at this index is invalid.
+    #[error(
+        "the maintenance windows stay closed until TalosCluster {0} is corrected: spec.rollout.windows[{1}].{2}"
+    )]
+    Invalid(String, usize, WindowError),
+    /// The next window opens at this time.
+    #[error("waiting for the next maintenance window, which opens on {}", .0.strftime("%a %Y-%m-%d at %H:%M %Q"))]
+    Until(Zoned),
+}
+
+/// Applies `spec.rollout.paused` and the maintenance windows.
+pub fn check(cluster: &ichor_api::TalosCluster, now: Timestamp) -> Result<(), Closed> {
+    let (name, rollout) = (
+        || cluster.metadata.name.clone().unwrap_or_default(),
+        cluster.rollout(),
+    );
+    if rollout.paused {
+        return Err(Closed::Paused(name()));
+    }
+    let mut openings = Vec::new();
+    for (index, window) in rollout.windows.iter().enumerate() {
+        openings.push(
+            closed_until(window, now).map_err(|error| Closed::Invalid(name(), index, error))?,
+        );
+    }
+    // An open window is `None`, which sorts first.
+    openings
+        .into_iter()
+        .min()
+        .flatten()
+        .map_or(Ok(()), |next| Err(Closed::Until(next)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

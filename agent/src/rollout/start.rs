@@ -1,0 +1,110 @@
+//! Checks the marker of `kubectl ichor start` against the current objects, and removes it once it is void.
+
+use std::collections::BTreeMap;
+
+use ichor_api::start::{Inputs, Start};
+use ichor_api::{TalosCluster, TalosConfigPatch, names};
+use ichor_diagnosis::objects::is_active_rollout;
+use ichor_k8s::reader::ReadError;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{ObjectMeta, Patch, PatchParams};
+use kube::{Api, Resource, ResourceExt as _};
+
+use crate::error::PassError;
+use crate::runtime::context::Context;
+use crate::runtime::time;
+
+/// The marker of `object` with the versions of the Secrets, unless an input has changed.
+pub async fn verified(
+    ctx: &Context,
+    object: &ObjectMeta,
+    cluster: &TalosCluster,
+) -> Result<Option<Start>, ReadError> {
+    let mut start = match Start::of(object, cluster, time::now()) {
+        Some(start) if start.inputs.is_some() => start,
+        other => return Ok(other),
+    };
+    // The caches may not have the edit yet that the user has just made and started.
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    if let Some(upgrade) = &start.operation {
+        let upgrade: Option<ichor_api::TalosOperation> =
+            ctx.reader.get(&namespace, upgrade).await?;
+        if !upgrade
+            .is_some_and(|o| is_active_rollout(&o) && super::requests::pause(&o, None).is_none())
+        {
+            return Ok(None);
+        }
+    }
+    let of_cluster = format!("spec.clusterRef.name={name}");
+    let patches: Vec<TalosConfigPatch> = ctx.reader.list(&namespace, Some(&of_cluster)).await?;
+    let machines = crate::probe::machines::current(ctx, &namespace, &name).await?;
+    let mut secrets = BTreeMap::new();
+    for source in patches.iter().flat_map(|patch| &patch.spec.patch_from) {
+        let name = &source.secret_key_ref.name;
+        let secret: Option<Secret> = ctx.reader.get(&namespace, name).await?;
+        // The Secret may have changed before the agent first saw the marker.
+        let mut writes = secret
+            .iter()
+            .flat_map(Secret::managed_fields)
+            .filter_map(|write| write.time.as_ref());
+        if writes.any(|at| *at > start.issued) {
+            return Ok(None);
+        }
+        secrets.insert(
+            name.clone(),
+            secret
+                .and_then(|s| s.resource_version())
+                .unwrap_or_default(),
+        );
+    }
+    if start.secrets.is_empty() {
+        start.secrets.clone_from(&secrets);
+    }
+    let versions = patches
+        .into_iter()
+        .map(|patch| (patch.metadata.uid, patch.metadata.generation));
+    let inputs = Inputs::new(cluster, versions, machines.iter().map(AsRef::as_ref));
+    Ok((start.inputs == Some(inputs) && start.secrets == secrets).then_some(start))
+}
+
+/// Completes or removes the marker of `object`, so that undoing an edit or a pause cannot revive it.
+/// Returns the stored object if it has changed.
+pub async fn refresh<K>(
+    ctx: &Context,
+    object: &K,
+    cluster: &TalosCluster,
+    is_paused: bool,
+) -> Result<Option<K>, PassError>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + serde::de::DeserializeOwned,
+{
+    let Some(stored) = Start::stored(object.meta()) else {
+        return Ok(None);
+    };
+    let current = verified(ctx, object.meta(), cluster)
+        .await?
+        .filter(|_| !is_paused);
+    if current == Some(stored) {
+        return Ok(None);
+    }
+    // The cluster's own marker can depend on this one.
+    ctx.wake_cluster(
+        &cluster.namespace().unwrap_or_default(),
+        &cluster.name_any(),
+    );
+    let mut patch = Start::patch(current.as_ref());
+    patch["metadata"]["resourceVersion"] = object.resource_version().into();
+    let params = PatchParams {
+        field_manager: Some(names::FIELD_MANAGER.into()),
+        ..PatchParams::default()
+    };
+    let api: Api<K> = Api::namespaced(ctx.client.clone(), &object.namespace().unwrap_or_default());
+    Ok(Some(
+        api.patch(&object.name_any(), &params, &Patch::Merge(patch))
+            .await?,
+    ))
+}

@@ -1,0 +1,236 @@
+//! Gives `doctor` and the watches the findings and the advice that `why` prints.
+
+use std::time::Duration;
+
+use futures::Stream;
+use ichor_api::conditions::{BlockedReason, ConfigurationReason};
+use ichor_api::machine::DrainPodStatus;
+use ichor_api::{TalosConfigPatch, TalosOperation};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::{Finding, Group, Subject, findings, group_all, operation};
+use tokio::sync::watch;
+
+use crate::error::Error;
+use crate::follow::{self, Change, Frame};
+use crate::format::Format;
+use crate::hold::hold;
+use crate::io::Io;
+use crate::resources::{self, name_of};
+use crate::session::Session;
+use crate::view::why;
+
+/// How often a watch reads the cluster again while its work has stopped.
+const REFRESH: Duration = Duration::from_secs(15);
+
+/// The work that has stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    pub cluster: String,
+    pub operation: Option<String>,
+    /// A new reason is explained at once.
+    pub reason: String,
+}
+
+impl Topic {
+    /// `None` while the operation needs no explanation.
+    pub fn of(own: &TalosOperation) -> Option<Self> {
+        Some(Self {
+            reason: operation::stopped_for(own)?.to_owned(),
+            cluster: own.spec.cluster_ref.name.clone(),
+            operation: own.metadata.name.clone(),
+        })
+    }
+
+    async fn lines(&self, session: &Session, format: &Format) -> Vec<String> {
+        let is_shown = |matter: &Finding<'_>, group: &Group<'_>| {
+            let is_own = matches!(matter.subject, Subject::Operation(o) if o.metadata.name == self.operation && operation::awaits_user(o));
+            is_own || matter.is_urgent(group)
+        };
+        let render =
+            |explained: &[(Finding<'_>, Advice)], _: &Group<'_>| why::paragraphs(explained, format);
+        let paragraphs = Box::pin(cluster(
+            session,
+            &session.namespace,
+            &self.cluster,
+            format,
+            is_shown,
+            render,
+        ))
+        .await;
+        paragraphs
+            .into_iter()
+            .flat_map(|lines| std::iter::once(String::new()).chain(lines))
+            .collect()
+    }
+}
+
+/// Renders the findings of one cluster that `is_shown` selects. Empty if the cluster cannot be read.
+pub async fn cluster<T>(
+    session: &Session,
+    namespace: &str,
+    name: &str,
+    format: &Format,
+    is_shown: impl Fn(&Finding<'_>, &Group<'_>) -> bool,
+    render: impl FnOnce(&[(Finding<'_>, Advice)], &Group<'_>) -> Vec<T>,
+) -> Vec<T> {
+    let (namespace, name) = (Some(namespace), Some(name));
+    let (leaderless_since, Ok(clusters), Ok(machines), operations, patches) = tokio::join!(
+        resources::leaderless_since(session),
+        resources::clusters(session, namespace, name),
+        resources::machines(session, namespace, name),
+        resources::operations(session, namespace),
+        patches(session, namespace, true),
+    ) else {
+        return Vec::new();
+    };
+    let Some(mut group) = group_all(&clusters, &machines, operations.iter().flatten(), name).pop()
+    else {
+        return Vec::new();
+    };
+    (group.patches, group.leaderless_since) = (&patches, leaderless_since);
+    let mut explained = Vec::new();
+    for matter in findings::merged(&findings::all(&group, &patches, format.clock), &group) {
+        if is_shown(&matter, &group) {
+            let advice = advise(session, &matter, &group, format).await;
+            explained.push((matter, advice));
+        }
+    }
+    render(&explained, &group)
+}
+
+/// Prints `lines`, and then explains `topic`.
+pub async fn print(session: &Session, lines: Vec<String>, topic: Option<Topic>, io: &mut Io<'_>) {
+    io.out_lines(&lines);
+    if let Some(topic) = topic {
+        let explanation = topic.lines(session, &session.format(io)).await;
+        io.out_lines(without_causes_in(&lines, &explanation));
+    }
+}
+
+/// A finding's cause is the operation's message, after the name of its action.
+fn without_causes_in(shown: &[String], explanation: &[String]) -> Vec<String> {
+    let is_shown = |line: &str| {
+        line.split_once(": ").is_some_and(|(_, cause)| {
+            cause.contains(' ') && shown.iter().any(|own| own.ends_with(cause))
+        })
+    };
+    explanation
+        .iter()
+        .filter(|line| !is_shown(line))
+        .cloned()
+        .collect()
+}
+
+/// Like [`follow::run`]. While `frame` sets a topic, its explanation follows the frame.
+pub async fn follow<C>(
+    session: &Session,
+    io: &mut Io<'_>,
+    changes: impl Stream<Item = Result<Change<C>, Error>>,
+    mut frame: impl FnMut(Option<Change<C>>, &Format, &mut Option<Topic>) -> Frame,
+) -> Result<(), Error> {
+    let (topic, mut wanted) = watch::channel(None::<Topic>);
+    let explanation = watch::Sender::new(Vec::new());
+    let (mut format, mut last) = (follow::format(session, io), Vec::new());
+    let refresh = async {
+        loop {
+            let current = wanted.borrow_and_update().clone();
+            let explain = async {
+                if let Some(current) = current {
+                    format.clock.now = session.clock().now;
+                    explanation.send_replace(current.lines(session, &format).await);
+                }
+                tokio::time::sleep(REFRESH).await;
+            };
+            tokio::select! { biased; _ = wanted.changed() => {} () = explain => {} }
+        }
+    };
+    let shown = Box::pin(follow::run(session, io, changes, |change, format| {
+        let mut new = None;
+        let mut frame = frame(change, format, &mut new);
+        if *topic.borrow() != new {
+            explanation.send_replace(Vec::new());
+            topic.send_replace(new);
+        }
+        match &mut frame {
+            Frame::Show(lines) => {
+                let more = without_causes_in(lines, &explanation.borrow());
+                lines.extend(more);
+            }
+            Frame::End(lines) => last.clone_from(lines),
+            _ => {}
+        }
+        frame
+    }));
+    tokio::select! { biased; ended = shown => ended?, () = refresh => {} }
+    if let Some(topic) = topic.send_replace(None) {
+        let explanation = topic.lines(session, &session.format(io)).await;
+        io.out_lines(without_causes_in(&last, &explanation));
+    }
+    Ok(())
+}
+
+/// The patches in one or all namespaces. Empty if they are not needed or cannot be listed.
+pub async fn patches(
+    session: &Session,
+    namespace: Option<&str>,
+    is_needed: bool,
+) -> Vec<TalosConfigPatch> {
+    if !is_needed {
+        return Vec::new();
+    }
+    resources::patches(session, namespace)
+        .await
+        .unwrap_or_default()
+}
+
+/// The advice for `matter`, with the details that need further reads.
+pub async fn advise(
+    session: &Session,
+    matter: &Finding<'_>,
+    group: &Group<'_>,
+    format: &Format,
+) -> Advice {
+    if group.agents_silence(format.clock).is_some() {
+        return advice::of(matter, group, format);
+    }
+    if let Subject::Configuration(machine) = matter.subject
+        && matter.on.reason == ConfigurationReason::Reverted.as_str()
+    {
+        return advice::reverted(machine, group.patches, group, format);
+    }
+    let is_draining = (matches!(matter.subject, Subject::Machine(_))
+        || blocking_pod(matter).is_some())
+        && matter.on.reason == BlockedReason::DrainFailed.as_str();
+    if !is_draining || matter.is_held(group) {
+        return advice::of(matter, group, format);
+    }
+    match blocking_pod(matter) {
+        Some(pod) => {
+            advice::drain(pod, &hold(session, pod).await, format).then_resume(matter, group, format)
+        }
+        None => Advice::note("The agent keeps retrying the drain."),
+    }
+}
+
+/// The first pod that blocks a drain.
+fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
+    let machine = match matter.subject {
+        Subject::Machine(machine) => machine,
+        Subject::Operation(operation) => {
+            let mut entries = operation.status.as_ref()?.machines.iter();
+            let is_subject = |name: &str| {
+                name == matter.on.name || name_of(&operation.metadata) == matter.on.name
+            };
+            return entries.find_map(|entry| {
+                entry
+                    .blocking_pod
+                    .as_ref()
+                    .filter(|_| is_subject(&entry.name))
+            });
+        }
+        _ => return None,
+    };
+    let drain = machine.drain_under_way()?;
+    let stays = |pod: &&DrainPodStatus| pod.budget.is_some();
+    drain.pods.iter().find(stays).or(drain.pods.first())
+}

@@ -1,0 +1,101 @@
+//! `rollback --ignore-checks`: lets the rollback pass the health checks that fail.
+
+use std::time::Duration;
+
+use ichor_api::start::Start;
+use ichor_api::{TalosCluster, TalosOperation};
+
+use crate::cli::{DryRun, RollbackArgs};
+use crate::error::Error;
+use crate::io::Io;
+use crate::session::Session;
+use crate::{access, resources, start};
+
+pub enum Ignored {
+    None,
+    Checks(Vec<String>),
+    /// The agent does not repeat the passing checks of an idle cluster.
+    Unevaluated,
+}
+
+/// Lists the health checks that `--ignore-checks` passes.
+pub async fn ignored_checks(
+    session: &Session,
+    cluster: &TalosCluster,
+    args: &RollbackArgs,
+    io: &mut Io<'_>,
+) -> Result<Ignored, Error> {
+    if !args.ignore_checks || cluster.rollout().health_checks.is_empty() {
+        return Ok(Ignored::None);
+    }
+    if args.dry_run != DryRun::Client {
+        access::require(
+            session,
+            &access::override_of(session, "talosoperations", ""),
+            &["override", "patch"],
+        )
+        .await?;
+    }
+    let (digests, lines) = start::failing_checks(cluster);
+    if digests.is_empty() {
+        io.out_lines(["The health checks that fail when the rollback begins are ignored."]);
+        return Ok(Ignored::Unevaluated);
+    }
+    io.out_lines(lines);
+    Ok(Ignored::Checks(digests))
+}
+
+/// The marker names the operation's UID, so it needs a write of its own.
+pub async fn ignore(
+    session: &Session,
+    cluster: &TalosCluster,
+    rollback: &TalosOperation,
+    ignored: Ignored,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let checks = match ignored {
+        Ignored::None => return Ok(()),
+        Ignored::Checks(digests) => digests,
+        Ignored::Unevaluated => {
+            let (digests, lines) = start::failing_checks(&evaluated(session, rollback).await?);
+            io.out_lines(lines);
+            digests
+        }
+    };
+    crate::commands::start::check_unpaused(session, rollback)?;
+    let mut marker = Start::new(
+        &rollback.metadata,
+        cluster,
+        session.clock().now,
+        start::LIFETIME,
+    );
+    marker.ignored_checks = checks;
+    let stored = resources::patch(session, rollback, Start::patch(Some(&marker))).await;
+    stored.map(drop).map_err(|error| Error::Failed {
+        what: format!(
+            "the rollback was requested, but may still wait for the health checks: {error}"
+        ),
+        next: "Run the command again.".to_owned(),
+    })
+}
+
+/// The cluster, once the agent has evaluated its checks for `rollback` or has begun without waiting.
+async fn evaluated(session: &Session, rollback: &TalosOperation) -> Result<TalosCluster, Error> {
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(45);
+    loop {
+        let cluster = resources::cluster(session, &rollback.spec.cluster_ref.name).await?;
+        let checked_at = cluster
+            .health_check_status()
+            .and_then(|s| s.checked_at.clone());
+        let status = resources::operation(session, resources::name_of(&rollback.metadata))
+            .await?
+            .status;
+        if checked_at >= rollback.metadata.creation_timestamp
+            || status.is_some_and(|s| s.started_at.is_some())
+            || tokio::time::Instant::now() >= deadline
+        {
+            return Ok(cluster);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}

@@ -1,0 +1,233 @@
+//! The first command of every view undoes a bad release, and a consent names its risk.
+
+use std::time::Duration;
+
+use ichor_bed::advice::first_command;
+use serde_json::{Value, json};
+
+use super::containment::damage;
+use super::{BAD, GOOD, kubelet, rolled_back, upgrade, with_network_check};
+use crate::clock;
+use crate::scenarios::alerts::set_check;
+use crate::scenarios::closed_window;
+use crate::scenarios::steps::{
+    assert_mentions, break_network, on_workers, prints, without_workers,
+};
+use crate::world::Topology::{AllPurpose, Single};
+use crate::world::World;
+
+const REVERT: &str = "kubectl ichor rollback --revert --of demo";
+
+async fn is_reverted(world: &World) {
+    rolled_back(world).await;
+    world.up_to_date("VersionsMatch").await;
+    clock::minutes(1).await;
+    let cluster = world.cluster();
+    assert_eq!(cluster["spec"]["talos"]["version"], GOOD);
+    assert_eq!(cluster["status"]["upgrade"]["hold"], Value::Null);
+    world.types("kubectl ichor why").await;
+    prints(world, REVERT, 0, &["Nothing to revert"]).await;
+}
+
+#[test]
+fn the_first_command_of_every_view_restores_the_machines_and_the_spec() {
+    for topology in [Single, AllPurpose] {
+        with_network_check(topology, async |world| {
+            break_network(world, Some(BAD));
+            upgrade(world, BAD);
+            let operation = world.operation_with("DaemonSetNotReady").await;
+            let [canary] = world.calls("Upgrade").try_into().unwrap();
+            for view in [
+                "why",
+                "why demo",
+                "status",
+                "upgrade -w",
+                &format!("status {}", operation.name()),
+                &format!("status {canary}"),
+                &format!("why {canary}"),
+            ] {
+                let output = world.run_command(&format!("kubectl ichor {view}")).await;
+                assert_eq!(first_command(&output.text()), Some(REVERT), "{view}");
+            }
+            let advice = &world.why().await.1[0]["advice"]["alternatives"][0];
+            assert!(advice["risky"] == true && advice["command"].to_string().contains("--skip"));
+            assert!(!operation["status"].to_string().contains("kubectl"));
+            world.types(&format!("{REVERT} --context responder")).await;
+            is_reverted(world).await;
+            assert_eq!(world.calls("Upgrade"), [canary.as_str(); 2]);
+        });
+    }
+}
+
+#[test]
+fn a_watch_offers_the_revert_before_the_upgrade_pauses() {
+    without_workers(async |world| {
+        break_network(world, Some(BAD));
+        world
+            .edit_cluster(json!({"talos": {"version": BAD}, "kubernetes": {"version": "v1.37.0"}}));
+        world.operation_with("AwaitingDaemonSets").await;
+        let output = world
+            .run_for("kubectl ichor upgrade -w", Some(Duration::from_mins(4)))
+            .await;
+        assert_eq!(first_command(&output.stdout), Some(REVERT), "{output:?}");
+        prints(
+            world,
+            REVERT,
+            0,
+            &["spec.kubernetes.version will be set back"],
+        )
+        .await;
+        clock::seconds(10).await;
+        prints(world, REVERT, 0, &["already exists"]).await;
+        is_reverted(world).await;
+        assert_ne!(world.cluster()["spec"]["kubernetes"]["version"], "v1.37.0");
+    });
+}
+
+#[test]
+fn a_completed_release_without_damage_is_reverted_past_a_failing_check() {
+    without_workers(async |world| {
+        set_check(world, true);
+        upgrade(world, BAD);
+        world.settle().await;
+        clock::minutes(20).await;
+        set_check(world, false);
+        clock::minutes(1).await;
+        prints(
+            world,
+            "kubectl ichor rollback cp-1 --revert",
+            3,
+            &["runs the upgrade too"],
+        )
+        .await;
+        prints(
+            world,
+            "kubectl ichor rollback demo --revert --dry-run=server",
+            0,
+            &[GOOD],
+        )
+        .await;
+        prints(
+            world,
+            &format!("{REVERT} --context editor"),
+            3,
+            &["override"],
+        )
+        .await;
+        assert!(
+            world.unfinished_operations().is_empty()
+                && world.cluster()["spec"]["talos"]["version"] == BAD
+        );
+        world
+            .types("kubectl ichor rollback --revert --ignore-checks --context responder")
+            .await;
+        is_reverted(world).await;
+    });
+}
+
+#[test]
+fn the_revert_of_an_upgrade_that_has_not_begun_keeps_the_one_before() {
+    for (next, code) in [("v1.14.3", 0), ("v1.19.0", 3)] {
+        on_workers(0, async |world| {
+            upgrade(world, BAD);
+            world.settle().await;
+            world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": next}}));
+            clock::minutes(2).await;
+            prints(world, REVERT, code, &[BAD]).await;
+            let repeated = world.run_command(REVERT).await;
+            assert_eq!(repeated.code, code);
+            if let Some(advice) = first_command(&repeated.stderr) {
+                world.types(advice).await;
+            }
+            world.up_to_date("VersionsMatch").await;
+            assert_eq!(world.cluster()["spec"]["talos"]["version"], BAD);
+            assert_eq!(world.calls("Upgrade").len(), 1);
+        });
+    }
+}
+
+#[test]
+fn a_machine_that_cannot_return_refuses_the_revert_before_any_write() {
+    without_workers(async |world| {
+        upgrade(world, BAD);
+        world.settle().await;
+        world.edit(
+            crate::api::resources::MACHINE,
+            "cp-2",
+            json!({"status": {"installation": null}}),
+        );
+        prints(world, REVERT, 3, &["cp-2 has no recorded image"]).await;
+        assert!(
+            world.unfinished_operations().is_empty()
+                && world.cluster()["spec"]["talos"]["version"] == BAD
+        );
+    });
+}
+
+#[test]
+fn a_skip_names_the_next_machine_and_asks_only_on_a_terminal() {
+    with_network_check(AllPurpose, async |world| {
+        break_network(world, Some(BAD));
+        upgrade(world, BAD);
+        let operation = world.operation_with("DaemonSetNotReady").await;
+        let [canary, next] = [0, 1].map(|at| {
+            operation["status"]["machines"][at]["name"]
+                .as_str()
+                .unwrap()
+        });
+        let skip = ["resume", "--skip", canary];
+        let declined = world.run_on_terminal(&skip, "n\n").await;
+        assert_mentions(
+            &declined.stderr,
+            &[&format!("{next} changes next"), "Continue anyway?"],
+        );
+        assert_eq!(declined.code, 1);
+        assert_eq!(
+            world.unfinished_operations()[0]["metadata"]["annotations"],
+            operation["metadata"]["annotations"]
+        );
+        assert_eq!(world.run_unconfirmed(&skip).await.code, 0);
+    });
+}
+
+#[test]
+fn a_loss_shows_at_once_and_its_acceptance_names_the_next_machine() {
+    on_workers(2, async |world| {
+        let canary = damage(world, "worker", "max-pods", &kubelet("max-pods")).await;
+        for view in [
+            "why",
+            "status",
+            &format!("why {canary}"),
+            &format!("status {canary}"),
+        ] {
+            let output = world.types(&format!("kubectl ichor {view}")).await;
+            assert_mentions(&output, &[&format!("{canary}: NotRecovered")]);
+            assert_eq!(first_command(&output), Some("kubectl delete tcp bad"));
+        }
+        let doctor = world
+            .run_command("kubectl ichor doctor --timeout 0")
+            .await
+            .text();
+        assert!(
+            doctor.contains("kubectl delete tcp bad")
+                && !doctor.contains("all reachable and healthy")
+        );
+        let next = if canary == "worker-1" {
+            "worker-2"
+        } else {
+            "worker-1"
+        };
+        let accepted = world
+            .run_on_terminal(&["resume", &canary, "--accept-loss"], "y\n")
+            .await;
+        assert_mentions(
+            &accepted.stderr,
+            &[&format!("{next} changes next"), "Continue anyway?"],
+        );
+        world
+            .until(5, "the patch continues", || {
+                world.is_harmed(world.machine(next))
+            })
+            .await;
+    });
+}
