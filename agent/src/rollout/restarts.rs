@@ -157,11 +157,14 @@ pub(crate) fn imminent_changes(
                 && !reports_held_change(m))
     };
     // The record of a closed window or a pause stays until the machine's next pass.
-    let has_ended = |reason: &str| {
-        [Reason::WindowClosed, Reason::RolloutPaused]
-            .map(Reason::as_str)
-            .contains(&reason)
-            && is_open(cluster)
+    let has_ended = |reason: &str| match Reason::parse(reason) {
+        Some(Reason::WindowClosed | Reason::RolloutPaused) => is_open(cluster),
+        // The upgrade that was started with these patches has just passed the same checks.
+        Some(Reason::HealthCheckFailed) => {
+            Start::of(&cluster.metadata, cluster, crate::runtime::time::now())
+                .is_some_and(|start| start.operation.is_some())
+        }
+        _ => false,
     };
     let is_blocked = is_stopped(machine)
         || machine

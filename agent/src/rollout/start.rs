@@ -30,9 +30,10 @@ pub async fn verified(
     if let Some(upgrade) = &start.operation {
         let upgrade: Option<ichor_api::TalosOperation> =
             ctx.reader.get(&namespace, upgrade).await?;
-        if !upgrade
-            .is_some_and(|o| is_active_rollout(&o) && super::requests::pause(&o, None).is_none())
-        {
+        if !upgrade.is_some_and(|o| {
+            o.phase() == ichor_api::operation::OperationPhase::Complete
+                || (is_active_rollout(&o) && super::requests::pause(&o, None).is_none())
+        }) {
             return Ok(None);
         }
     }

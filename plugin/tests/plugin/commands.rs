@@ -658,7 +658,9 @@ fn watching(server: &Server, event: &'static str, last: Value) {
             if !asked.uri.contains("watch=true") {
                 return None;
             }
-            assert!(asked.uri.contains("metadata.name%3Dcp-1"), "{}", asked.uri);
+            if asked.uri.contains("/talosclusters?") && asked.uri.contains("metadata.name%3Ddemo") {
+return Some((403, status(403, "Forbidden", "cannot watch the cluster"))); }
+assert!(asked.uri.contains("metadata.name%3Dcp-1"), "{}", asked.uri);
             let first = !std::mem::replace(&mut told, true);
             let bookmark = json!({"type": "BOOKMARK", "object": {"kind": "TalosMachine", "apiVersion": "ichor.maesh.dev/v1alpha1", "metadata": {"resourceVersion": "1", "annotations": {}}}});
             Some((200, if first { json!({"type": event, "object": last}) } else { bookmark }))

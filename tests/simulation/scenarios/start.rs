@@ -244,9 +244,17 @@ fn after(event: impl AsyncFnOnce(&World, &str) + Send, starts: bool) {
             [having(world, "25") > 0, !world.calls("Upgrade").is_empty()],
             [starts; 2]
         );
+        let calls = super::steps::changes(world);
+        assert!(
+            calls
+                .iter()
+                .skip_while(|call| !call.starts_with("Upgrade"))
+                .all(|call| !call.starts_with("ApplyConfiguration")),
+            "{calls:?}"
+        );
         assert_eq!(
-            world.cluster()["metadata"]["annotations"][START],
-            Value::Null
+            world.cluster()["metadata"]["annotations"][START].is_string(),
+            starts
         );
     });
 }
@@ -319,7 +327,7 @@ fn a_marker_starts_nothing_after_a_possible_restore() {
             for machine in voters(world) {
                 world.machine(&machine).power_cycle().await;
             }
-            clock::minutes(2).await;
+            clock::minutes(16).await;
             world.start_agents(Resumed::BySamePod);
             world
                 .condition_with(CLUSTER, "demo", "Restored", "AllControlPlanesRebooted")

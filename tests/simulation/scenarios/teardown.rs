@@ -105,9 +105,9 @@ fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
             let is_adopted = || identity(world, name)["clusterUID"] == uid;
             world.until(5, "the member is adopted", is_adopted).await;
         }
-        let message = ready(world, "worker-1", "False", "ClusterReplaced").await;
+        ready(world, "worker-1", "False", "ClusterReplaced").await;
         let consent = format!("{}={uid}", names::ADOPT_CLUSTER);
-        assert!(message.contains(&consent), "{message}");
+        advises(world, "why worker-1", &consent).await;
         remove(world, "worker-1");
         blocked(world, "worker-1", "ClusterReplaced").await;
         assert_unchanged(world);

@@ -163,7 +163,11 @@ fn the_advised_watch_shows_a_viewer_the_end_of_the_join() {
         let (output, ()) = tokio::join!(watch, join);
         assert_eq!(output.code, 130, "{output:?}");
         assert_mentions(&output.stdout, &["cp-3 is joining etcd"]);
-        assert!(output.stdout.ends_with("cp-3 is healthy.\n"), "{output:?}");
+        let last: Vec<_> = output.stdout.lines().rev().take(2).collect();
+        assert!(
+            last[1] == "cp-3 is healthy." && last[0].contains("etcd voter"),
+            "{output:?}"
+        );
     });
 }
 
