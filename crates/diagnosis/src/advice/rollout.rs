@@ -155,6 +155,9 @@ impl Advisor<'_> {
             return resume;
         };
         let name = name_of(&machine.metadata);
+        if super::is_unreachable(machine) {
+            return self.resume(operation, Some(self.skip(operation, name)));
+        }
         let undo = match operation.spec.upgrade {
             Some(_) => Some(self.roll_back(&[name])),
             None => self.revert(machine),
