@@ -74,8 +74,16 @@ fn config_is_not_sent_to_a_non_talos_server_or_for_a_taken_etcd_name() {
         env.machine_of(other).power_off().await;
         let there = json!({"spec": {"address": address, "nodeName": other}});
         env.patch(&env.spare, there).await;
-        let message = until_joining(env, "NameTaken").await;
-        assert!(message.contains("talosctl etcd remove-member"), "{message}");
+        until_joining(env, "NameTaken").await;
+        env.wait("the advice to remove the member", async || {
+            let why = env.kubectl(&["ichor", "why"]).await.stdout;
+            if why.contains(" etcd remove-member ") {
+                Ok(())
+            } else {
+                Err(why)
+            }
+        })
+        .await;
         assert_eq!(given(env), 0);
         env.until_unlocked().await;
     });

@@ -48,7 +48,8 @@ fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
         node.power_cycle().await;
         let message = until(env, &name, OperationPhase::Paused, "promoted").await;
         let resume = format!("kubectl ichor resume {name}");
-        assert!(message.contains(&resume), "{message}");
+        let why = env.kubectl(&["ichor", "why"]).await.stdout;
+        assert!(why.contains(&resume), "{why}");
         assert_eq!(told(env, "Reboot"), [first.as_str()], "{message}");
         env.until_unlocked().await;
         node.hold_learner(false);

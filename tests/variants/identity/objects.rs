@@ -20,8 +20,9 @@ fn removal_without_a_cluster_is_blocked_until_canceled() {
             .await;
         assert!(message.contains(&cluster), "{message}");
         env.delete(&name).await;
-        let message = env.stands(&name, "ClusterMissing").await;
-        assert!(message.contains("--cancel"), "{message}");
+        env.stands(&name, "ClusterMissing").await;
+        let why = env.kubectl(&["ichor", "why"]).await.stdout;
+        assert!(why.contains(&format!("{name} --cancel")), "{why}");
         env.annotate(&name, names::CANCEL_REMOVAL, Some("true"))
             .await;
         env.gone(&name).await;

@@ -32,9 +32,10 @@ fn wrong_node_name_is_detected() {
         );
         env.delete("worker-1").await;
         let message = env.stands("worker-1", "NodeUnknown").await;
+        let why = env.kubectl(&["ichor", "why"]).await.stdout;
         assert!(
-            message.contains("spec.nodeName") && message.contains("--cancel"),
-            "{message}"
+            message.contains("spec.nodeName") && why.contains("--cancel"),
+            "{why}"
         );
         env.until_cordoned(AGENT_NODE, false).await;
         assert_eq!(env.changing_calls(), [""; 0]);
