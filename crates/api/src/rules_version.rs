@@ -13,8 +13,10 @@ pub const AUTOMATIC_RESUME: i32 = 1;
 pub const CORRECTIONS: i32 = 2;
 /// A change does not block its own undo.
 pub const UNDO: i32 = 3;
+/// A blocked target does not block a patch release of the other component.
+pub const PATCH_RELEASES: i32 = 4;
 /// The version of new work.
-pub const CURRENT: i32 = UNDO;
+pub const CURRENT: i32 = PATCH_RELEASES;
 
 impl TalosOperation {
     /// Whether the rules that `version` introduced apply to the operation.

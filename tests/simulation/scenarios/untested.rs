@@ -2,12 +2,15 @@
 
 use ichor_bed::sim::TalosVersion::V1_14;
 use ichor_talos::ApplyMode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::configuration::fixture::on_cluster;
 use super::steps::prints;
+use crate::api::resources::CLUSTER;
 use crate::clock;
+use crate::world::Resumed::BySamePod;
 use crate::world::Topology::{AllPurpose, Single};
+use crate::world::World;
 
 #[test]
 fn one_annotation_and_one_edit_reach_the_next_versions_and_keep_an_unknown_document() {
@@ -81,4 +84,48 @@ fn an_unknown_talos_target_does_not_block_a_kubernetes_patch_release() {
         world.up_to_date("UnknownVersion").await;
         assert_eq!(world.calls("Upgrade"), [""; 0]);
     });
+}
+
+/// Requests a Kubernetes patch release beside a blocked Talos target, for which `reason` is already reported.
+async fn reported(world: &World, reason: &str, upgrade: Value) {
+    world.edit_cluster(json!({"talos": {"version": "v1.15.0"}}));
+    world.up_to_date("UnknownVersion").await;
+    world.stop_agents();
+    world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
+    let cluster = world.cluster();
+    let mut conditions = cluster["status"]["conditions"].as_array().unwrap().clone();
+    let condition = conditions
+        .iter_mut()
+        .find(|c| c["type"] == "UpToDate")
+        .unwrap();
+    condition["reason"] = json!(reason);
+    condition["observedGeneration"] = cluster["metadata"]["generation"].clone();
+    world.edit(
+        CLUSTER,
+        "demo",
+        json!({"status": {"conditions": conditions, "upgrade": upgrade}}),
+    );
+    world.start_agents(BySamePod);
+    clock::minutes(20).await;
+}
+
+#[test]
+fn a_kubernetes_patch_release_starts_after_a_passing_blocker() {
+    super::scenario(Single, async |world| {
+        reported(world, "MachineUnknown", json!({})).await;
+        assert!(world.machine("cp-1").config().contains("kubelet:v1.36.4"));
+    });
+}
+
+#[test]
+fn a_kubernetes_patch_release_that_12f40bf1_blocked_waits_for_an_edit() {
+    for reason in ["UnknownVersion", "MachineUnknown", "InstallerMismatch"] {
+        super::scenario(Single, async |world| {
+            reported(world, reason, json!({"rulesVersion": 2})).await;
+            assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
+            world.edit_cluster(json!({"kubernetes": {"version": "v1.36.5"}}));
+            clock::minutes(20).await;
+            assert!(world.machine("cp-1").config().contains("kubelet:v1.36.5"));
+        });
+    }
 }

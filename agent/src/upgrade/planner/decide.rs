@@ -6,7 +6,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
 use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
-use ichor_api::rules_version::{CORRECTIONS, CURRENT};
+use ichor_api::rules_version::{CORRECTIONS, CURRENT, PATCH_RELEASES, UNDO};
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -175,9 +175,19 @@ impl Facts<'_> {
         // A patch that an earlier release left waiting keeps that release's rules.
         let mut applied = self.members().filter_map(|m| m.condition(CONFIG_APPLIED));
         let is_inherited = self.cluster.status.is_some()
-            && status.rules_version < Some(CURRENT)
+            && status.rules_version < Some(UNDO)
             && applied.any(|c| c.reason == ConfigurationReason::Waiting.as_str());
-        let version = if is_inherited { CORRECTIONS } else { CURRENT };
+        let version = if is_inherited {
+            CORRECTIONS
+        } else if self.inherited_reason(status).is_some()
+            && !ichor_upgrade::plan(self.cluster, self.machines)
+                .blockers
+                .is_empty()
+        {
+            UNDO
+        } else {
+            CURRENT
+        };
         if status.rules_version.replace(version).is_some() || !was_planned || status.hold.is_some()
         {
             return;
@@ -197,6 +207,13 @@ impl Facts<'_> {
                 );
             }
         }
+    }
+
+    /// The reason of `UpToDate`, if the spec is unchanged since an earlier release's rules planned it.
+    fn inherited_reason(&self, status: &UpgradeStatus) -> Option<&str> {
+        let reported = self.cluster.condition(ichor_api::conditions::UP_TO_DATE)?;
+        let is_unchanged = reported.observed_generation == self.cluster.metadata.generation;
+        (is_unchanged && status.rules_version < Some(PATCH_RELEASES)).then_some(&reported.reason)
     }
 
     /// An operation whose finalizer was removed could not record its cancellation.
@@ -340,19 +357,11 @@ impl Facts<'_> {
         }
         let (first, others) = plan.blockers.split_first()?;
         // A blocked target must not hold back a patch release of the other component.
-        // A block that is already reported lasts until the next edit, so upgrading Ichor starts nothing.
-        let reported = self.cluster.condition(ichor_api::conditions::UP_TO_DATE);
-        let is_reported = reported.is_some_and(|c| {
-            // A passing blocker must not make the earlier block look new.
-            let was_interrupted = plan.kubernetes_is_independent
-                && matches!(
-                    Reason::parse(&c.reason),
-                    Some(Reason::MachineUnknown | Reason::ConfigurationStaged | Reason::Downgrade)
-                );
-            (was_interrupted || c.reason == first.reason.as_str())
-                && c.observed_generation == self.cluster.metadata.generation
+        // The block of an earlier release lasts until the next edit, so upgrading Ichor starts nothing.
+        let is_inherited = self.inherited_reason(status).is_some_and(|reason| {
+            plan.kubernetes_is_independent || reason == first.reason.as_str()
         });
-        if (plan.talos_is_independent || plan.kubernetes_is_independent) && !is_reported {
+        if (plan.talos_is_independent || plan.kubernetes_is_independent) && !is_inherited {
             return None;
         }
         // This fact can be outdated just after a reboot, and staging more would never fix it.
