@@ -28,7 +28,7 @@ Examples:
   # Show how much space each member would free
   ichor-agent defrag --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --dry-run
 
-To continue after an interruption, run the same command again.";
+After an interruption, run the same command again. Every member has another turn.";
 
 /// The flags of a defragmentation.
 #[derive(Debug, clap::Args)]
@@ -102,7 +102,7 @@ async fn run(args: &DefragArgs) -> Result<()> {
         unconfirmed,
         done: BTreeSet::new(),
     };
-    let result = run.finish(&etcd).await;
+    let result = run.finish().await;
     // While a member may still be paused, the lock is left to expire.
     if let (Some(lock), None) = (run.lock, run.unconfirmed) {
         release(lock).await;
@@ -154,7 +154,10 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn finish(&mut self, before: &Etcd) -> Result<()> {
+    async fn finish(&mut self) -> Result<()> {
+        // The previous holder of the lock may have removed a member.
+        let before = Etcd::read(&self.config, &self.args.nodes).await?;
+        before.check()?;
         save_snapshot(
             &connect(&self.config, &before.members[0].address)?,
             &self.args.state,
@@ -176,12 +179,26 @@ impl Run<'_> {
                 {
                     pace.report(format!("Waiting for {} to respond again", lost.name));
                 }
-                Ok(etcd) if let Some(busy) = self.unconfirmed.and_then(|id| etcd.absent.get(&id).cloned()) => pace.report(format!("Waiting for {busy}. It may still be defragmenting. If it is dead, choose another --state")),
-Ok(etcd) => { let Some(member) = etcd.next(self.unconfirmed, &self.done) else {
+                Ok(etcd)
+                    if let Some(busy) = self
+                        .unconfirmed
+                        .and_then(|id| etcd.absent.get(&id).cloned()) =>
+                {
+                    pace.report(format!(
+"Waiting for {busy}. It may still be defragmenting. If it is dead, choose another --state"
+));
+                }
+                Ok(etcd) => {
+                    let Some(member) = etcd.next(self.unconfirmed, &self.done) else {
                         break etcd;
                     };
                     pace.report(format!("Defragmenting {}", member.name));
-                    match self.defragment(member).await { Err(error) if error.is_passing() => pace.report(format!("Retrying: {error}")), result => result.map(|()| pace.advance())? }
+                    match self.defragment(member).await {
+                        Err(error) if error.is_passing() => {
+                            pace.report(format!("Retrying: {error}"));
+                        }
+                        result => result.map(|()| pace.advance())?,
+                    }
                 }
             }
             pace.pause().await?;
