@@ -264,6 +264,25 @@ fn requests_that_either_release_declined_stay_inactive() {
         assert!(!env.machine_of("worker-1").config().contains("fs.file-max"));
         patches::until(env, "dormant", "NotActedOn").await;
         assert_eq!(env.changing_calls(), ["ApplyConfiguration of worker-1"]);
+
+        let warning = async || {
+            let ran = env
+                .kubectl(&["ichor", "doctor", "--timeout=0", "-o", "json"])
+                .await;
+            let checks: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap();
+            checks
+                .into_iter()
+                .find(|check| check["check"] == "patch dormant in default")
+        };
+        let check = warning().await.unwrap();
+        let advised = check["commands"][0].as_str().unwrap().split(' ').skip(1);
+        let file = env.bed.state().join("reviewed.yaml");
+        std::fs::write(&file, format!("# Reviewed\n{text}")).unwrap();
+        let advised: Vec<_> = advised.chain(["-f", file.to_str().unwrap()]).collect();
+        let ran = env.kubectl(&advised).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        patches::until(env, "dormant", "Applied").await;
+        assert_eq!(warning().await, None);
         delete_patches(env, ["dormant", "later"]).await;
         until_unpatched(env, "worker-1").await;
     });

@@ -11,6 +11,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::LogParams;
 use kube::api::{Api, ObjectMeta};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::commands::override_::rows;
 use crate::error::Request;
@@ -24,7 +26,7 @@ use crate::view::doctor::{
 #[derive(Deserialize)]
 struct Object {
     metadata: ObjectMeta,
-    status: Option<BTreeMap<String, serde_json::Value>>,
+    status: Option<BTreeMap<String, Value>>,
 }
 
 pub(super) async fn gather(
@@ -37,15 +39,21 @@ pub(super) async fn gather(
     let (election, pods, patches, operations) = tokio::join!(
         reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
         pods(session, names::AGENT_NAMESPACE, ""),
-        without_status(session, "TalosConfigPatch", "talosconfigpatches", PATCHES),
-        without_status(session, "TalosOperation", "talosoperations", OPERATIONS),
+        list(session, "talosconfigpatches", PATCHES),
+        list(session, "talosoperations", OPERATIONS),
     );
     let mut evidence = Evidence {
         nodes: nodes(session, &pods).await,
         pods,
         election: election.ok().flatten(),
         tuppr: tuppr(session).await,
-        without_status: [patches, operations].concat(),
+        without_status: [
+            without_status("TalosConfigPatch", &patches),
+            without_status("TalosOperation", &operations),
+        ]
+        .concat(),
+        patches: readable(&patches),
+        operations: readable(&operations),
         ..Evidence::default()
     };
     if evidence
@@ -187,20 +195,29 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
     nodes
 }
 
-async fn without_status(
-    session: &Session,
-    kind: &'static str,
-    plural: &str,
-    resource: &'static str,
-) -> Vec<(&'static str, ObjectMeta)> {
+async fn list(session: &Session, plural: &str, resource: &'static str) -> Vec<Value> {
     let (request, path) = (
         Request::many("list", resource, None),
         resources::path(plural, None),
     );
-    let objects = session.list::<Object, Object>(request, &path, "").await;
-    let objects = objects.into_iter().flatten();
-    // Every pod's webhook writes `admission`, even if the controllers do not run.
+    session
+        .list::<Value, Value>(request, &path, "")
+        .await
+        .unwrap_or_default()
+}
+
+/// An object of a newer release does not hide the others.
+fn readable<T: DeserializeOwned>(objects: &[Value]) -> Vec<T> {
     objects
+        .iter()
+        .filter_map(|object| T::deserialize(object).ok())
+        .collect()
+}
+
+fn without_status(kind: &'static str, objects: &[Value]) -> Vec<(&'static str, ObjectMeta)> {
+    // Every pod's webhook writes `admission`, even if the controllers do not run.
+    readable::<Object>(objects)
+        .into_iter()
         .filter(|o| o.status.iter().flatten().all(|(key, _)| key == "admission"))
         .map(|o| (kind, o.metadata))
         .collect()
