@@ -46,21 +46,27 @@ check_cluster() {
   esac
 }
 
-# Finds the settings of the Deployments that the apply would discard. After an earlier run of this script,
-# those are the edits since then. An overlay removes the mark, so its result is compared with the defaults.
+# Saves the manifests with which the Deployments were last applied, and prints their digest.
+last_applied() {
+  for deployment in ichor-webhook-ca ichor-agent; do
+    kube apply view-last-applied "deployment/$deployment" 2>/dev/null && echo ---
+  done >"$work/defaults.yaml"
+  sha256 "$work/defaults.yaml"
+}
+
+# Finds the settings of the Deployments that the apply would discard. If this script applied them last,
+# those are the edits since then. Otherwise, the Deployments are compared with the defaults.
 check_settings() {
-  local code=0 lost
-  if [[ $1 == *"$mark"* ]]; then
-    for deployment in ichor-webhook-ca ichor-agent; do
-      kube apply view-last-applied "deployment/$deployment" && echo ---
-    done >"$work/defaults.yaml"
+  local code=0 lost removed=
+  if [[ $1 == *"$(last_applied)"* ]]; then
+    removed='s/^\+ +/      not /p'
   else
     kustomization
     kubectl kustomize "$work" | awk '{ text = text $0 "\n" } /^kind:/ { kind = $2 } /^---$/ { if (kind == "Deployment") printf "%s", text; text = "" }' >"$work/defaults.yaml"
   fi
   KUBECTL_EXTERNAL_DIFF='diff -u -N' kube diff -f "$work/defaults.yaml" >"$work/diff" 2>"$work/error" || code=$?
   [ $code -le 1 ] || { lacks "the current settings cannot be compared. $(tail -n 1 "$work/error")"; return; }
-  lost=$(sed -nE '/^-[ -]+(image|generation|app.kubernetes.io\/version):|^- +\{"apiVersion"/d; s/^- +/      /p' "$work/diff")
+  lost=$(sed -nE '/^[-+][ -]+(image|generation|app.kubernetes.io\/version):|^[-+] +\{"apiVersion"/d; s/^- +/      /p'";$removed" "$work/diff")
   [ -z "$lost" ] || lacks "this installation has settings that would be discarded:
 $lost
     To discard them, add DISCARD_SETTINGS=1. To keep them, build an image for your overlay: make push IMAGE=$image"
@@ -113,14 +119,10 @@ push_with_docker() {
 
 kustomization() {
   cp -R deploy "$work/"
-  cat >"$work/kustomization.yaml" <<YAML
-resources: [deploy/base]
-patches:
-  - target: {kind: Deployment}
-    patch: '{"kind": "Deployment", "metadata": {"name": "any", "annotations": {"$mark": "true"}}}'
-YAML
+  echo 'resources: [deploy/base]' >"$work/kustomization.yaml"
   found=$(kube get secret $secret --ignore-not-found -o name)
   [ -z "$found" ] || cat >>"$work/kustomization.yaml" <<YAML
+patches:
   - target: {kind: Deployment}
     patch: '[{"op": "add", "path": "/spec/template/spec/imagePullSecrets", "value": [{"name": "$secret"}]}]'
 YAML
@@ -137,6 +139,7 @@ apply() {
 images: [{name: $base_image, newName: "${image%:*}", newTag: "${image##*:}", digest: "$digest"}]
 YAML
   kubectl --context "$context" apply -k "$work"
+  kube annotate deployment/ichor-agent --overwrite "$mark=$(last_applied)" >/dev/null
   for deployment in ichor-webhook-ca ichor-agent; do
     kube rollout status "deployment/$deployment" --timeout=5m ||
       die "Ichor is installed, but $deployment is not ready. If the registry needs a password, add REGISTRY_USER=NAME. To see the cause: kubectl ichor doctor --context $context"

@@ -15,6 +15,7 @@ mod joining;
 mod kubernetes_upgrade;
 mod manual;
 mod patches_at_random;
+mod reapply;
 mod reboot;
 mod recovery;
 mod removal;

@@ -15,10 +15,12 @@ use crate::session::Session;
 use crate::write::git::declared;
 
 /// The annotations that are settings. Without the first, a removal would wipe the machine.
-const LASTING: [&str; 3] = [
+const LASTING: [&str; 5] = [
     names::SKIP_RESET,
     names::SKIP_STORAGE_WAIT,
     names::IGNORE_STORAGE,
+    names::MAY_BE_OFF,
+    names::ALLOW_UNTESTED,
 ];
 
 /// Runs `export`.
@@ -77,6 +79,13 @@ pub async fn run(
     let managed: Vec<_> = managed.map(|subject| subject.name).collect();
     if !managed.is_empty() {
         io.note(&format!("Warning: Argo CD or Flux already applies {}. Do not commit a second copy, or any secret that was substituted or decrypted in a patch.", ichor_text::abridged(&managed, 5)));
+    }
+    if objects.iter().any(|object| {
+        object["metadata"]["annotations"]
+            .get(names::ACCEPT_CLOSED_PORT)
+            .is_some()
+    }) {
+        io.note("Warning: the annotation accept-closed-port is omitted, because only a user with override can set it.");
     }
     let items: Vec<_> = objects
         .into_iter()
@@ -156,12 +165,14 @@ fn clean(mut object: Value, selected: &BTreeSet<String>) -> Value {
     if let Some(spec) = object["spec"].as_object_mut() {
         // With `paused: false` in Git, a sync would end an emergency pause.
         if let Some(rollout) = spec.get_mut("rollout").and_then(Value::as_object_mut) {
-            rollout.retain(|_, value| value != false);
+            rollout.retain(|key, value| key != "paused" || value != false);
         }
         spec.retain(|key, value| match key.as_str() {
             "join" => value == "Any",
             "replaceMember" => false,
-            _ => value != false,
+            // These have defaults. Omitting another field would count as an edit of the spec.
+            "approved" | "rejected" => value != false,
+            _ => true,
         });
     }
     declared(&object)
