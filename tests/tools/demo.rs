@@ -194,9 +194,9 @@ async fn emergency(bed: &Bed, shell: &Shell) -> Result<(), Error> {
         let lines = output
             .lines()
             .skip_while(|line| !line.starts_with("  kubectl"));
-        lines
-            .map_while(|line| line.strip_prefix("  "))
-            .try_for_each(|command| shell.succeeds(command).map(drop))
+        let mut commands = lines.map_while(|line| line.strip_prefix("  ")).peekable();
+        commands.peek().ok_or("no command was printed")?;
+        commands.try_for_each(|command| shell.succeeds(command).map(drop))
     };
     say("3. A typo in a patch passes the review.");
     shell.prepares(&update(20))?;
@@ -231,6 +231,9 @@ async fn bad_release(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     shell.prepares("kubectl ichor upgrade --talos v1.14.2 --yes")?;
     merge(bed).await?;
     shell.exits(4, "kubectl ichor upgrade -w")?;
+    shell.prepares(
+        "test $(kubectl get tm -o custom-columns=:status.talosVersion | grep -c v1.14.2) = 1",
+    )?;
     say("One command takes it back, and opens the pull request that restores the version in Git.");
     shell.succeeds("kubectl ichor rollback --revert --yes -w")?;
     merge(bed).await?;
@@ -306,7 +309,18 @@ async fn tour() -> Result<(), Error> {
     replacement(bed, &shell).await?;
     say("5. Ichor upgrades cp-4, which had the old Talos. The history then has the whole story.");
     shell.prepares("kubectl ichor upgrade -w && while kubectl ichor history | grep -qE 'Running|Waiting'; do sleep 1; done")?;
-    shell.succeeds("kubectl ichor history")?;
+    let history = shell.succeeds("kubectl ichor history")?;
+    let story = [
+        "to v1.37.0",
+        "to v1.14.2",
+        "rollback",
+        "override of inotify",
+        "join of cp-4",
+        "removal of cp-1",
+    ];
+    if let Some(missing) = story.iter().find(|change| !history.contains(*change)) {
+        return Err(format!("the history lacks {missing:?}").into());
+    }
     let tally = writes.finish().await?;
     let failed = tally.failed.len();
     println!(
