@@ -110,6 +110,8 @@ impl Start<'_> {
             .arg(&kubeconfig)
             .args(["--namespace", ARGOCD, "--repo-server-plaintext"])
             .args(["--repo-server", &local(repository_port)])
+            // One worker, so that a finished comparison proves that none started earlier still runs.
+            .args(["--status-processors", "1"])
             .args(["--app-resync", "10", "--app-resync-jitter", "0"]);
         Ok(vec![
             self.supervisor.spawn(CONTROLLER, controller)?,
