@@ -9,8 +9,8 @@ use ichor_test_env::bed_playground::{Session, exit_code, take_over};
 
 #[test]
 fn documented_gitops_playground_commands_work() {
-    let incident = "Practice on the playground";
-    let commands = docs::section("docs/emergency-override.md", incident).unwrap();
+    let incident = "Override a patch";
+    let commands = docs::section("docs/development/gitops-scenarios.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
     assert_eq!(options, "--gitops argocd");
     crate::beds::ARGO_CD.run_last(async |bed| {
@@ -64,8 +64,8 @@ fn follow_the_guides(playground: &Session) {
             .success()
     );
     playground.follows(
-        "docs/emergency-override.md",
-        "Practice on the playground",
+        "docs/development/gitops-scenarios.md",
+        "Override a patch",
         &[],
     );
     let pulls = playground.asked(&["git", "pulls", "-o", "json"]);
@@ -113,12 +113,12 @@ fn follow_the_guides(playground: &Session) {
 
     let label = "kubectl --context editor label tm m1";
     playground.follows(
-        "docs/emergency-override.md",
+        "docs/development/gitops-scenarios.md",
         "When GitOps ownership is unknown",
         &[label],
     );
     playground.follows(
-        "docs/emergency-override.md",
+        "docs/development/gitops-scenarios.md",
         "When the agent is unavailable",
         &[label],
     );
