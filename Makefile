@@ -155,7 +155,7 @@ crds:
 
 generate: crds
 	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current reference_page_is_current the_charts_files_are_current
+	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- reference_is_current reference_page_is_current the_charts_files_are_current
 
 install:
 	@deploy/install.sh

@@ -1094,7 +1094,8 @@ spec:
               recovery:
                 description: >-
                   The state of the machine before its last reboot, upgrade or configuration
-                  change. Removed after five minutes without a loss.
+                  change. Removed after five minutes without a loss, except that its workloads stay
+                  until the rollout ends.
                 nullable: true
                 properties:
                   bootID:

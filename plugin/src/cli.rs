@@ -345,7 +345,7 @@ pub enum Command {
     },
     /// Start one waiting change now, outside its window
     ///
-    /// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other changes keep waiting. Requires the RBAC verb override.
+    /// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other operations keep waiting. Starting a patch or a Talos upgrade starts all pending patches. Requires the RBAC verb override.
     #[command(
         after_help = "Examples:\n  kubectl ichor start\n  kubectl ichor start tcp/kubelet --dry-run"
     )]

@@ -68,7 +68,7 @@ impl Metrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "ichor_webhook_reviews",
-            "Admission reviews by webhook path and result (allowed, or the rule that refused)",
+            "Admission reviews by path (gate, holders or namespace) and answer (allowed, or the rule that refused)",
             self.reviews.clone(),
         );
         registry.register_with_unit(
@@ -79,7 +79,7 @@ impl Metrics {
         );
         registry.register(
             "ichor_webhook_certificate_expiry_timestamp_seconds",
-            "Unix time at which the serving certificate expires, or 0 if there is none",
+            "Unix time at which the serving certificate or its CA expires, or 0 if there is none",
             self.certificate_expiry.clone(),
         );
         registry.register(
@@ -89,7 +89,7 @@ impl Metrics {
         );
         registry.register(
             "ichor_webhook_overrides",
-            "Writes that may have used the RBAC verb override, by the result of recording them",
+            "Writes that may have used the RBAC verb override. The result is recorded, failed (to record), not-persisted (the write was not stored), no-gate (not an override) or sync",
             self.overrides.clone(),
         );
     }

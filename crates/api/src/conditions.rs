@@ -1,4 +1,6 @@
 //! Condition types and their reasons. Scripts and alerts match these names, so they never change.
+//!
+//! `make generate` copies each reason's comment to `docs/reference/conditions.md`, to which the links are relative.
 
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident),+ $(,)? }) => {
@@ -83,33 +85,37 @@ pub const SCHEDULABLE: &str = "Schedulable";
 reasons! {
     /// Reasons of `Progressing` while a rollout waits to start its next machine.
     RolloutReason {
-        /// A user paused the operation, or the cluster's automatic rollouts.
+        /// A user paused the operation, or `spec.rollout.paused` is set.
         RolloutPaused,
-        /// No maintenance window is open.
+        /// No [maintenance window](rollouts.md#maintenance-windows) is open. The message gives the next opening.
         WindowClosed,
-        /// A health check is false, selects no object or cannot be evaluated.
+        /// A [health check](rollouts.md#health-checks) is false, selects no object without `allowEmpty`, or cannot
+        /// be evaluated.
         HealthCheckFailed,
-        /// The agent is not allowed to list the objects of a health check.
+        /// The agent cannot list the objects of a health check. Run `kubectl ichor doctor`.
         HealthCheckForbidden,
-        /// Replicated storage is degraded or rebuilding.
+        /// [Replicated storage](rollouts.md#replicated-storage) is degraded or rebuilding.
         StorageRecovering,
         /// The state of replicated storage is missing, stale or unreadable.
         StorageUnknown,
-        /// Replicated storage has a fault that does not heal by waiting.
+        /// A volume or a DiskPool has a fault that does not heal by waiting.
         StorageFaulted,
-        /// Evicted pods have no Ready replacements yet.
+        /// Pods are not Ready after a drain or a change. After five minutes, the work continues or becomes
+        /// `NotRecovered`.
         WorkloadsNotReady,
-        /// `spec.rollout.delay` has not passed since the previous machine.
+        /// `spec.rollout.delay` has not passed.
         Delay,
-        /// Another worker would exceed `spec.workers.maxUnavailable`.
+        /// Another worker would exceed `spec.workers.maxUnavailable`. Fix or skip the unavailable workers.
         MaxUnavailable,
         /// An upgrade waits for its etcd backup.
         BackingUp,
-        /// The backup that an upgrade requires has failed, or is not configured.
+        /// The upgrade's backup is not configured, or failed and is retried every five minutes.
         BackupUnavailable,
-        /// A DaemonSet's pod was Ready before a machine's reboot, and is not Ready an hour after it.
+        /// A [DaemonSet's pod](rollouts.md#daemonsets) is not Ready an hour after the reboot. The rollout is
+        /// paused.
         DaemonSetNotReady,
-        /// A machine cannot run the same workloads as before its last change.
+        /// Another machine has a [loss](rollouts.md#recovery) from its last change, such as disk pressure or a new
+        /// Node name, or a [lost workload](rollouts.md#lost-workloads), which has its own times for needing action.
         NotRecovered,
     }
 }
@@ -117,51 +123,61 @@ reasons! {
 reasons! {
     /// Reasons of `UpToDate`. Those that block an upgrade are also reasons of `Progressing`.
     UpgradeReason {
-        /// Every machine runs the requested versions and installers.
+        /// Every machine runs what the spec requests. The only reason with the status `True`.
         VersionsMatch,
-        /// An upgrade is running, or about to start.
+        /// A step is running or about to start.
         Upgrading,
-        /// The upgrade waits for a maintenance window, another operation or the end of a pause that a user requested.
+        /// The step waits for a window, a requested pause or another operation.
         UpgradeWaiting,
-        /// The current operation has failed, has paused after a failure, or is blocked.
+        /// The [operation](#talosoperation) in `status.upgrade.operation` has failed, has paused after a failure,
+        /// or [needs action](#which-reasons-need-action).
         UpgradeStalled,
-        /// Automatic upgrades are held, because an unfinished one was deleted.
+        /// Automatic upgrades are [held](upgrades.md#holds), because an unfinished one was deleted.
         UpgradeCanceled,
-        /// Automatic upgrades are held, because a skipped machine is behind the others.
+        /// Automatic upgrades are [held](upgrades.md#holds), because a skipped machine is behind the others.
         MachineSkipped,
-        /// Automatic upgrades are held, because of a rollback or a fallback boot.
+        /// Automatic upgrades are [held](upgrades.md#holds), because of a rollback or a fallback boot.
         RolledBack,
-        /// Automatic upgrades are held, because a user requested another image or version.
+        /// Automatic upgrades are [held](upgrades.md#holds), because a user requested another image or version.
         ExplicitUpgrade,
-        /// etcd was, or may have been, restored. The upgrade needs to be confirmed again.
+        /// etcd was, or may have been, restored. The upgrade needs to be confirmed again. See
+        /// [Restored](#restored).
         Restored,
-        /// A machine has not reported what it runs.
+        /// A machine has not reported what it runs. The status is `Unknown`. Fix or remove the machine.
         MachineUnknown,
-        /// A version is not in the compatibility table of this release.
+        /// Ichor has no compatibility data for the version. Upgrade Ichor, or [permit the
+        /// version](upgrades.md#untested-versions).
         UnknownVersion,
-        /// A Talos version does not support the Kubernetes version that it would run.
+        /// Talos, or the kubelet of a [Node that is left out](rollouts.md#nodes-that-a-rollout-leaves-out), would
+        /// not support the Kubernetes version. Raise the other version too.
         UnsupportedPair,
-        /// The upgrade would skip a minor version.
+        /// The path skips a minor version. Add it to `spec.upgrades.via`.
         MinorSkipped,
-        /// A machine runs a newer version than the target.
+        /// A machine is ahead of the target. Raise the target, run the `rollback` command if the message has one,
+        /// or [lower the Kubernetes patch version](upgrades.md#return-to-an-older-patch-version).
         Downgrade,
-        /// The etcd of the older Talos cannot read the current data.
+        /// The older Talos cannot read etcd's data. Run `talosctl etcd downgrade` first.
         EtcdDowngrade,
-        /// A machine runs in a container, or runs a Talos version before 1.13.
+        /// Talos runs in a container, or is older than 1.13. Replace the container, or use `talosctl upgrade`.
         NotUpgradable,
-        /// A machine's installer image cannot be derived.
+        /// The machine has a custom image. Name it in `spec.upgrades.installers`.
         InstallerUnknown,
-        /// The installer does not fit a machine's platform, Secure Boot setting or overlay.
+        /// The installer is for another platform or Secure Boot setting, or may change the machine's
+        /// [overlay](upgrades.md#installer-images). Correct the entry as the message describes.
         InstallerMismatch,
-        /// The upgrade would drop kernel arguments.
+        /// The installer would drop kernel arguments of a machine that boots with GRUB. Move them into a schematic,
+        /// and set `machine.install.grubUseUKICmdline`.
         KernelArgsEndangered,
-        /// A machine has a staged configuration, which the installer would not validate.
+        /// A configuration is staged for the next boot. Reboot the machine.
         ConfigurationStaged,
-        /// A new minor version requires a backup, and `spec.backup` is not set.
+        /// A new minor version needs a backup. Set `spec.backup`, or `spec.upgrades.backup: Skip`.
         BackupRequired,
-        /// The etcd of the new Talos version cannot start with a control plane's etcd version or arguments.
+        /// etcd 3.7 would not start: a control plane runs Talos 1.13.0, or `cluster.etcd.extraArgs` has
+        /// `cipher-suites` or an `experimental-*` flag. Add v1.13.1 or later to `spec.upgrades.via.talos`, or
+        /// remove the flags in the message.
         EtcdIncompatible,
-        /// A machine has booted its installer without an extension that `spec.upgrades.installers` lists.
+        /// A machine booted the installer without an [extension that its entry lists](upgrades.md#extensions).
+        /// Correct the list or the schematic.
         ExtensionMissing,
         /// `spec.mode` is `Observe`, so no upgrade starts.
         ObserveMode,
@@ -206,13 +222,15 @@ reasons! {
 reasons! {
     /// Reasons of `Restored`.
     RestoredReason {
-        /// etcd's raft index is lower than the recorded one, so etcd was restored.
+        /// etcd's raft index is lower than the recorded one, so etcd was restored. The status is `True`.
         RaftIndexDecreased,
-        /// Every control plane has rebooted, as after a restore or a power failure, and work was pending.
+        /// Every control plane rebooted while work was pending, as after a restore or a [long power
+        /// failure](restore.md#how-ichor-detects-a-restore). The status is `True`.
         AllControlPlanesRebooted,
-        /// Work is pending and no control plane is reachable, so a restore cannot be ruled out. The status is Unknown.
+        /// The agent cannot rule out a restore. It checks again when the control planes respond. The status is
+        /// `Unknown`.
         ControlPlanesUnreachable,
-        /// An administrator released the held work.
+        /// An administrator released the held work. The status is `False`.
         Acknowledged,
     }
 }
@@ -220,9 +238,10 @@ reasons! {
 reasons! {
     /// Reasons of `Observing`.
     ObservingReason {
-        /// No work is in progress. Ichor changes no machine and no Node until the mode is `Manage`.
+        /// Ichor changes no machine. The status is `True`.
         ObserveMode,
-        /// Work that began in `Manage` mode has not reached a safe state yet.
+        /// The work in the message has not [reached a safe state](observe.md#switching-to-observe) yet. The status
+        /// is `False`.
         FinishingWork,
     }
 }
@@ -264,81 +283,110 @@ reasons! {
 reasons! {
     /// Reasons of `Removal=False`: why a removal is blocked.
     BlockedReason {
-        /// Another operation holds the cluster lock.
+        /// Another operation has the lock or is ahead in the queue, or the Lease is inaccessible. Wait; a crashed
+        /// agent's lock is handed over when its pod restarts, or expires after five minutes. For an API error,
+        /// check the agent's permissions on Leases.
         ClusterLockHeld,
-        /// A control plane is being added or removed.
+        /// Disruptive work waits while the number of control planes or voters is even, or a member is joining.
+        /// Finish adding or removing the control plane.
         ClusterTransitioning,
-        /// No control plane would remain.
+        /// No control plane would remain. Add control planes. To retire the cluster, delete the TalosCluster.
         LastControlPlane,
-        /// The remaining control planes would not be a majority.
+        /// The remaining control planes would not be a majority. Add control planes. To retire the cluster, delete
+        /// the TalosCluster.
         QuorumWouldBreak,
-        /// Fewer control planes than `spec.controlPlane.count` would remain.
+        /// Fewer than `spec.controlPlane.count` would remain. Add a control plane.
         BelowDeclaredCount,
-        /// Too few etcd voters are healthy.
+        /// Too few healthy voters would remain. Fix or remove the unhealthy ones first. To [reboot the only control
+        /// plane](../reboot.md#the-only-control-plane-or-the-last-worker), use `--allow-downtime`.
         EtcdUnhealthy,
-        /// No control plane returned an etcd member list with a leader.
+        /// No endpoint returned a member list with a leader. Restore access to the Talos APIs in the message.
         EtcdUnreachable,
-        /// etcd has had no leader for five minutes. A removal cannot fix this.
+        /// etcd has had no leader for five minutes. Recover the machines, or [restore
+        /// etcd](../disaster-recovery.md). A removal cannot fix this.
         QuorumLost,
-        /// The control planes form several etcd clusters, and none of them can be trusted.
+        /// Some control planes run a separate etcd cluster. This blocks all work, including that on workers, while
+        /// the TalosCluster is not `Ready`. [Power off the discarded
+        /// cluster](../disaster-recovery.md#if-old-control-planes-return).
         MultipleEtcdClusters,
-        /// An etcd member is a learner or has not started.
+        /// A member is joining. Wait for its promotion, or remove it.
         LearnerPresent,
-        /// Another control plane is cordoned or not running, and may be about to reboot.
+        /// Another control plane is cordoned or not running, or its API server is not ready. A rollout also waits
+        /// for a control plane that is itself cordoned. Uncordon it if no maintenance is in progress.
         OtherMayLeave,
-        /// An etcd member matches no TalosMachine.
+        /// A member matches no machine, or two. Approve its machine, or correct `etcd-member-id`. Only if the
+        /// machine is permanently gone, run `talosctl -n NODE etcd remove-member ID`.
         UnknownMember,
-        /// No other machine can run workloads.
+        /// No other machine can run workloads. Add or uncordon a worker, allow workloads on the control planes
+        /// (`spec.schedulable`), or set `allow-last-worker=true`.
         LastWorker,
-        /// The machine has, or may have, the only copy of some data.
+        /// The machine has the only copy of a volume, or the state of its storage is unknown. See [Local
+        /// data](removal.md#local-data).
         LocalData,
-        /// Pods remain on the Node.
+        /// Pods remain on the Node. See [A drain is blocked](../troubleshooting.md#a-drain-is-blocked).
         DrainFailed,
-        /// A more urgent operation goes first.
+        /// Other work has [priority](safety-model.md#priority), or another machine is recovering from a
+        /// configuration change or a reboot (rule `alone`). Wait.
         Yielded,
-        /// Talos or etcd rejected the request to remove the member.
+        /// Talos or etcd rejected the request. See the message. Retried every 30 s.
         LeaveFailed,
-        /// Talos rejected the reset.
+        /// Talos rejected the reset. See the message. Retried every 30 s.
         ResetFailed,
-        /// An irreversible call was sent and its outcome is not known yet.
+        /// The response to a call was lost, or the CRDs are outdated. If the message names the CRDs, [update
+        /// them](../upgrade-ichor.md). Otherwise wait up to five minutes past the call's deadline. If it still
+        /// [waits for its sender](safety-model.md#lost-responses), `kubectl ichor why` names the pod to delete.
         OutcomeUnknown,
-        /// A different machine responds at `spec.address`.
+        /// A different machine responds. Correct `spec.address`.
         IdentityMismatch,
-        /// The machine was reinstalled during the removal.
+        /// The machine was reinstalled during the removal. Cancel, then remove it again.
         Reinstalled,
-        /// Another TalosMachine owns this machine.
+        /// Another TalosMachine owns the machine or Node. Cancel.
         DuplicateMachine,
-        /// The machine has no hardware UUID, so its wipe could not be confirmed.
+        /// The UUID is missing or zero, so the wipe could not be confirmed. Run `talosctl -n ADDRESS meta write
+        /// 0x0f "$(uuidgen)"`. On a board without SMBIOS, reset manually, power off and set `skip-reset=true`. For
+        /// Talos in a container, `kubectl ichor why NAME` prints the steps.
         NoHardwareUUID,
-        /// The machine type that Talos reports differs from `spec.role`.
+        /// Talos reports a different machine type. Cancel, and recreate the object with the correct role.
         RoleMismatch,
-        /// The machine's Node cannot be identified.
+        /// The Node cannot be identified, or belongs to another machine. Cancel, correct or omit `spec.nodeName`,
+        /// and retry. Or power the machine off.
         NodeUnknown,
-        /// The Talos credentials cannot be used.
+        /// The talosconfig is missing, unlabeled, malformed, expired or for another cluster. Fix the
+        /// [Secret](installation.md#secrets). It is reloaded within a minute.
         CredentialsInvalid,
-        /// The machine's Talos API is unreachable.
+        /// The Node is up, but the Talos API does not respond. Restore access, or power the machine off and wait
+        /// five minutes.
         NodeUnreachable,
-        /// The Kubernetes or Talos API is so slow that the final checks expired.
+        /// The final checks took over ten seconds. Check Kubernetes and Talos API latency. Removals and automatic
+        /// work retry every 30 s. A reboot or Talos upgrade that you requested pauses until you resume it.
         ReadsTooSlow,
-        /// The machine reports no partition to wipe.
+        /// There is no partition to wipe, for example after a disk failure. Power off, wait five minutes and set
+        /// `skip-reset=true`.
         NoPartitions,
-        /// The machine rebooted after leaving etcd and is about to rejoin it.
+        /// The machine rebooted after leaving etcd. Wait. The agent removes the member again, then wipes the
+        /// machine.
         Rejoining,
-        /// The machine was wiped and configured again into this cluster.
+        /// The wiped machine was configured into the cluster again. Reset it with `talosctl`, or set
+        /// `accept-rejoin=true` and create a new TalosMachine.
         Rejoined,
-        /// The machine has not responded since the reset.
+        /// The machine has not responded since the reset. It may have lost a static address. Set `spec.address` to
+        /// the address on its console, or wait for the [timeout](safety-model.md#confirming-a-wipe). If the reset
+        /// was not observed, power on or set `skip-reset=true`.
         AwaitingWipe,
-        /// The machine is dead and cannot be wiped. Finishing requires the annotation `skip-reset`.
+        /// The machine is dead and not wiped. Power it on, or set `skip-reset=true`.
         SkipResetNeeded,
-        /// The removal needs an administrator's confirmation.
+        /// The object lacks `allow-delete`, or the removal was refused for an hour. [Resume or
+        /// cancel](removal.md#cancel-or-resume).
         Held,
-        /// The TalosCluster does not exist.
+        /// The TalosCluster does not exist. Recreate it and set `adopt-cluster=UID`, or cancel.
         ClusterMissing,
-        /// The TalosCluster was deleted and recreated.
+        /// The TalosCluster was deleted and recreated. Recreate it and set `adopt-cluster=UID`, or cancel.
         ClusterReplaced,
-        /// etcd was, or may have been, restored. The request needs to be confirmed again.
+        /// etcd was, or may have been, restored. See [Restored](#restored).
         Restored,
-        /// The machine is being reinstalled, but its join configuration is missing or does not fit.
+        /// `replace` would reinstall the machine, but its join configuration fails a
+        /// [check](joining.md#configuration-checks). Fix the Secret, or cancel. To remove the machine permanently,
+        /// delete the annotation `join-again`.
         CannotRejoin,
         /// `spec.mode` of the TalosCluster is `Observe`.
         ObserveMode,
@@ -380,25 +428,31 @@ reasons! {
         Starting,
         /// The machine responds, but its services, etcd member or API server are not ready.
         CatchingUp,
-        /// Another operation holds the cluster lock.
+        /// Another operation holds the cluster lock. The join continues automatically.
         ClusterLockHeld,
-        /// The machine's certificate does not match `spec.join`.
+        /// The certificate changed after a boot, clock change or address change. Compare it with the console and
+        /// approve again.
         FingerprintChanged,
-        /// The machine at the address is a different one, is already running or has another TalosMachine.
+        /// The machine at the address is a different one, is already running or has another TalosMachine. Correct
+        /// the address, or remove the other object.
         IdentityMismatch,
-        /// The configuration is missing, cannot be checked or does not fit the machine.
+        /// The Secret is missing or unlabeled, its configuration fails a [check](joining.md#configuration-checks),
+        /// or a machine could not be read for the check. Fix the [Secret](installation.md#secrets), or the machine
+        /// in the message.
         NoConfiguration,
-        /// An etcd member has the same name or address.
+        /// An etcd member has the same name or address. Remove that member, or
+        /// [replace](../replace-machine.md#a-dead-disk) the machine's own.
         NameTaken,
-        /// etcd cannot accept a new member.
+        /// etcd cannot accept a new member. The join continues automatically.
         EtcdUnhealthy,
-        /// Talos rejected the configuration.
+        /// Talos rejected the configuration. Fix the error in the message.
         Refused,
-        /// The machine did not start or become an etcd voter in time.
+        /// The machine did not start or become a voter in time. Check its console.
         TakesLong,
-        /// The result of another operation's call to the machine is not known yet.
+        /// The result of another operation's call to the machine is not known yet. The join continues
+        /// automatically.
         OutcomeUnknown,
-        /// etcd was, or may have been, restored. The request needs to be confirmed again.
+        /// etcd was, or may have been, restored. See [Restored](#restored).
         Restored,
         /// `spec.mode` of the TalosCluster is `Observe`.
         ObserveMode,
@@ -408,25 +462,29 @@ reasons! {
 reasons! {
     /// Reasons of `ConfigApplied`.
     ConfigurationReason {
-        /// The machine runs with all of its patches.
+        /// The machine runs with all of its patches. The status is `True`.
         Applied,
-        /// A change requires a reboot.
+        /// A change requires a reboot. See [TalosConfigPatch](#talosconfigpatch).
         RebootPending,
-        /// An entry was changed outside Ichor.
+        /// An entry was changed outside Ichor. See [TalosConfigPatch](#talosconfigpatch).
         Conflict,
-        /// The rollout has not reached this machine.
+        /// The rollout has not reached this machine. The message gives the cause.
         Waiting,
         /// A change is being applied or checked.
         Sending,
-        /// Talos rejected a change, its trial failed, or it needs consent in `spec.allow`.
+        /// Talos rejected a change, its trial failed, or it needs consent in `spec.allow`. See
+        /// [TalosConfigPatch](#talosconfigpatch).
         Refused,
-        /// A patch sets a field that requires a newer version of Talos.
+        /// A patch sets a field that the machine's Talos version lacks. It is applied after an upgrade, and other
+        /// changes continue.
         NeedsUpgrade,
-        /// A change depends on a file that `machine.files` writes at the next boot.
+        /// A change [waits for a new file](patches.md#files-that-a-component-reads) of `machine.files`. Other
+        /// changes continue.
         NeedsFile,
-        /// The machine has been unhealthy since a change.
+        /// The machine has been unhealthy since a change, which blocks the rollout. Fix or delete the patch.
         NotWell,
-        /// A boot-time change left this or another machine unhealthy, and is not retried automatically.
+        /// A boot-time change left this or another machine unhealthy. Fix or delete the patch, or retry with
+        /// `kubectl ichor resume MACHINE`.
         Reverted,
         /// `spec.mode` of the TalosCluster is `Observe`, so changes are not applied.
         ObserveMode,
@@ -436,37 +494,40 @@ reasons! {
 reasons! {
     /// Reasons of a TalosMachine's `Ready`.
     MachineReadyReason {
-        /// The Talos API responds, and the Node or etcd member is healthy.
+        /// The Talos API responds, and the Node or etcd member is healthy. The status is `True`.
         Healthy,
         /// The machine is not approved.
         NotApproved,
         /// The machine was rejected.
         Rejected,
-        /// The machine's Talos API is unreachable.
+        /// The Talos API does not respond.
         NodeUnreachable,
         /// The Talos API responds, but the Node or Talos is not ready.
         NodeNotReady,
-        /// The machine has the data of a former etcd member, and cannot rejoin until it is wiped.
+        /// etcd no longer lists the member, but its data is still on the machine. A reboot keeps that data, so
+        /// [wipe the machine](../disaster-recovery.md#if-old-control-planes-return).
         StaleEtcdData,
-        /// The machine is in maintenance mode and has no configuration.
+        /// The machine has no configuration yet.
         Maintenance,
-        /// A different machine responds at `spec.address`.
+        /// A different machine responds. Correct `spec.address`, or set `accept-hardware=UUID` after replacing the
+        /// mainboard.
         IdentityMismatch,
-        /// Another TalosMachine owns this machine.
+        /// Another TalosMachine owns the machine: the one managed from Git, or else the first. Delete the
+        /// duplicate, which does not affect the machine.
         DuplicateMachine,
-        /// The machine is healthy, but cannot be removed without a hardware UUID.
+        /// The machine is healthy, but [cannot be removed](#removal) without a hardware UUID. The status is `True`.
         NoHardwareUUID,
-        /// The machine type that Talos reports differs from `spec.role`.
+        /// The machine type that Talos reports differs from `spec.role`. See [Removal](#removal).
         RoleMismatch,
-        /// Another machine of the cluster has this address or node name.
+        /// An older TalosMachine has the same address or Node name.
         DuplicateAddress,
-        /// The Talos credentials cannot be used.
+        /// The Talos credentials cannot be used. See [Removal](#removal).
         CredentialsInvalid,
-        /// The machine's etcd member is unhealthy.
+        /// The etcd member is unhealthy.
         EtcdUnhealthy,
-        /// The TalosCluster does not exist.
+        /// The TalosCluster does not exist. See [Removal](#removal).
         ClusterMissing,
-        /// The TalosCluster was deleted and recreated.
+        /// The TalosCluster was deleted and recreated. See [Removal](#removal).
         ClusterReplaced,
     }
 }
@@ -484,11 +545,11 @@ reasons! {
 reasons! {
     /// Reasons of `ControlPlaneReady`.
     ControlPlaneReason {
-        /// The control plane's static pods are ready.
+        /// The API server, controller manager and scheduler are ready. The status is `True`.
         StaticPodsReady,
-        /// A static pod has not started, or is not ready.
+        /// The pod in the message is starting or failing.
         StaticPodNotReady,
-        /// The agent could not list the pods.
+        /// The agent could not list the API server pods. The status is `Unknown`.
         StaticPodsUnknown,
     }
 }
@@ -510,19 +571,24 @@ reasons! {
 reasons! {
     /// Reasons of a TalosConfigPatch's `Ready`.
     PatchReason {
-        /// All target machines run with the patch.
+        /// All target machines run with the patch, and no machine still has a value that was dropped from it.
         Applied,
-        /// The rollout is incomplete.
+        /// The rollout is incomplete. `status.machines` gives a reason for each machine.
         Pending,
-        /// A change requires a reboot.
+        /// The change is staged, or will be once the first machine of the role has booted healthy with it. Run
+        /// `kubectl ichor reboot --pending --queue`.
         RebootPending,
-        /// An entry was changed outside Ichor.
+        /// An entry was changed outside Ichor. [Resolve the drift](../configure.md#resolve-drift).
         Conflict,
-        /// Talos rejected the configuration.
+        /// Talos rejected the change, or it was rolled back after a trial or a failed boot. No other machine
+        /// receives it. Fix or delete the patch, or repeat a failed trial with `kubectl ichor resume tcp/NAME`.
         Refused,
-        /// The patch is invalid, exceeds a limit or cannot be read.
+        /// The patch is invalid or exceeds a limit, or its Secret cannot be read. Until you fix it, its machines
+        /// keep its earlier values. With `[held since upgrade]`, it stays inactive until you [change its
+        /// spec](older-builds.md#patches-that-stay-inactive).
         Unusable,
-        /// An earlier release stored the patch without applying it. Editing its spec activates it.
+        /// An [earlier version](../upgrade-ichor.md) stored the patch without applying it. Edit its spec or
+        /// recreate it to activate it.
         NotActedOn,
     }
 }
@@ -530,9 +596,10 @@ reasons! {
 reasons! {
     /// Reasons of a TalosConfigPatch's `LegacyRules`.
     LegacyRulesReason {
-        /// The patch is read as Talos reads it.
+        /// The patch is read as Talos reads it. The status is `False`.
         TalosRules,
-        /// An earlier release read some documents differently, and the spec is unchanged since.
+        /// An [earlier version](../upgrade-ichor.md) read the named documents differently. They keep that meaning
+        /// until you change the patch's spec. The status is `True`.
         UnchangedSinceUpgrade,
     }
 }
@@ -542,33 +609,36 @@ reasons! {
     ClusterReason {
         /// No action is needed.
         AllHealthy,
-        /// An etcd member matches no TalosMachine.
+        /// An etcd member matches no TalosMachine. See [Removal](#removal).
         UnknownMember,
-        /// A TalosMachine disappeared during its removal.
+        /// A TalosMachine disappeared during its removal. [Clean
+        /// up](../manual-recovery.md#clean-up-an-abandoned-removal).
         AbandonedRemoval,
-        /// Another TalosCluster reports the same etcd cluster.
+        /// Another TalosCluster reports the same etcd members. Delete one.
         DuplicateCluster,
-        /// etcd is not healthy.
+        /// etcd is not healthy. See [Removal](#removal).
         EtcdUnhealthy,
-        /// No control plane returned an etcd member list with a leader.
+        /// No control plane returned an etcd member list with a leader. See [Removal](#removal).
         EtcdUnreachable,
-        /// etcd has had no leader for five minutes. A removal cannot fix this.
+        /// etcd has had no leader for five minutes. A removal cannot fix this. See [Removal](#removal).
         QuorumLost,
-        /// Some control planes run a separate etcd cluster, such as the one that a restore discarded.
+        /// Some control planes run a separate etcd cluster, such as the one that a restore discarded. See
+        /// [Removal](#removal).
         MultipleEtcdClusters,
-        /// The talosconfig or kubeconfig is unusable.
+        /// The talosconfig or kubeconfig [Secret](installation.md#secrets) is unusable. During a deletion, you can
+        /// set `deletionPolicy: Orphan` instead of fixing it.
         CredentialsInvalid,
-        /// Teardown with `Reset` would reset the agent's own cluster.
+        /// `deletionPolicy: Reset` would wipe the agent's own cluster. Set `Orphan`.
         OwnCluster,
-        /// An API server is unreachable, so the agent cannot rule out `OwnCluster`.
+        /// An API server is unreachable, so the agent cannot rule out `OwnCluster` and resets nothing.
         KubernetesUnreachable,
-        /// The deletion waits for the annotation `allow-delete`.
+        /// The deletion waits for `allow-delete=true`, for example after the CRD was deleted.
         Held,
-        /// The cluster is being deleted.
+        /// The TalosCluster is being deleted.
         TearingDown,
         /// No machine is approved yet.
         NoMachines,
-        /// A machine that was removed without a wipe responds again.
+        /// A machine that was removed without a wipe responds again. Reset it.
         NotWipedSeenAgain,
         /// The deletion would wipe the machines, and `spec.mode` is `Observe`.
         ObserveMode,

@@ -81,17 +81,17 @@ crate::conditions::reasons! {
     InstallReason {
         /// A machine is pulling its installer.
         PullingInstaller,
-        /// A machine cannot pull its installer.
+        /// A machine cannot pull its installer. The agent keeps retrying.
         InstallerUnavailable,
-        /// An installer is running.
+        /// An installer is running, or the agent is looking for its result.
         Installing,
-        /// The installer exited with an error.
+        /// The installer exited with an error. The message says whether it may have changed the boot entry.
         InstallFailed,
-        /// The installer's result could not be determined.
+        /// The response was lost, and the machine's log shows no result.
         InstallUnconfirmed,
-        /// The machine has an installed image that it has not booted.
+        /// The machine has, or may have, an installed image that it has not booted. This also blocks a reboot.
         UpgradePending,
-        /// The machine did not boot the installed image.
+        /// The machine did not boot the installed version and schematic.
         FallbackBoot,
         /// The machine has no recorded image to roll back to.
         NoPreviousImage,

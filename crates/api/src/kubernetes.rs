@@ -70,25 +70,26 @@ pub enum UnappliedReason {
 crate::conditions::reasons! {
     /// Reasons of `Progressing` during a Kubernetes upgrade.
     KubernetesReason {
-        /// A machine cannot be checked, or cannot run the version.
+        /// A machine cannot be checked or cannot run the version, or the kubelet of a Node is too old for it.
         PreflightFailed,
         /// The cluster uses an API, flag, feature gate or admission plugin that the version removes.
         RemovedFeatureInUse,
         /// The machines are pulling the images.
         PullingImages,
-        /// A machine cannot pull an image.
+        /// A machine cannot pull an image. The agent keeps retrying.
         ImageUnavailable,
-        /// A machine has a staged configuration or runs a trial, which the upgrade would discard.
+        /// A machine has a staged configuration or runs a trial.
         ConfigurationInProgress,
         /// A component is receiving its image or restarting.
         UpgradingComponent,
-        /// A component is not ready.
+        /// A component is not ready, on this machine or on another control plane.
         ComponentNotReady,
-        /// The only API server would restart, and `spec.rollout.allowDowntime` is not set.
+        /// Automatic work would reboot the only control plane, or restart the only API server. Set
+        /// `spec.rollout.allowDowntime`.
         DowntimeNotAllowed,
-        /// Talos' manifests are being applied, or their workloads are restarting.
+        /// The workloads of Talos' manifests are restarting.
         ApplyingManifests,
-        /// A manifest cannot be applied, or its workload is not ready.
+        /// A manifest cannot be applied, or its workload makes no progress.
         ManifestFailed,
     }
 }

@@ -556,7 +556,7 @@ pub struct TalosMachineStatus {
     /// Set while extension services keep the machine in the Talos stage `booting`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_wait: Option<crate::recovery::BootWait>,
-    /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss.
+    /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss, except that its workloads stay until the rollout ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,
     /// The check that blocks the machine's next configuration change.

@@ -1,4 +1,6 @@
 //! The names of Ichor's annotations, labels, finalizers and Leases.
+//!
+//! `make generate` copies the first paragraph of each comment to `docs/reference/resources.md`, to which the links are relative.
 
 use sha2::{Digest, Sha256};
 
@@ -17,83 +19,98 @@ pub const FIELD_MANAGER: &str = "ichor";
 /// such a creation as an override.
 pub const OVERRIDE_FIELD_MANAGER: &str = "ichor-override";
 
-/// Finalizer on a TalosMachine: keeps the object until the machine is removed.
+/// Finalizer on a TalosMachine: stays until the removal has finished or is canceled.
 pub const MACHINE_FINALIZER: &str = "ichor.maesh.dev/machine-removal";
-/// Finalizer on a TalosCluster: keeps the object until its machines are gone.
+/// Finalizer on a TalosCluster: stays until its machines are orphaned or wiped.
 pub const CLUSTER_FINALIZER: &str = "ichor.maesh.dev/cluster-teardown";
-/// Finalizer on a TalosOperation that is in progress.
+/// Finalizer on a TalosOperation: stays until the operation has ended.
 pub const OPERATION_FINALIZER: &str = "ichor.maesh.dev/operation";
 /// The prefix of all Ichor finalizers.
 pub const FINALIZER_PREFIX: &str = "ichor.maesh.dev/";
 
-/// Annotation that is required to delete a TalosMachine or TalosCluster (`"true"`).
+/// Annotation on a TalosMachine or TalosCluster: allows deletion. The value is `true`.
 pub const ALLOW_DELETE: &str = "ichor.maesh.dev/allow-delete";
-/// Annotation that cancels a removal, until the machine starts to leave etcd (`"true"`).
+/// Annotation on a TalosMachine: cancels a removal, until the machine starts to leave etcd. `remove --cancel` sets
+/// it to `true`.
 pub const CANCEL_REMOVAL: &str = "ichor.maesh.dev/cancel-removal";
-/// Annotation that resumes a held removal. Its value must equal `status.removal.hold`.
+/// Annotation on a TalosMachine: resumes a held removal. `remove` sets it to `status.removal.hold`.
 pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
-/// Annotation that resumes a TalosOperation, a restored TalosCluster or a reverted change on a
-/// TalosMachine. Its value is a token from the status of that object.
+/// Annotation on a TalosOperation, TalosCluster or TalosMachine: resumes an operation, a restored cluster or a
+/// reverted change. `resume` sets it to a token from the status.
 pub const RESUME: &str = "ichor.maesh.dev/resume";
-/// TalosCluster annotation: restarts a canceled automatic rollout (`status.rolloutHold.token`).
+/// Annotation on a TalosCluster: restarts a canceled automatic rollout. `resume` sets it to
+/// `status.rolloutHold.token`.
 pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
-/// TalosConfigPatch annotation: skips the settle time for one change (see
-/// [`crate::overrides::Urgent`]; setting it needs `override`).
+/// Annotation on a TalosConfigPatch: skips the settle time for one change.
+/// [`--now`](../emergency-override.md#fix-a-bad-patch) sets it, with the UID and generation.
+///
+/// The value is a [`crate::overrides::Urgent`].
 pub const APPLY_NOW: &str = "ichor.maesh.dev/apply-now";
-/// TalosOperation or TalosCluster annotation: lets the operation, or the cluster's patches, start now
-/// (see [`crate::start::Start`]; setting it needs `override`).
+/// Annotation on a TalosCluster or TalosOperation: lets the cluster's patches, or the operation, start now.
+/// [`start`](rollouts.md#start-a-change-now) sets it to JSON with the UIDs and generations that it covers, the
+/// ignored checks and its expiry.
+///
+/// The value is a [`crate::start::Start`].
 pub const START: &str = "ichor.maesh.dev/start";
-/// TalosCluster annotation: permits the Talos minor version after the newest known one, such as `v1.15`.
-/// Setting it outside Git needs `override`.
+/// Annotation on a TalosCluster: permits an [untested version](upgrades.md#untested-versions). The value is
+/// `v1.15`.
 pub const ALLOW_UNTESTED: &str = "ichor.maesh.dev/allow-untested";
-/// TalosCluster annotation: releases held automatic upgrades (`status.upgrade.hold.token`).
+/// Annotation on a TalosCluster: releases held automatic upgrades. `resume` sets it to `status.upgrade.hold.token`.
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
-/// TalosOperation annotation: pauses a rollout until it is removed (`"true"`).
+/// Annotation on a TalosOperation: pauses a rollout until the annotation is removed. `pause` sets it to `true`.
 pub const PAUSE: &str = "ichor.maesh.dev/pause";
-/// TalosOperation annotation: the TalosMachines that a rollout skips, separated by commas.
+/// Annotation on a TalosOperation: names the TalosMachines that a rollout skips, separated by commas. `resume
+/// --skip` sets it.
 pub const SKIP: &str = "ichor.maesh.dev/skip";
-/// TalosOperation or TalosCluster annotation: do not wait for replicated storage (`"true"`).
+/// Annotation on a TalosOperation or TalosCluster: continues a rollout without [waiting for
+/// storage](rollouts.md#replicated-storage). The value is `true`.
 pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
-/// TalosOperation or TalosCluster annotation: do not wait for these claims, CephClusters or
-/// DiskPools (`namespace/name`, separated by commas).
+/// Annotation on a TalosOperation or TalosCluster: continues a rollout without waiting for these claims,
+/// CephClusters or DiskPools. The value is `NAMESPACE/NAME,...`.
 pub const IGNORE_STORAGE: &str = "ichor.maesh.dev/ignore-storage";
-/// On the reboot or shutdown of one machine: `"true"` waits for replicated storage, as a rollout does.
+/// Annotation on a TalosOperation: makes the reboot or shutdown of one machine wait for storage. The value is
+/// `true`.
 pub const WAIT_FOR_STORAGE: &str = "ichor.maesh.dev/wait-for-storage";
-/// TalosOperation annotation: the agent created the operation. The value identifies its cause.
+/// Annotation on a TalosOperation: marks an operation that the agent created. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
-/// On a rolling reboot: `"true"` reboots a machine only if that applies a staged configuration change.
+/// Annotation on a TalosOperation: skips a machine whose reboot would apply no configuration change. `reboot
+/// --pending` sets it to `true`.
 pub const ONLY_PENDING: &str = "ichor.maesh.dev/only-pending";
-/// Annotation: remove a machine without wiping it (`"true"`).
+/// Annotation on a TalosMachine: finishes the removal of a dead machine without a wipe. The value is `true`.
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
-/// Annotation: accept the loss of data that only this machine stores (`namespace/claim`, separated
-/// by commas, or `*` for all).
+/// Annotation on a TalosMachine: accepts the loss of [local data](removal.md#local-data). The value is
+/// `NAMESPACE/CLAIM,…` or `*`.
 pub const ACCEPT_DATA_LOSS: &str = "ichor.maesh.dev/accept-data-loss";
-/// Annotation: finish a removal whose machine was configured again (`"true"`).
+/// Annotation on a TalosMachine: finishes a removal although the machine rejoined. The value is `true`.
 pub const ACCEPT_REJOIN: &str = "ichor.maesh.dev/accept-rejoin";
-/// TalosMachine annotation: after the wipe, recreate the object for an administrator to approve.
+/// Annotation on a TalosMachine: recreates the object after the wipe, for an administrator to approve. `replace`
+/// sets it, unless you pass `--with`.
 pub const JOIN_AGAIN: &str = "ichor.maesh.dev/join-again";
-/// TalosMachine annotation: each new value asks the agent whether the machine could rejoin after
-/// a wipe. The result is `status.rejoinCheck`.
+/// Annotation on a TalosMachine: each new value requests the [configuration
+/// checks](joining.md#configuration-checks), whose result is `status.rejoinCheck`. `replace` sets it.
 pub const CHECK_REJOIN: &str = "ichor.maesh.dev/check-rejoin";
-/// Annotation: accept a new hardware UUID for this machine (the UUID).
+/// Annotation on a TalosMachine: accepts replaced hardware. The value is the hardware UUID.
 pub const ACCEPT_HARDWARE: &str = "ichor.maesh.dev/accept-hardware";
-/// Annotation: assigns an etcd member to this machine (16 hex digits; setting it needs `override`).
+/// Annotation on a TalosMachine: assigns an etcd member. The value is 16 hex digits.
 pub const ETCD_MEMBER_ID: &str = "ichor.maesh.dev/etcd-member-id";
-/// Annotation: allow removing the last worker (`"true"`; setting it needs `override`).
+/// Annotation on a TalosMachine: allows removal of the last worker. The value is `true`.
 pub const ALLOW_LAST_WORKER: &str = "ichor.maesh.dev/allow-last-worker";
-/// Annotation: treat a TalosCluster with another UID as the same cluster (its UID).
+/// Annotation on a TalosMachine: accepts a recreated TalosCluster. The value is its UID.
 pub const ADOPT_CLUSTER: &str = "ichor.maesh.dev/adopt-cluster";
-/// TalosMachine annotation: overwrite changes made outside Ichor (the token from `conflict`).
+/// Annotation on a TalosMachine: overwrites changes made outside Ichor. `config apply` sets it to the token from
+/// `conflict`.
 pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configuration";
-/// TalosMachine annotation: accept the losses in `status.recovery` (the token that `why` prints;
-/// setting it needs `override`).
+/// Annotation on a TalosMachine: accepts the [losses](rollouts.md#recovery) of the last change. The value is the
+/// token that `resume --accept-loss` sets.
 pub const ACCEPT_LOSS: &str = "ichor.maesh.dev/accept-loss";
-/// TalosMachine annotation: `"true"` lets rollouts pass over this worker while it is powered off.
+/// Annotation on a TalosMachine: rollouts [pass over this worker](rollouts.md#nodes-that-a-rollout-leaves-out)
+/// while it is off. The value is `true`.
 pub const MAY_BE_OFF: &str = "ichor.maesh.dev/may-be-off";
-/// On a control plane: `true` if the agent is not meant to reach the port of its API server.
+/// Annotation on a TalosMachine: relies on the pod of an API server that the agent [cannot
+/// reach](clients.md#api-server-readiness). The value is `true`.
 pub const ACCEPT_CLOSED_PORT: &str = "ichor.maesh.dev/accept-closed-port";
-/// TalosCluster annotation: drop an entry of `notWiped` or `abandoned` (the hardware UUID, or for
-/// `abandoned` also the UID of the deleted TalosMachine).
+/// Annotation on a TalosCluster: clears an entry in `status.notWiped` or `status.abandoned`. The value is the
+/// hardware UUID, or the UID of the TalosMachine.
 pub const FORGET: &str = "ichor.maesh.dev/forget";
 /// The annotations that resolve a blocked removal. Changing only these on an object that is being
 /// deleted does not count as a GitOps write.
@@ -114,21 +131,27 @@ pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
     OVERWRITE_CONFIGURATION,
 ];
 
-/// Label on a Secret: the purpose of its credentials, such as `talos`, `kubernetes`, `git` or
-/// `configuration`. Ichor never uses a Secret for another purpose, whatever refers to it.
+/// Label on a Secret: declares the [purpose of the Secret](installation.md#secrets). Ichor never uses the Secret
+/// for another purpose.
 pub const CREDENTIALS: &str = "ichor.maesh.dev/credentials";
-/// Annotation on a Secret for Git: the one host that its token is sent to (`host[:port]`).
+/// Annotation on a Secret: names the only host that receives the Git token. The value is `HOST[:PORT]`.
 pub const CREDENTIALS_HOST: &str = "ichor.maesh.dev/host";
 
-/// Label on a ClusterRole: grants its rules to the agent, for health checks (`"true"`).
+/// Label on a ClusterRole: grants its rules to the agent, for [health checks](rollouts.md#health-checks). The value
+/// is `true`.
 pub const AGGREGATE_TO_HEALTH_CHECKS: &str = "ichor.maesh.dev/aggregate-to-health-checks";
 
-/// Label on a Namespace: blocks its deletion while it contains TalosMachines (`"true"`).
+/// Label on a Namespace: prevents deletion while the namespace contains TalosMachines. The value is `true`. Set on
+/// `ichor-clusters` by default.
 pub const GUARD_LABEL: &str = "ichor.maesh.dev/guard";
 
-/// Annotation on a Node: the UID of the operation that cordoned it. The agent uncordons only Nodes
-/// with this annotation.
+/// Annotation on a Node: the UID of the operation that cordoned the Node. The agent uncordons only Nodes with this
+/// annotation.
 pub const CORDONED_BY: &str = "ichor.maesh.dev/cordoned-by";
+/// Annotation on a Node: the [labels](patches.md#label-and-taint-workers) that the agent has set, separated by commas.
+/// The agent removes
+/// only these.
+pub const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";
 
 /// The namespace for clusters in the shipped manifests. The agent has access to it by default.
 pub const CLUSTERS_NAMESPACE: &str = "ichor-clusters";

@@ -26,7 +26,7 @@ pub struct RolloutSpec {
         regex(pattern = r"^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,6}s)?([0-9]{1,6}ms)?$")
     )]
     pub delay: Option<String>,
-    /// Allows automatic reboots of the only control plane or the last worker. Only a GitOps service account or a user with the RBAC verb `override` can enable it.
+    /// Allows automatic reboots of the only control plane or the last worker, and upgrades of the only API server. Only a GitOps service account or a user with the RBAC verb `override` can enable it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
     /// Moves a layer 2 virtual IP to another control plane before an upgrade or a patch restarts the API server of its holder.

@@ -1,6 +1,6 @@
-//! Reads `table.yaml`, and compares it with the API and with the manual.
+//! Reads `table.yaml`, compares it with the API, and generates its page of the manual.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const PREFIX: &str = "ichor.maesh.dev/";
 
 /// The names with Ichor's prefix that are not annotations of its resources.
-const OTHER_NAMES: [&str; 8] = [
+const OTHER_NAMES: [&str; 9] = [
     "aggregate-to-health-checks",
     "cluster-teardown",
     "cordoned-by",
@@ -17,6 +17,7 @@ const OTHER_NAMES: [&str; 8] = [
     "host",
     "machine-removal",
     "operation",
+    "owned-labels",
 ];
 
 /// What a user needs besides permission to write the object.
@@ -124,29 +125,41 @@ fn every_spec_field_and_annotation_has_an_entry() {
     assert_eq!(missing, [""; 0], "add entries to permissions/table.yaml");
 }
 
+const HEADER: &str = "\
+# Permissions for fields and annotations
+
+<!-- Generated from tests/e2e/permissions/table.yaml by `make generate`. -->
+
+Every row requires permission to write the object. Names without `spec.` are annotations with the prefix
+`ichor.maesh.dev/`. A field includes its subfields, except those that have their own entry.
+[Some other writes](../security.md#who-may-set-what) also require `override`.
+
+| Kind | Also requires | Fields and annotations |
+|---|---|---|
+";
+
 #[test]
-fn the_manual_agrees_with_the_table() {
-    let mut expected = BTreeSet::new();
+fn the_permission_reference_is_current() {
+    let mut rows = BTreeMap::<_, Vec<_>>::new();
     for (kind, entries) in table() {
         for entry in entries {
             let when = entry.when.map(|v| format!(": {v}")).unwrap_or_default();
-            let needs = entry.needs.in_manual();
-            expected.insert(format!("{kind} | {needs} | `{}{when}`", entry.field));
+            rows.entry((kind.clone(), entry.needs.in_manual()))
+                .or_default()
+                .push(format!("`{}{when}`", entry.field));
         }
     }
-    let page = include_str!("../../../docs/security.md");
-    let section = page
-        .split("\n## ")
-        .find(|s| s.starts_with("Who may set what"));
-    let mut documented = BTreeSet::new();
-    for row in section
-        .unwrap()
-        .lines()
-        .filter(|l| l.starts_with("| Talos"))
-    {
-        let (permission, fields) = row.trim_matches(['|', ' ']).rsplit_once(" | ").unwrap();
-        documented.extend(fields.split(", ").map(|f| format!("{permission} | {f}")));
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|((kind, needs), fields)| format!("| {kind} | {needs} | {} |\n", fields.join(", ")))
+        .collect();
+    let page = format!("{HEADER}{}", rows.concat());
+    let path = ichor_bed::docs::root().join("docs/reference/permissions.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(&path, &page).unwrap();
     }
-    let differences: Vec<_> = expected.symmetric_difference(&documented).collect();
-    assert!(differences.is_empty(), "{differences:#?}");
+    assert!(
+        std::fs::read_to_string(path).unwrap() == page,
+        "docs/reference/permissions.md is out of date. Run: make generate"
+    );
 }

@@ -1,4 +1,4 @@
-# Who may set each spec field and annotation. docs/security.md must list the same.
+# Who may set each spec field and annotation. `make generate` writes docs/reference/permissions.md from this file.
 #
 #   field   A path, or the name of an annotation without its prefix.
 #   needs   The permission that is required besides writing the object. Defaults to none.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::TalosMachine;
+use ichor_api::names::OWNED_LABELS;
 use ichor_machine_config::NodeChanges;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::api::{Api, Patch, PatchParams};
@@ -12,9 +13,6 @@ use serde_json::{Map, Value, json};
 use crate::runtime::context::Context;
 use crate::safeguards::mode::{self, Work};
 use crate::safeguards::restore::Hold;
-
-/// The Node annotation that lists the labels that the agent has added, separated by commas.
-const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";
 
 /// The Node annotation in which Talos lists its labels, as JSON.
 const TALOS_LABELS: &str = "talos.dev/owned-labels";

@@ -19,7 +19,7 @@ use super::objects::count;
 use crate::runtime::context::Cache;
 use crate::runtime::time;
 
-const HELP: &str = "1 for each finding of kubectl ichor why that needs a person";
+const HELP: &str = "1 for each finding of kubectl ichor why that needs action; otherwise absent";
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt::Result {
     let clusters = cache.clusters.get().map_or_else(Vec::new, Store::state);
@@ -83,12 +83,12 @@ const OF_GROUPS: [(&str, &str, OfGroup); 3] = [
     ),
     (
         "rollout_progress_percent",
-        "The finished share of a whole upgrade, a rollback or a rolling reboot",
+        "The finished share of a whole upgrade, a rollback or a rolling reboot that has not ended. The state is Running, Waiting, Paused or NeedsAction",
         rollouts,
     ),
     (
         "next_window_timestamp_seconds",
-        "Unix time at which the next maintenance window opens, or 0 while one is open",
+        "Unix time at which the next maintenance window opens, or 0 while one is open; absent without valid windows",
         window,
     ),
 ];

@@ -61,7 +61,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
     ),
     (
         "restore_hold_since_timestamp_seconds",
-        "Unix time at which the agent suspended all machine operations because etcd may have been restored",
+        "Unix time at which the agent suspended all machine operations because etcd may have been restored; absent without a hold",
         |status| {
             let condition = find_condition(&status.conditions, RESTORED)?;
             let since = condition.last_transition_time.0.as_second();
@@ -115,7 +115,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
 const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
     (
         "cluster_up_to_date",
-        "1 if every machine runs the requested versions, otherwise 0",
+        "1 if every machine runs the requested versions, otherwise 0; absent if the spec requests none",
         |status| {
             let condition = find_condition(&status.conditions, UP_TO_DATE)?;
             Some((
@@ -182,7 +182,7 @@ type OfDatabase = fn(EtcdDatabase) -> Option<i64>;
 const OF_DATABASES: [(&str, &str, OfDatabase); 3] = [
     (
         "etcd_database_size_bytes",
-        "The size of an etcd member's database, which counts towards the quota",
+        "The size of an etcd member's database, which counts toward the quota; absent if the member does not respond",
         |database| Some(database.size),
     ),
     (
@@ -192,7 +192,7 @@ const OF_DATABASES: [(&str, &str, OfDatabase); 3] = [
     ),
     (
         "etcd_database_quota_bytes",
-        "The database size at which an etcd member raises NOSPACE",
+        "The database size at which an etcd member raises NOSPACE; absent if the quota is disabled",
         |database| database.quota,
     ),
 ];
@@ -527,6 +527,56 @@ mod tests {
     }
 
     #[test]
+    fn the_metric_reference_is_current() {
+        let (text, mut tables) = (complete_scrape(), [Vec::new(), Vec::new()]);
+        for family in text.split("# HELP ").skip(1) {
+            let (name, help) = family.lines().next().unwrap().split_once(' ').unwrap();
+            let sample = family
+                .lines()
+                .skip(1)
+                .find(|line| !line.starts_with('#'))
+                .unwrap();
+            let suffix = if family.contains(" counter\n") {
+                "_total"
+            } else {
+                ""
+            };
+            let labels = sample
+                .split(['{', ','])
+                .filter_map(|pair| Some(pair.split_once('=')?.0));
+            let (common, own): (Vec<_>, Vec<_>) =
+                labels.partition(|label| ["namespace", "cluster"].contains(label));
+            let own: Vec<_> = own.iter().map(|label| format!("`{label}`")).collect();
+            tables[usize::from(common.is_empty())].push(format!(
+                "| `{name}{suffix}` | {} | {}. |\n",
+                own.join(", "),
+                help.trim_end_matches('.')
+            ));
+        }
+        let [cluster, agent] = tables.map(|mut rows| {
+            rows.sort();
+            format!(
+                "| Metric | Labels | Description |\n|---|---|---|\n{}",
+                rows.concat()
+            )
+        });
+        let page = format!(
+            "# Metrics\n\n<!-- Generated from the agent's metrics by `make generate`. -->\n\n\
+             See [Monitoring](../monitoring.md) for the setup and the alerts.\n\n\
+             ## Cluster metrics\n\nOnly the leader exports these metrics. They also have the labels `namespace` and `cluster`, and disappear\n\
+             with their object. `reason` is a [condition reason](conditions.md).\n\n{cluster}\n## Agent metrics\n\n{agent}"
+        );
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).unwrap() == page,
+            "docs/reference/metrics.md is out of date. Run: make generate"
+        );
+    }
+
+    #[test]
     fn docs_alerts_and_dashboard_match_the_exported_metrics() {
         let text = complete_scrape();
         let help = text.lines().filter_map(|l| l.strip_prefix("# HELP "));
@@ -538,9 +588,8 @@ mod tests {
                 .map(|word| word.strip_suffix("_total").unwrap_or(word))
                 .collect()
         };
-        let documented = in_words(include_str!("../../../../docs/monitoring.md"));
-        assert_eq!(documented, names);
         for asked in [
+            include_str!("../../../../docs/monitoring.md"),
             include_str!("../../../../deploy/monitoring/rules.yaml"),
             include_str!("../../../../deploy/monitoring/ichor.json"),
         ] {

@@ -9,6 +9,7 @@ mod released_items;
 mod released_schemas;
 mod schema;
 mod spec_fields;
+mod tables;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

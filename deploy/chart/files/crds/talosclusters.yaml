@@ -353,8 +353,9 @@ spec:
                 properties:
                   allowDowntime:
                     description: >-
-                      Allows automatic reboots of the only control plane or the last worker. Only a
-                      GitOps service account or a user with the RBAC verb `override` can enable it.
+                      Allows automatic reboots of the only control plane or the last worker, and
+                      upgrades of the only API server. Only a GitOps service account or a user with the
+                      RBAC verb `override` can enable it.
                     type: boolean
                   delay:
                     description: >-
