@@ -102,7 +102,7 @@ async fn run(args: &DefragArgs) -> Result<()> {
         unconfirmed,
         done: BTreeSet::new(),
     };
-    let result = run.finish().await;
+    let result = run.finish(&etcd).await;
     // While a member may still be paused, the lock is left to expire.
     if let (Some(lock), None) = (run.lock, run.unconfirmed) {
         release(lock).await;
@@ -154,15 +154,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn finish(&mut self) -> Result<()> {
-        // The previous holder of the lock may have removed a member.
-        let before = Etcd::read(&self.config, &self.args.nodes).await?;
-        before.check()?;
-        save_snapshot(
-            &connect(&self.config, &before.members[0].address)?,
-            &self.args.state,
-        )
-        .await?;
+    async fn finish(&mut self, before: &Etcd) -> Result<()> {
+        let mut is_saved = false;
         let mut pace = Pace::new(self.args.common.timeout);
         let etcd = loop {
             match Etcd::read(&self.config, &self.args.nodes)
@@ -171,12 +164,7 @@ impl Run<'_> {
             {
                 Err(alarm @ Refusal::OtherAlarm) => return Err(alarm.into()),
                 Err(cause) => pace.report(format!("Waiting: {cause}")),
-                Ok(etcd)
-                    if let Some(lost) = before
-                        .members
-                        .iter()
-                        .find(|m| etcd.members.iter().all(|now| now.id != m.id)) =>
-                {
+                Ok(etcd) if let Some(lost) = etcd.lost_since(before) => {
                     pace.report(format!("Waiting for {} to respond again", lost.name));
                 }
                 Ok(etcd)
@@ -184,11 +172,20 @@ impl Run<'_> {
                         .unconfirmed
                         .and_then(|id| etcd.absent.get(&id).cloned()) =>
                 {
+                    let advice = "If it is dead, choose another --state";
                     pace.report(format!(
-"Waiting for {busy}. It may still be defragmenting. If it is dead, choose another --state"
-));
+                        "Waiting for {busy}. It may still be defragmenting. {advice}"
+                    ));
                 }
                 Ok(etcd) => {
+                    if !is_saved {
+                        let client = connect(&self.config, &etcd.members[0].address)?;
+                        save_snapshot(&client, &self.args.state).await?;
+                        is_saved = true;
+                        pace.advance();
+                        // The snapshot can take minutes, so the members are read again.
+                        continue;
+                    }
                     let Some(member) = etcd.next(self.unconfirmed, &self.done) else {
                         break etcd;
                     };

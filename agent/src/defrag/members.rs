@@ -161,6 +161,14 @@ impl Etcd {
         self.alarms.contains(&AlarmKind::NoSpace)
     }
 
+    /// A member that has stopped responding. The previous holder of the lock may have removed others.
+    pub fn lost_since<'a>(&self, before: &'a Self) -> Option<&'a Member> {
+        before
+            .members
+            .iter()
+            .find(|m| self.absent.contains_key(&m.id))
+    }
+
     /// Whether a member may be paused. A full etcd already rejects writes, and cannot replace a dead member.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         if self.alarms.iter().any(|kind| *kind != AlarmKind::NoSpace) {
@@ -237,6 +245,15 @@ mod tests {
     fn a_member_whose_response_was_lost_comes_first() {
         assert_eq!(three().next(None, &[1].into()).unwrap().id, 2);
         assert_eq!(three().next(Some(3), &[1].into()).unwrap().id, 3);
+    }
+
+    #[test]
+    fn a_removed_member_is_not_awaited() {
+        let (before, mut etcd) = (three(), three());
+        let gone = etcd.members.remove(0);
+        assert!(etcd.lost_since(&before).is_none());
+        etcd.absent.insert(gone.id, gone.name);
+        assert_eq!(etcd.lost_since(&before).unwrap().id, gone.id);
     }
 
     #[test]
