@@ -123,6 +123,11 @@ fn a_kubernetes_patch_release_that_12f40bf1_blocked_waits_for_an_edit() {
         super::scenario(Single, async |world| {
             reported(world, reason, json!({"rulesVersion": 2})).await;
             assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
+            assert!(
+                world.cluster()["status"]
+                    .to_string()
+                    .contains("waits for an edit")
+            );
             world.edit_cluster(json!({"kubernetes": {"version": "v1.36.5"}}));
             clock::minutes(20).await;
             assert!(world.machine("cp-1").config().contains("kubelet:v1.36.5"));

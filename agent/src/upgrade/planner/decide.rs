@@ -361,9 +361,16 @@ impl Facts<'_> {
         let is_inherited = self.inherited_reason(status).is_some_and(|reason| {
             plan.kubernetes_is_independent || reason == first.reason.as_str()
         });
-        if (plan.talos_is_independent || plan.kubernetes_is_independent) && !is_inherited {
-            return None;
-        }
+        let also = match (
+            plan.talos_is_independent || plan.kubernetes_is_independent,
+            is_inherited,
+        ) {
+            (true, false) => return None,
+            (true, true) => {
+                "the patch release waits for an edit of the spec, because an earlier release of Ichor blocked it; "
+            }
+            (false, _) => "",
+        };
         // This fact can be outdated just after a reboot, and staging more would never fix it.
         status.due = first.reason == Reason::ConfigurationStaged;
         let more = if others.is_empty() {
@@ -376,7 +383,7 @@ impl Facts<'_> {
         };
         Some((
             first.reason,
-            format!("the upgrade is blocked{more}: {first}"),
+            format!("{also}the upgrade is blocked{more}: {first}"),
         ))
     }
 
