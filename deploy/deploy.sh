@@ -57,16 +57,14 @@ last_applied() {
 # Finds the settings of the Deployments that the apply would discard. If this script applied them last,
 # those are the edits since then. Otherwise, the Deployments are compared with the defaults.
 check_settings() {
-  local code=0 lost removed=
-  if [[ $1 == *"$(last_applied)"* ]]; then
-    removed='s/^\+ +/      not /p'
-  else
+  local code=0 lost
+  if [[ $1 != *"$(last_applied)"* ]]; then
     kustomization
     kubectl kustomize "$work" | awk '{ text = text $0 "\n" } /^kind:/ { kind = $2 } /^---$/ { if (kind == "Deployment") printf "%s", text; text = "" }' >"$work/defaults.yaml"
   fi
   KUBECTL_EXTERNAL_DIFF='diff -u -N' kube diff -f "$work/defaults.yaml" >"$work/diff" 2>"$work/error" || code=$?
   [ $code -le 1 ] || { lacks "the current settings cannot be compared. $(tail -n 1 "$work/error")"; return; }
-  lost=$(sed -nE '/^[-+][ -]+(image|generation|app.kubernetes.io\/version):|^[-+] +\{"apiVersion"/d; s/^- +/      /p'";$removed" "$work/diff")
+  lost=$(sed -nE '/^[-+][ -]+(image|generation|ichor.maesh.dev\/make-deploy|app.kubernetes.io\/version):|^[-+] +\{"apiVersion"/d; s/^- +/      /p; s/^\+ +/      not /p' "$work/diff")
   [ -z "$lost" ] || lacks "this installation has settings that would be discarded:
 $lost
     To discard them, add DISCARD_SETTINGS=1. To keep them, build an image for your overlay: make push IMAGE=$image"

@@ -45,3 +45,5 @@ refuses 'not tolerations'
 DISCARD_SETTINGS=1 deploy/deploy.sh
 kubectl -n ichor-system get deployment/ichor-agent -o yaml | sed 's/^  replicas: 2/  replicas: 3/' | kubectl apply -f -
 refuses 'replicas: 3'
+kubectl apply -k deploy/base
+deploy/deploy.sh
