@@ -2,6 +2,7 @@
 //! version that is newer than the compatibility table.
 
 use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
@@ -129,6 +130,19 @@ fn check_talos_api(machine: &TalosMachine) -> Result<(), Blocker> {
 }
 
 fn staged(machine: &TalosMachine) -> Blocker {
+    // During a trial, the stored configuration differs from the active one too.
+    if machine
+        .condition(CONFIG_APPLIED)
+        .is_some_and(|c| c.reason == ConfigurationReason::Sending.as_str())
+    {
+        return Blocker::new(
+            Reason::UpgradeWaiting,
+            format!(
+                "{} is still receiving a configuration change",
+                name(machine)
+            ),
+        );
+    }
     let reboot = Command::new("kubectl ichor reboot")
         .arg(name(machine))
         .namespace(machine.metadata.namespace.as_deref().unwrap_or_default());

@@ -158,6 +158,7 @@ fn independent_kubernetes(
             blocker.reason,
             Reason::MachineUnknown
                 | Reason::ConfigurationStaged
+                | Reason::UpgradeWaiting
                 | Reason::Downgrade
                 | Reason::ObserveMode
         )

@@ -453,6 +453,12 @@ fn every_blocker_names_its_fix() {
         ),
         (json!({"upgrades": null}), none(), Reason::BackupRequired),
     ];
+    let mut in_trial = facts(json!({"stagedConfiguration": true}));
+    in_trial["conditions"] = json!([{"type": "ConfigApplied", "status": "False", "reason": "Sending", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
+    assert_eq!(
+        reasons(&planned(&none(), &in_trial)),
+        [Reason::UpgradeWaiting]
+    );
     let messages = cases.map(|(spec, status, reason)| {
         let plan = planned(&spec, &status);
         assert_eq!(reasons(&plan), [reason], "{spec} {status}");

@@ -108,6 +108,32 @@ fn an_upgrade_takes_its_patches_along_and_survives_a_crash() {
 }
 
 #[test]
+fn an_upgrade_waits_for_the_trial_of_a_patch_without_advising_a_reboot() {
+    scenario(AllPurpose, async |world| {
+        // Talos reports a stored configuration only after the first change.
+        world.create_patch(
+            "first",
+            "controlplane",
+            &json!({"machine": {"sysctls": {"vm.swappiness": "10"}}}),
+        );
+        world.settle().await;
+        world.create_patch("pods", "controlplane", &kubelet("251"));
+        world
+            .until(10, "a trial runs", || having(world, "251") == 1)
+            .await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.settle().await;
+        let reports = [OPERATION, CLUSTER]
+            .into_iter()
+            .flat_map(|kind| world.versions(kind));
+        let reports: String = reports.map(|own| own["status"].to_string()).collect();
+        assert!(!reports.contains("ConfigurationStaged"));
+        assert!(reports.contains("still receiving"));
+        assert_eq!((having(world, "251"), world.calls("Upgrade").len()), (3, 3));
+    });
+}
+
+#[test]
 fn a_started_upgrade_is_still_automatic() {
     scenario(Single, async |world| {
         world.edit_cluster(json!({"rollout": {"allowDowntime": false}}));

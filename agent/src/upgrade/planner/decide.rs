@@ -372,7 +372,10 @@ impl Facts<'_> {
             (false, _) => "",
         };
         // This fact can be outdated just after a reboot, and staging more would never fix it.
-        status.due = first.reason == Reason::ConfigurationStaged;
+        status.due = matches!(
+            first.reason,
+            Reason::ConfigurationStaged | Reason::UpgradeWaiting
+        );
         let more = if others.is_empty() {
             String::new()
         } else {
