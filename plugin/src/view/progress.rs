@@ -63,7 +63,9 @@ impl Display {
         format: &Format,
     ) -> Vec<String> {
         let progress = Progress::whole(operation, group);
+        let earlier = self.change.id.clone();
         self.change.update(operation, &progress, group);
+        self.log.title.take_if(|_| earlier != self.change.id);
         let state = match State::of(operation, group) {
             State::Done
                 if operation.phase() == OperationPhase::Complete

@@ -277,3 +277,20 @@ fn work_that_waits_for_a_window_shows_its_start() {
         .await;
     });
 }
+
+#[test]
+fn a_watch_that_outlasts_its_upgrade_shows_the_versions_of_the_rollback() {
+    super::scenario(Topology::AllPurpose, async |world| {
+        world.types("kubectl ichor upgrade --talos v1.14.2").await;
+        world.settle().await;
+        break_network(world, Some("v1.14.3"));
+        let undo = async {
+            world.operation_with("AwaitingDaemonSets").await;
+            clock::minutes(3).await;
+            world.types("kubectl ichor rollback --revert").await;
+        };
+        world.types("kubectl ichor upgrade --talos v1.14.3").await;
+        let shown = ["rollback requested", "Talos v1.14.3 to v1.14.2"];
+        tokio::join!(prints(world, "kubectl ichor upgrade -w", 0, &shown), undo);
+    });
+}

@@ -1,6 +1,6 @@
 //! Watches a cluster and its operations until an upgrade ends or needs attention.
 
-use futures::{TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
@@ -22,6 +22,7 @@ use crate::view::progress::Display;
 enum Update {
     Cluster(Box<Change<TalosCluster>>),
     Operation(Box<Change<TalosOperation>>),
+    Machine(Box<Change<TalosMachine>>),
 }
 
 /// Wraps a change of one watch for the merged stream.
@@ -55,6 +56,7 @@ pub(super) async fn run(
     let mut view = View {
         display: Display::new(Pace::of(&history.changes)),
         machines,
+        live: None,
         last: None,
     };
     let by = |field: &str| Config::default().fields(&format!("{field}={name}"));
@@ -74,10 +76,22 @@ pub(super) async fn run(
         )
         .map_ok(|change| wrap(change, Update::Operation)),
     );
+    // The command also works without permission to watch machines.
+    let machines = follow::changes(
+        Api::namespaced(session.client(), namespace),
+        by("spec.clusterRef.name"),
+        resources::MACHINES,
+        Some(namespace),
+    )
+    .take_while(|change| std::future::ready(change.is_ok()))
+    .try_filter(|change| std::future::ready(!matches!(change, Change::Finding(_))))
+    .map_ok(|change| wrap(change, Update::Machine));
+    let changes = stream::select(changes, machines);
     let (mut clusters, mut operations, mut code) = (None, None, None);
     let followed = explain::follow(session, io, changes, |change, format, topic| {
         match change {
             Some(Change::Applied(Update::Cluster(change))) => store(&mut clusters, *change),
+            Some(Change::Applied(Update::Machine(change))) => store(&mut view.live, *change),
             Some(Change::Applied(Update::Operation(change))) => match *change {
                 // Its steps remain part of the upgrade.
                 Change::Gone(own) if own.phase() == OperationPhase::Complete => {}
@@ -142,8 +156,10 @@ pub(super) async fn run(
 
 struct View {
     display: Display,
-    /// The machines when the watch began.
+    /// The machines before the automatic upgrade, so that its plan stays the same.
     machines: Vec<TalosMachine>,
+    /// The machines now, which tell the versions of a rollback.
+    live: Option<Vec<TalosMachine>>,
     /// The last operation that the cluster has named. It stays on display until the next one.
     last: Option<String>,
 }
@@ -172,6 +188,11 @@ impl View {
             .and_then(|status| status.operation.as_ref());
         self.last = current.cloned().or(self.last.take());
         let operation = operations.iter().find(|o| o.metadata.name == self.last);
+        if let Some(live) = &self.live
+            && operation.is_some_and(|o| !o.is_automatic())
+        {
+            self.machines.clone_from(live);
+        }
         let group = Group {
             cluster: Some(cluster),
             machines: self.machines.iter().collect(),
