@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ichor_api::conditions::ClusterReason;
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_diagnosis::age::seconds_between;
@@ -85,7 +86,7 @@ pub async fn confirmed(
     if args.yes || args.dry_run != DryRun::None {
         return fingerprint;
     }
-    for warning in findings::obstacles(&cluster, session.clock()) {
+    for warning in findings::obstacles(&without_own_fault(cluster, name), session.clock()) {
         io.note(&warning);
     }
     if io.confirm("Is this the fingerprint on the machine's console?") {
@@ -343,4 +344,22 @@ async fn is_counted(session: &Session, machine: &TalosMachine) {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+}
+
+/// If only this machine's etcd member is unhealthy, the join is the repair, and not blocked by that fault.
+fn without_own_fault(mut cluster: TalosCluster, name: &str) -> TalosCluster {
+    if let Some(status) = &mut cluster.status
+        && let Some(etcd) = &status.etcd
+        && etcd.alarms.is_empty()
+        && etcd
+            .members
+            .iter()
+            .all(|member| member.healthy != (member.machine.as_deref() == Some(name)))
+        && etcd.healthy < etcd.voters
+    {
+        status
+            .conditions
+            .retain(|condition| condition.reason != ClusterReason::EtcdUnhealthy.as_str());
+    }
+    cluster
 }

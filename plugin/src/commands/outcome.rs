@@ -83,10 +83,15 @@ impl Shown {
         }
         call.session.tell(io);
         let mut code = self.show(&ended, call.name, io)?;
+        let flags = call
+            .joining
+            .as_ref()
+            .and_then(|joining| joining.member)
+            .map_or("", |_| " --replace-member");
         if !call.override_asked
             && let Some(offer) = offer_of(&ended)
             && self.may_ask(io)
-            && self.asked(call.session, call.name, offer, io).await
+            && self.asked(call.session, call.name, flags, offer, io).await
         {
             call.override_asked = true;
             // The offer has shown the forecast.
@@ -127,6 +132,7 @@ impl Shown {
         self,
         session: &Session,
         name: &str,
+        flags: &str,
         offer: &Offer,
         io: &mut Io<'_>,
     ) -> bool {
@@ -147,7 +153,7 @@ impl Shown {
         ));
         let yes = io.confirm(&match self.action {
             Action::Extensions => "Repeat the command with --override now?".to_owned(),
-            _ => format!("Run \"{command} {name} --override\" now?"),
+            _ => format!("Run \"{command} {name}{flags} --override\" now?"),
         });
         if !yes {
             io.note("Override declined; the cluster was not changed.");

@@ -177,7 +177,7 @@ impl Remove<'_> {
         let shown = self.shown();
         let code = shown.show(&ended, &self.name, io)?;
         if let Some(offer) = offer_of(&ended).filter(|_| shown.may_ask(io)) {
-            if shown.asked(self.session, &self.name, offer, io).await {
+            if shown.asked(self.session, &self.name, "", offer, io).await {
                 return Box::pin(self.decided(machine, true, confirmed, io)).await;
             }
             return Ok(code);

@@ -69,6 +69,23 @@ fn the_advised_command_brings_back_any_control_plane_with_a_new_disk() {
     }
 }
 
+#[test]
+fn the_prompt_does_not_warn_of_the_fault_that_the_command_fixes() {
+    without_workers(async |world| {
+        replace_disk(world, "cp-3").await;
+        clock::minutes(10).await;
+        let said = world
+            .run_on_terminal(&["approve", "cp-3", "--replace-member"], "y\n")
+            .await
+            .stderr;
+        assert!(
+            said.contains("Is this the fingerprint") && !said.contains("may be blocked"),
+            "{said}"
+        );
+        is_repaired(world, "cp-3").await;
+    });
+}
+
 fn assert_never_stale(world: &World) {
     for machine in world.versions(MACHINE) {
         assert_ne!(machine.reason("Ready"), "StaleEtcdData");
