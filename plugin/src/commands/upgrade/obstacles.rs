@@ -163,6 +163,11 @@ pub(super) async fn check(
         }
         Err(error) => unseen.extend(rebooted.first().map(|_| format!("{REBOOTS}: {error}"))),
     }
+    if unseen.is_empty() && preview.obstacles.is_empty() && !rebooted.is_empty() {
+        preview
+            .notes
+            .push("No drain or replicated storage would block the upgrade now.".to_owned());
+    }
     preview
         .notes
         .extend(unseen.iter().map(|what| format!("Not checked: {what}")));
