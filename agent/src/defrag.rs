@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::members::{Etcd, Member, Refusal};
 use crate::restore::save_snapshot;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::workstation::cluster::{Cluster, release};
 use crate::workstation::error::{Error, Result};
 use crate::workstation::output::{detail, line, note};
@@ -85,7 +86,7 @@ async fn run(args: &DefragArgs) -> Result<()> {
     let lock = match cluster {
         Some(cluster) => Some(
             cluster
-                .lock("defrag", state.instance()?, args.common.timeout)
+                .lock(Key::DEFRAG, state.instance()?, args.common.timeout)
                 .await?,
         ),
         None => None,

@@ -29,6 +29,7 @@ use self::refusal::Refusal;
 use self::stage::{Settings, Stage};
 use crate::restore::save_snapshot;
 use crate::runtime::failpoint;
+use crate::runtime::key::Key;
 use crate::workstation::cluster::{Cluster, full_name, release};
 use crate::workstation::error::{Error, Result};
 use crate::workstation::output::{detail, line, note};
@@ -198,7 +199,7 @@ async fn run(args: &RotateCaArgs) -> Result<()> {
     ));
     let timeout = args.common.timeout;
     let mut lock = cluster
-        .lock("rotate-ca", state.instance()?, timeout)
+        .lock(Key::ROTATE_CA, state.instance()?, timeout)
         .await?;
     let mut execution = Execution {
         cluster: &cluster,

@@ -1,7 +1,7 @@
 //! Cleans up the locks and intents of operations that no longer run.
 
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_lock::{Holder, LeaseRecord, Operation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_lock::{Holder, LeaseKey, LeaseRecord, Operation};
 
 use super::lock::LockState;
 use super::state::Slot;
@@ -42,7 +42,10 @@ pub async fn clear_vanished(
     let view = ClusterView::new(ctx, namespace, name);
     match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
         Ok(()) => {
-            if holder.operation.purpose != Key::CONFIGURE {
+            // The objects of these holders still exist.
+            if ![Key::CONFIGURE, Key::DEFRAG, Key::ROTATE_CA]
+                .contains(&holder.operation.purpose.as_str())
+            {
                 ctx.forget(&holder.operation.uid);
             }
             activity::wake_removals(ctx, namespace, name);
@@ -53,7 +56,7 @@ pub async fn clear_vanished(
     }
 }
 
-/// The holder of `lease`, if it is a TalosOperation, a join or a configuration change that has ended.
+/// The holder of `lease`, if it is a TalosOperation, a join, a configuration change or a command that has ended.
 async fn vanished_operation(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -67,6 +70,13 @@ async fn vanished_operation(
     } else if of.purpose == Key::CONFIGURE {
         // A new leader can finish a change without the lock, which then still names the old one.
         holder.instance != ctx.instance.pod_uid && is_configured(ctx, of).await
+    } else if [Key::DEFRAG, Key::ROTATE_CA].contains(&of.purpose.as_str()) {
+        // Only the end of the renewals shows that a command on a workstation has stopped.
+        let key = LeaseKey::new(namespace, names::lease_name(&of.name));
+        ctx.locks.observe(&key, Some(lease));
+        ctx.locks
+            .expires_in(&key)
+            .is_some_and(|left| left.is_zero())
     } else {
         of.purpose == Key::JOIN && is_joined(ctx, of).await
     };

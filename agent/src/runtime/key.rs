@@ -18,6 +18,10 @@ impl Key {
     // The purposes for which a machine takes the cluster lock, as stored in the Lease.
     pub const REMOVAL: &str = "removal";
     pub const JOIN: &str = "join";
+    /// The lock purpose of `ichor-agent defrag`.
+    pub const DEFRAG: &'static str = "defrag";
+    /// The lock purpose of `ichor-agent rotate-ca`.
+    pub const ROTATE_CA: &'static str = "rotate-ca";
     pub const CONFIGURE: &str = "configure";
 
     pub fn of(machine: &TalosMachine) -> Self {

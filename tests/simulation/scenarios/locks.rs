@@ -152,3 +152,26 @@ fn stalled_watch_does_not_hide_a_machine_that_waits_for_its_daemon_set() {
         assert!(world.journal().matches("intent-Reset").count() < 10);
     });
 }
+
+#[test]
+fn the_lock_of_an_interrupted_workstation_command_is_released_once_it_has_expired() {
+    for purpose in ["defrag", "rotate-ca"] {
+        super::steps::on_workers(2, async |world| {
+            let reboot = "kubectl ichor reboot worker-1";
+            world.types(reboot).await;
+            world.settle().await;
+            let holder = format!(
+                "{purpose}/TalosCluster/demo/{}@workstation",
+                world.cluster().uid()
+            );
+            for renewal in 0..12 {
+                let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 300, "leaseTransitions": renewal});
+                world.edit(LEASE, "ichor-demo", json!({"spec": spec}));
+                clock::minutes(1).await;
+                super::steps::prints(world, reboot, 4, &["the cluster lock is held"]).await;
+            }
+            clock::minutes(7).await;
+            world.types(reboot).await;
+        });
+    }
+}
