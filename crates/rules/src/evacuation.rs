@@ -17,6 +17,18 @@ pub enum Evacuation {
         /// The IDs of the machine's OSDs.
         osds: Vec<u32>,
     },
+    /// Longhorn is already copying the data.
+    LonghornRebuild {
+        /// Longhorn's namespace.
+        namespace: String,
+    },
+    /// Ceph needs the machine until its other daemons are healthy.
+    CephRepair {
+        /// The namespace of the CephCluster.
+        namespace: String,
+    },
+    /// Ceph has too few monitors to lose one.
+    CephMonitors,
     /// The storage system has no disk on another Node.
     Nowhere,
 }

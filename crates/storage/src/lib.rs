@@ -64,8 +64,10 @@ pub struct Seen {
     pub unseen: Vec<String>,
     /// The volumes that are safe or not checked.
     pub others: Vec<Assessment>,
-    /// How to move the data that waiting does not copy.
+    /// How to get the data onto other machines.
     pub evacuations: Vec<Evacuation>,
+    /// Whether a Longhorn volume was located by its shards.
+    pub has_shards: bool,
 }
 
 impl Seen {

@@ -45,6 +45,19 @@ impl Advice {
                         "ceph osd in",
                     ));
                 }
+                Evacuation::LonghornRebuild { namespace } => steps.push(Self::run(
+                    "Wait until Longhorn has copied the data. To see the state of its volumes:",
+                    Command::new("kubectl get volumes.longhorn.io"),
+                    &given.named(namespace),
+                )),
+                Evacuation::CephRepair { namespace } => steps.push(Self::run(
+                    "Ceph needs enough healthy daemons on other machines first. To see its current problems:",
+                    Command::new("kubectl rook-ceph"),
+                    &format!("{} ceph health detail", given.named(namespace)),
+                )),
+                Evacuation::CephMonitors => steps.push(Self::note(
+                    "Set spec.mon.count of the CephCluster to 3, and wait until Rook has started monitors on other Nodes.",
+                )),
                 Evacuation::Nowhere => steps.push(Self::note(
                     "No other Node can take the data. Add a Node with a disk, or change the layout so that the data spans several Nodes.",
                 )),

@@ -51,8 +51,8 @@ pub(super) fn assess(cluster: &Value, placement: &Placement, here: &Here, seen: 
     let (mut causes, mut copying) = (Vec::new(), true);
     for risk in risks.into_iter().flatten() {
         copying &= matches!(risk, Risk::Temporary(_));
+        let namespace = text(cluster, "/metadata/namespace").to_owned();
         if matches!(risk, Risk::Layout(_)) {
-            let namespace = text(cluster, "/metadata/namespace").to_owned();
             let osds: Option<_> = osds
                 .iter()
                 .map(|pod| pod.labels().get("osd")?.parse().ok())
@@ -70,6 +70,10 @@ pub(super) fn assess(cluster: &Value, placement: &Placement, here: &Here, seen: 
             } else if let Some(osds) = osds {
                 seen.offer(Evacuation::Ceph { namespace, osds });
             }
+        } else if matches!(risk, Risk::Monitors(_)) {
+            seen.offer(Evacuation::CephMonitors);
+        } else {
+            seen.offer(Evacuation::CephRepair { namespace });
         }
         let (Risk::Temporary(cause) | Risk::Monitors(cause) | Risk::Layout(cause)) = risk;
         causes.push(cause);

@@ -199,12 +199,16 @@ pub(super) fn assess_unclaimed(
 }
 
 /// How to move `piece`, a replica or a shard, to a Node that is not `taken`.
-fn evacuation(piece: &Value, disks: &Disks, taken: &[String]) -> Evacuation {
+fn evacuation(piece: &Value, is_copying: bool, disks: &Disks, taken: &[String]) -> Evacuation {
+    let namespace = text(piece, "/metadata/namespace").to_owned();
+    if is_copying {
+        return Evacuation::LonghornRebuild { namespace };
+    }
     if disks.open.iter().all(|node| taken.contains(node)) {
         return Evacuation::Nowhere;
     }
     Evacuation::Longhorn {
-        namespace: text(piece, "/metadata/namespace").to_owned(),
+        namespace,
         node: text(piece, "/spec/nodeID").to_owned(),
     }
 }
@@ -233,6 +237,7 @@ fn assess_shards(
         here.is(text(own, "/spec/nodeID")) || disks.own.contains(text(own, "/spec/diskUUID"))
     });
     ours.first().or(others.first())?;
+    seen.has_shards = true;
     let healthy = others.iter().filter(|own| {
         own["status"]["state"] == "normal" && own["metadata"]["deletionTimestamp"].is_null()
     });
@@ -250,9 +255,7 @@ fn assess_shards(
             let copying = others
                 .iter()
                 .any(|own| own["status"]["state"] == "replacing");
-            if !copying {
-                seen.offer(evacuation(own, disks, &nodes));
-            }
+            seen.offer(evacuation(own, copying, disks, &nodes));
             let what = format!(
                 "Longhorn volume {handle}, which needs {needed} shards and has {} on other Nodes",
                 nodes.len()
@@ -303,9 +306,7 @@ pub(super) fn assess(
         .iter()
         .any(|r| has(r, "/spec/healthyAt") || has(r, "/spec/failedAt"))
     {
-        if rebuilding.is_empty() {
-            seen.offer(evacuation(ours[0], disks, &[]));
-        }
+        seen.offer(evacuation(ours[0], !rebuilding.is_empty(), disks, &[]));
         let what = match rebuilding.first() {
             Some((_, node)) => {
                 format!("Longhorn volume {handle}, with a replica still rebuilding on {node}")
