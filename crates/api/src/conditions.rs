@@ -375,7 +375,7 @@ reasons! {
         AwaitingWipe,
         /// The machine is dead and not wiped. Power it on, or set `skip-reset=true`.
         SkipResetNeeded,
-        /// The object lacks `allow-delete`, or the removal was refused for an hour. [Resume or
+        /// The object lacks `allow-delete`, or the removal was refused for an hour or by an earlier release. [Resume or
         /// cancel](removal.md#cancel-or-resume).
         Held,
         /// The TalosCluster does not exist. Recreate it and set `adopt-cluster=UID`, or cancel.

@@ -79,6 +79,17 @@ pub(super) fn defers_hold(machine: &TalosMachine, checks: &[Check]) -> bool {
     is_blocked(machine) && (checks.iter().any(|c| !c.passes()) || !accepted(machine).is_empty())
 }
 
+/// Whether a release that did not read Longhorn's shards has blocked the removal. Upgrading Ichor must
+/// not start that removal. Those releases stored no rules version, but only they wrote this advice.
+pub(super) fn predates_shards(machine: &TalosMachine, seen: &Seen) -> bool {
+    const ADVICE: &str = "kubectl ichor remove";
+    seen.has_shards
+        && is_blocked(machine)
+        && machine
+            .condition(REMOVAL)
+            .is_some_and(|c| c.message.contains(ADVICE))
+}
+
 fn accepted(machine: &TalosMachine) -> &str {
     machine
         .annotation(names::ACCEPT_DATA_LOSS)

@@ -4,12 +4,15 @@
 use std::time::Duration;
 
 use ichor_api::names;
+use ichor_bed::advice::first_command;
 use serde_json::{Value, json};
 
 use super::{
     assert_mentions, blocked, changes, machine, managed_again, removal, run_pod, stays, unlocked,
 };
-use crate::api::resources::{CEPH_CLUSTER, DISK_POOL, LONGHORN_REPLICA, MACHINE};
+use crate::api::resources::{
+    CEPH_CLUSTER, DISK_POOL, LONGHORN_REPLICA, LONGHORN_SHARD, LONGHORN_VOLUME, MACHINE, POD,
+};
 use crate::api::text;
 use crate::cases::procedures::remove;
 use crate::clock;
@@ -18,7 +21,7 @@ use crate::scenarios::steps::{
     assert_unchanged, bind_local_volume, bind_volume, create, holder, is_cordoned, on_workers,
     planned, prints, store,
 };
-use crate::world::World;
+use crate::world::{Resumed, World};
 
 /// Asserts that a volume with the source `csi` blocks the plan and the removal of `worker-1`. Returns the
 /// verdict for `worker-2`.
@@ -229,4 +232,86 @@ fn only_drivers_that_store_data_on_nodes_need_consent() {
             assert_eq!(changes(world).is_empty(), code != 0);
         });
     }
+}
+
+#[test]
+fn a_removal_that_12f40bf1_blocked_because_of_shards_needs_confirmation() {
+    removal(2, async |world| {
+        bind_volume(
+            world,
+            json!({"csi": {"driver": "driver.longhorn.io", "volumeHandle": "stored"}}),
+        );
+        remove(world, "worker-1");
+        blocked(world, "worker-1", "LocalData").await;
+        world.stop_agents();
+        let released = machine(world, "worker-1")["status"].to_string().replace(
+            "copies elsewhere",
+            "copies elsewhere. To accept the loss instead: kubectl ichor remove worker-1",
+        );
+        let status: Value = serde_json::from_str(&released).unwrap();
+        let annotations = json!({names::ACCEPT_DATA_LOSS: "another"});
+        world.edit(
+            MACHINE,
+            "worker-1",
+            json!({"metadata": {"annotations": annotations}}),
+        );
+        world.edit(MACHINE, "worker-1", json!({"status": status}));
+        create(
+            world,
+            LONGHORN_VOLUME,
+            "stored",
+            Value::Null,
+            json!({"dataLayout": {"type": "sharded", "dataChunks": 1}}),
+        );
+        create(
+            world,
+            LONGHORN_SHARD,
+            "stored",
+            Value::Null,
+            json!({"shardGroupName": "stored", "nodeID": "worker-2"}),
+        );
+        world.start_agents(Resumed::BySamePod);
+        blocked(world, "worker-1", "Held").await;
+        assert_eq!(changes(world), [""; 0]);
+        world.types("kubectl ichor remove worker-1").await;
+        world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+#[test]
+fn a_wipe_waits_until_ceph_can_have_noticed_a_restart() {
+    removal(2, async |world| {
+        let pod = |node: &str| {
+            json!({
+                "metadata": {"name": node, "labels": {"app": "rook-ceph-osd"}},
+                "spec": {"nodeName": node, "containers": [{"name": "osd"}]},
+            })
+        };
+        for node in ["worker-1", "worker-2"] {
+            world.api.create(POD, "default", pod(node));
+        }
+        store(world, CEPH_CLUSTER, json!({}), json!({}));
+        let report = || {
+            let status =
+                json!({"status": {"ceph": {"health": "HEALTH_OK", "lastChecked": clock::stamp()}}});
+            world
+                .api
+                .patch(CEPH_CLUSTER, &world.api.list(CEPH_CLUSTER)[0], &status);
+        };
+        clock::seconds(25).await;
+        report();
+        remove(world, "worker-1");
+        assert_mentions(
+            &blocked(world, "worker-1", "LocalData").await,
+            &["has not checked Ceph since"],
+        );
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert_mentions(first_command(&why).unwrap(), &["ceph health detail"]);
+        clock::minutes(1).await;
+        report();
+        assert_eq!(
+            planned(world, "remove worker-1", "local-data").await.1["verdict"],
+            "Proceed"
+        );
+    });
 }
