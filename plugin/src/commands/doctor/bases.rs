@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use ichor_api::names::CREDENTIALS;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_import::BaseAudit;
+use ichor_machine_config::yaml::{self, Node};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::Value;
@@ -81,13 +85,40 @@ pub async fn unusable(
         ));
     }
     let data = secret.data.unwrap_or_default();
-    let lacking = machines.iter().find(|m| {
-        m.join_secret_keys()
-            .iter()
-            .all(|key| !data.contains_key(key))
-    })?;
-    Some(format!(
-        "Secret {name} has no configuration for {}",
-        name_of(&lacking.metadata)
-    ))
+    let trusted = trusted_authorities(session, cluster).await;
+    machines.iter().find_map(|machine| {
+let keys = machine.join_secret_keys();
+let Some((key, file)) = keys.iter().find_map(|key| data.get_key_value(key)) else {
+return Some(format!("Secret {name} has no configuration for {}", name_of(&machine.metadata)));
+};
+let own = documents(file).iter().find_map(|document| pem(document.get("machine")?.get("ca")?.get("crt")?))?;
+(!trusted.as_ref()?.contains(&own)).then(|| format!("{key} in Secret {name} has another Talos CA (machine.ca) than the agent's talosconfig"))
+})
+}
+
+/// The CA certificates in the agent's talosconfig, if the caller can read that Secret.
+async fn trusted_authorities(session: &Session, cluster: &TalosCluster) -> Option<String> {
+    let name = &cluster.spec.talos.credentials_secret_ref.name;
+    let secret: Secret = session
+        .reader()
+        .get(namespace_of(&cluster.metadata), name)
+        .await
+        .ok()??;
+    let data = secret.data?;
+    let config = documents(data.get("talosconfig").or(data.get("config"))?).pop()?;
+    pem(config
+        .get("contexts")?
+        .get(config.get("context")?.text()?)?
+        .get("ca")?)
+}
+
+fn documents(file: &ByteString) -> Vec<Node> {
+    yaml::parse(&String::from_utf8_lossy(&file.0)).unwrap_or_default()
+}
+
+/// Decodes certificates, and drops their line breaks.
+fn pem(encoded: &Node) -> Option<String> {
+    let text = String::from_utf8(STANDARD.decode(encoded.text()?).ok()?).ok()?;
+    text.contains("BEGIN CERTIFICATE")
+        .then(|| text.split_whitespace().collect())
 }

@@ -82,7 +82,7 @@ pub(super) fn rebuilds(found: &Found) -> impl Iterator<Item = Check> {
         let create = Command::new("kubectl create secret generic").arg(secret).words("--from-file base --dry-run=client -o yaml");
         let label = Command::new("kubectl label secret").arg(secret).arg(format_args!("{}=configuration", names::CREDENTIALS));
         let mut commands = vec![format!("{} | {}", here(create), found.kubectl("apply --server-side -f -")), here(label.words("--overwrite"))];
-        let mut hint = "Put the cluster's controlplane.yaml and worker.yaml in a directory named base, then run:".to_owned();
+        let mut hint = "Put the cluster's controlplane.yaml and worker.yaml, with its current CAs, in a directory named base, then run:".to_owned();
         match cluster.spec.talos.config_secret_ref {
             Some(_) => {}
             None if is_from_git(cluster) => hint = format!("Set spec.talos.configSecretRef.name to {secret} in Git. {hint}"),

@@ -263,7 +263,27 @@ fn doctor_warns_if_a_machine_could_not_be_rebuilt() {
                 .text()
         };
         assert!(!doctor().await.contains("could not be rebuilt"));
+        for (name, talosconfig) in [
+            ("current", world.sim.talosconfig().unwrap()),
+            ("old", world.sim.foreign_talosconfig().unwrap()),
+        ] {
+            let ca = talosconfig
+                .lines()
+                .find_map(|line| line.trim().strip_prefix("ca: "))
+                .unwrap();
+            let file = json!({"version": "v1alpha1", "machine": {"ca": {"crt": ca}}}).to_string();
+            crate::scenarios::steps::put_secret(
+                world,
+                name,
+                "configuration",
+                "controlplane.yaml",
+                &file,
+            );
+        }
+        world.edit_cluster(json!({"talos": {"configSecretRef": {"name": "current"}}}));
+        assert!(!doctor().await.contains("could not be rebuilt"));
         for (secret, cause) in [
+            (json!({"name": "old"}), "another Talos CA"),
             (json!({"name": "gone"}), "Secret gone does not exist"),
             (json!({"name": "talos"}), "lacks the label"),
             (json!(null), "is not set"),
