@@ -101,6 +101,14 @@ fn an_upgrade_takes_its_patches_along_and_survives_a_crash() {
                 .types(&format!("kubectl ichor start {name} --context responder"))
                 .await;
             crash_agents(world);
+            clock::seconds(50).await;
+            prints(
+                world,
+                "kubectl ichor status",
+                0,
+                &["started outside the schedule"],
+            )
+            .await;
             assert_mentions(&world.end_of(&name).await, &["Complete: all machines"]);
             assert_eq!(having(world, "251"), world.calls("Upgrade").len());
         });

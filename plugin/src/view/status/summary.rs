@@ -2,6 +2,7 @@
 
 use ichor_api::history::{ChangeResult, ChangeType};
 use ichor_api::reason::Reason;
+use ichor_api::start::Start;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosHistory, TalosOperation};
 use ichor_diagnosis::age::Clock;
@@ -12,6 +13,7 @@ use ichor_diagnosis::progress::{Progress, running_versions};
 use ichor_diagnosis::{Finding, Group, State, Subject, findings};
 use ichor_schedule::window::{self, Closed};
 use ichor_text::{abridged, count, printable};
+use kube::api::ObjectMeta;
 
 use super::MATTERS;
 use crate::resources::{is_active_rollout, name_of};
@@ -159,18 +161,26 @@ fn next(
     timeline: &Timeline<'_>,
     clock: Clock,
 ) -> String {
-    let when = |is_scheduled: bool| match window::check(cluster, clock.now) {
-        _ if cluster.is_observed() => ", after Observe mode ends".to_owned(),
-        Err(closed) if is_scheduled => format!(", {}", upgrade::opening(&closed, clock)),
-        _ => String::new(),
+    let is_started = |marked: Option<&ObjectMeta>| {
+        marked.is_some_and(|own| Start::of(own, cluster, clock.now).is_some())
     };
+    let when =
+        |marked: Option<&ObjectMeta>, is_scheduled: bool| match window::check(cluster, clock.now) {
+            _ if cluster.is_observed() => ", after Observe mode ends".to_owned(),
+            Err(_) if is_started(marked) => ", started outside the schedule".to_owned(),
+            Err(closed) if is_scheduled => format!(", {}", upgrade::opening(&closed, clock)),
+            _ => String::new(),
+        };
     let when_for = |operation: &TalosOperation| match (
         timeline.present_state(operation).unwrap_or(State::Waiting),
         stopped_for(operation).and_then(Reason::parse),
     ) {
         (State::NeedsAction, _) => ", blocked".to_owned(),
         (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
-        (_, reason) => when(reason == Some(Reason::WindowClosed)),
+        (_, reason) => when(
+            Some(&operation.metadata),
+            reason == Some(Reason::WindowClosed),
+        ),
     };
     let unfinished = || {
         timeline
@@ -212,8 +222,13 @@ fn next(
         patches.push("configuration changes".to_owned());
     }
     if !patches.is_empty() {
-        items
-            .push(abridged(&patches, 2) + &when(group.machines.iter().any(|m| awaits_schedule(m))));
+        items.push(
+            abridged(&patches, 2)
+                + &when(
+                    Some(&cluster.metadata),
+                    group.machines.iter().any(|m| awaits_schedule(m)),
+                ),
+        );
     }
     let plan = ichor_upgrade::plan(cluster, group.machines.iter().copied());
     if !plan.is_up_to_date() && !is_rolling_back {
@@ -239,7 +254,7 @@ fn next(
             None if !plan.blockers.is_empty() || cluster.upgrade_hold().is_some() => {
                 ", blocked".to_owned()
             }
-            None => when(true),
+            None => when(None, true),
         };
         let reboots =
             (plan.reboots() > 0).then(|| format!(", {}", count(plan.reboots(), "reboot")));
