@@ -19,7 +19,9 @@ use self::cluster::clusters_own;
 pub use self::cluster::{
     MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
 };
-pub use self::machine::{awaiting_power_on, configuration, control_plane, damage, since, unready};
+pub use self::machine::{
+    awaiting_power_on, configuration, control_plane, damage, since, unready, unreported_by,
+};
 use crate::age::Clock;
 use crate::objects::name_of;
 use crate::operation::{self, of_an_operation};
@@ -117,7 +119,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         {
             // No operation causes a new address or other hardware.
             found.extend(unready(machine).filter(|_| has_moved(machine)));
-            found.extend(machine::unreported_by(&matter, machine, group));
+            found.extend(unreported_by(&matter, machine, group));
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)

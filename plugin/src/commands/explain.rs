@@ -31,6 +31,14 @@ pub struct Topic {
     pub reason: String,
 }
 
+/// Why work has stopped.
+#[derive(Debug, Default)]
+struct Explanation {
+    lines: Vec<String>,
+    /// The machines with a loss that needs action.
+    damaged: Vec<String>,
+}
+
 impl Topic {
     /// `None` while the operation needs no explanation.
     pub fn of(own: &TalosOperation) -> Option<Self> {
@@ -41,13 +49,19 @@ impl Topic {
         })
     }
 
-    async fn lines(&self, session: &Session, format: &Format) -> Vec<String> {
+    async fn explain(&self, session: &Session, format: &Format) -> Explanation {
         let is_shown = |matter: &Finding<'_>, group: &Group<'_>| {
             let is_own = matches!(matter.subject, Subject::Operation(o) if o.metadata.name == self.operation && operation::awaits_user(o));
             is_own || matter.is_urgent(group)
         };
-        let render =
-            |explained: &[(Finding<'_>, Advice)], _: &Group<'_>| why::paragraphs(explained, format);
+        let mut damaged = Vec::new();
+        let render = |explained: &[(Finding<'_>, Advice)], _: &Group<'_>| {
+            let losses = explained
+                .iter()
+                .filter(|(own, _)| matches!(own.subject, Subject::Damaged(_)));
+            damaged.extend(losses.map(|(own, _)| own.on.name.clone()));
+            why::paragraphs(explained, format)
+        };
         let paragraphs = Box::pin(cluster(
             session,
             &session.namespace,
@@ -57,10 +71,11 @@ impl Topic {
             render,
         ))
         .await;
-        paragraphs
+        let lines = paragraphs
             .into_iter()
             .flat_map(|lines| std::iter::once(String::new()).chain(lines))
-            .collect()
+            .collect();
+        Explanation { lines, damaged }
     }
 }
 
@@ -98,13 +113,21 @@ pub async fn cluster<T>(
     render(&explained, &group)
 }
 
-/// Prints `lines`, and then explains `topic`.
-pub async fn print(session: &Session, lines: Vec<String>, topic: Option<Topic>, io: &mut Io<'_>) {
+/// Prints the lines of `render`, which receives the damaged machines, and then explains `topic`.
+pub async fn print(
+    session: &Session,
+    render: impl FnOnce(&[String], &Format) -> Vec<String>,
+    topic: Option<Topic>,
+    io: &mut Io<'_>,
+) {
+    let format = session.format(io);
+    let explanation = match topic {
+        Some(topic) => topic.explain(session, &format).await,
+        None => Explanation::default(),
+    };
+    let lines = render(&explanation.damaged, &format);
     io.out_lines(&lines);
-    if let Some(topic) = topic {
-        let explanation = topic.lines(session, &session.format(io)).await;
-        io.out_lines(without_causes_in(&lines, &explanation));
-    }
+    io.out_lines(without_causes_in(&lines, &explanation.lines));
 }
 
 /// A finding's cause is the operation's message, after the name of its action.
@@ -121,15 +144,16 @@ fn without_causes_in(shown: &[String], explanation: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Like [`follow::run`]. While `frame` sets a topic, its explanation follows the frame.
+/// Like [`follow::run`]. While `frame` sets a topic, its explanation follows the frame,
+/// and `frame` receives the damaged machines.
 pub async fn follow<C>(
     session: &Session,
     io: &mut Io<'_>,
     changes: impl Stream<Item = Result<Change<C>, Error>>,
-    mut frame: impl FnMut(Option<Change<C>>, &Format, &mut Option<Topic>) -> Frame,
+    mut frame: impl FnMut(Option<Change<C>>, &Format, &mut Option<Topic>, &[String]) -> Frame,
 ) -> Result<(), Error> {
     let (topic, mut wanted) = watch::channel(None::<Topic>);
-    let explanation = watch::Sender::new(Vec::new());
+    let explanation = watch::Sender::new(Explanation::default());
     let (mut format, mut last) = (follow::format(session, io), Vec::new());
     let refresh = async {
         loop {
@@ -137,7 +161,7 @@ pub async fn follow<C>(
             let explain = async {
                 if let Some(current) = current {
                     format.clock.now = session.clock().now;
-                    explanation.send_replace(current.lines(session, &format).await);
+                    explanation.send_replace(current.explain(session, &format).await);
                 }
                 tokio::time::sleep(REFRESH).await;
             };
@@ -146,14 +170,14 @@ pub async fn follow<C>(
     };
     let shown = Box::pin(follow::run(session, io, changes, |change, format| {
         let mut new = None;
-        let mut frame = frame(change, format, &mut new);
+        let mut frame = frame(change, format, &mut new, &explanation.borrow().damaged);
         if *topic.borrow() != new {
-            explanation.send_replace(Vec::new());
+            explanation.send_replace(Explanation::default());
             topic.send_replace(new);
         }
         match &mut frame {
             Frame::Show(lines) => {
-                let more = without_causes_in(lines, &explanation.borrow());
+                let more = without_causes_in(lines, &explanation.borrow().lines);
                 lines.extend(more);
             }
             Frame::End(lines) => last.clone_from(lines),
@@ -163,8 +187,8 @@ pub async fn follow<C>(
     }));
     tokio::select! { biased; ended = shown => ended?, () = refresh => {} }
     if let Some(topic) = topic.send_replace(None) {
-        let explanation = topic.lines(session, &session.format(io)).await;
-        io.out_lines(without_causes_in(&last, &explanation));
+        let explanation = topic.explain(session, &session.format(io)).await;
+        io.out_lines(without_causes_in(&last, &explanation.lines));
     }
     Ok(())
 }

@@ -318,7 +318,7 @@ pub async fn follow(
             operation: None,
             reason: String::new(),
         };
-        explain::print(session, Vec::new(), Some(topic), io).await;
+        explain::print(session, |_, _| Vec::new(), Some(topic), io).await;
     }
     if code == exit::DONE && machine.is_control_plane() {
         is_counted(session, &machine).await;

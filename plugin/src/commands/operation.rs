@@ -145,16 +145,17 @@ impl Submission<'_> {
             return Box::pin(operate::follow(session, operation, self.machines, None, io)).await;
         }
         let operation = operate::first_report(session, operation).await;
-        let format = session.format(io);
         explain::print(
             session,
-            operate::lines(
-                &mut Display::default(),
-                &operation,
-                self.machines,
-                None,
-                &format,
-            ),
+            |damaged, format| {
+                operate::lines(
+                    Display::default().set_damaged(damaged),
+                    &operation,
+                    self.machines,
+                    None,
+                    format,
+                )
+            },
             Topic::of(&operation),
             io,
         )
@@ -200,13 +201,15 @@ pub async fn status(
             None => {
                 explain::print(
                     session,
-                    operate::lines(
-                        &mut display,
-                        &operation,
-                        &machines,
-                        None,
-                        &session.format(io),
-                    ),
+                    |damaged, format| {
+                        operate::lines(
+                            display.set_damaged(damaged),
+                            &operation,
+                            &machines,
+                            None,
+                            format,
+                        )
+                    },
                     Topic::of(&operation),
                     io,
                 )
@@ -225,7 +228,8 @@ pub async fn status(
         session,
         io,
         changes,
-        |change, format, topic| {
+        |change, format, topic, damaged| {
+            display.set_damaged(damaged);
             if let Some(change) = change {
                 known.take(change);
             }

@@ -32,6 +32,7 @@ pub struct Display {
     pub pace: Pace,
     /// Whether every machine has a row, however many there are.
     pub has_all_rows: bool,
+    damaged: Vec<String>,
     change: Change,
     log: Log,
 }
@@ -55,6 +56,12 @@ impl Display {
         }
     }
 
+    /// Names the machines with a loss. An operation reports their step as running until it times out.
+    pub fn set_damaged(&mut self, machines: &[String]) -> &mut Self {
+        machines.clone_into(&mut self.damaged);
+        self
+    }
+
     /// The frame for the change whose latest operation is `operation`.
     pub fn lines<'a>(
         &mut self,
@@ -62,7 +69,13 @@ impl Display {
         group: &Group<'a>,
         format: &Format,
     ) -> Vec<String> {
-        let progress = Progress::whole(operation, group);
+        let mut progress = Progress::whole(operation, group);
+        let mut has_loss = false;
+        for step in &mut progress.steps {
+            if step.stage == Stage::In(State::Running) && self.damaged.contains(&step.machine) {
+                (step.stage, has_loss) = (Stage::In(State::NeedsAction), true);
+            }
+        }
         let earlier = self.change.id.clone();
         self.change.update(operation, &progress, group);
         self.log.title.take_if(|_| earlier != self.change.id);
@@ -73,6 +86,7 @@ impl Display {
             {
                 State::Waiting
             }
+            State::Running if has_loss => State::NeedsAction,
             state => state,
         };
         let headline = self.change.headline(operation, Some(state), format);

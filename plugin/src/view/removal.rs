@@ -125,6 +125,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) = of_an_operation(machine, group)
+            .map(|step| findings::unreported_by(&step, machine, group).unwrap_or(step))
             .or_else(|| findings::awaiting_power_on(machine, group))
             .or_else(|| findings::damage(machine).filter(|_| machine.is(READY)))
     {

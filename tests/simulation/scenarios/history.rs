@@ -82,7 +82,7 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                 break_network(world, Some("v1.14.2"));
                 world.types("kubectl ichor upgrade --talos v1.14.2").await;
                 for reason in ["AwaitingDaemonSets", "DaemonSetNotReady"] {
-                    world.operation_with(reason).await;
+                    let operation = world.operation_with(reason).await;
                     clock::minutes(3).await;
                     if topology != Topology::Single {
                         prints(world, "kubectl ichor plan upgrade", 4, &["has stopped"]).await;
@@ -99,6 +99,17 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                         "{status}"
                     );
                     assert_eq!(status.contains("STATE TALOS"), topology != Topology::Single);
+                    let canary = &world.calls("Upgrade")[0];
+                    on_one_screen(
+                        world,
+                        &format!("status {canary}"),
+                        &["kube-system/cni", "rollback --revert"],
+                    )
+                    .await;
+                    let progress = world
+                        .screen(&format!("status top/{}", operation.name()))
+                        .await;
+                    assert_mentions(&progress, &["upgrade needs action", "  Needs action  "]);
                     on_one_screen(
                         world,
                         "history",
@@ -293,4 +304,24 @@ fn a_watch_that_outlasts_its_upgrade_shows_the_versions_of_the_rollback() {
         let shown = ["rollback requested", "Talos v1.14.3 to v1.14.2"];
         tokio::join!(prints(world, "kubectl ichor upgrade -w", 0, &shown), undo);
     });
+}
+
+#[test]
+fn a_watch_reports_a_loss_before_the_upgrade_pauses() {
+    scenario_with(
+        Topology::AllPurpose,
+        |_, settings| settings.daemon_set_wait = Duration::from_mins(5),
+        async |world| {
+            break_network(world, Some("v1.14.2"));
+            let screen = world.screen("upgrade --talos v1.14.2 -w").await;
+            let frames: Vec<_> = screen
+                .split("\x1b[J")
+                .filter(|frame| frame.contains("NotRecovered"))
+                .collect();
+            assert!(frames.len() > 1, "{screen}");
+            for frame in frames {
+                assert_mentions(frame, &["upgrade needs action"]);
+            }
+        },
+    );
 }

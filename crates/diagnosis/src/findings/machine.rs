@@ -131,7 +131,7 @@ pub fn damage(machine: &TalosMachine) -> Option<Finding<'_>> {
 }
 
 /// The fault of `machine` that the `step` of its operation neither reports nor may be repairing.
-pub(super) fn unreported_by<'a>(
+pub fn unreported_by<'a>(
     step: &Finding<'_>,
     machine: &'a TalosMachine,
     group: &Group<'_>,

@@ -125,7 +125,8 @@ pub(crate) async fn follow(
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let changes = follow::changes(api(session), config, OPERATIONS, Some(&session.namespace));
     let (mut gone, mut display) = (false, Display::default());
-    let followed = explain::follow(session, io, changes, |change, format, topic| {
+    let followed = explain::follow(session, io, changes, |change, format, topic, damaged| {
+        display.set_damaged(damaged);
         let is_same = |o: &TalosOperation| o.metadata.uid == uid;
         match change {
             Some(Change::All(all)) => match all.into_iter().find(is_same) {

@@ -88,7 +88,8 @@ pub(super) async fn run(
     .map_ok(|change| wrap(change, Update::Machine));
     let changes = stream::select(changes, machines);
     let (mut clusters, mut operations, mut code) = (None, None, None);
-    let followed = explain::follow(session, io, changes, |change, format, topic| {
+    let followed = explain::follow(session, io, changes, |change, format, topic, damaged| {
+        view.display.set_damaged(damaged);
         match change {
             Some(Change::Applied(Update::Cluster(change))) => store(&mut clusters, *change),
             Some(Change::Applied(Update::Machine(change))) => store(&mut view.live, *change),
