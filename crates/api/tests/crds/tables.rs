@@ -1,4 +1,4 @@
-//! Generates the manual's tables of reasons, labels, annotations and finalizers from their comments.
+//! Generates the manual's tables of reasons, labels, annotations, finalizers and alerts from their comments.
 
 use std::fs;
 use std::time::Duration;
@@ -86,6 +86,27 @@ fn names(source: &str) -> String {
     )
 }
 
+fn alerts(file: &str) -> String {
+    let rules = fs::read_to_string(repository().join(file)).expect(file);
+    let parts: Vec<_> = rules.split("- alert: ").collect();
+    let mut rows = vec!["| Alert | Severity | Fires when |\n|---|---|---|".to_owned()];
+    for pair in parts.windows(2) {
+        let mut lines = pair[1].lines().map(str::trim);
+        let name = lines.next().expect("an alert has a name");
+        let severity = lines
+            .find_map(|line| line.strip_prefix("severity: "))
+            .expect(name);
+        let comment = pair[0]
+            .trim_end()
+            .lines()
+            .last()
+            .and_then(|line| line.trim().strip_prefix("# "))
+            .expect(name);
+        rows.push(format!("| `{name}` | {severity} | {comment} |"));
+    }
+    rows.join("\n")
+}
+
 /// Compares the paragraph after each marker with the table that the marker names.
 fn check(page: &str, table: fn(&str) -> String) {
     let path = repository().join(page);
@@ -117,4 +138,9 @@ fn the_reason_reference_is_current() {
 #[test]
 fn the_name_reference_is_current() {
     check("docs/reference/resources.md", names);
+}
+
+#[test]
+fn the_alert_reference_is_current() {
+    check("docs/monitoring.md", alerts);
 }
