@@ -186,3 +186,25 @@ fn a_revert_and_a_rotation_survive_the_loss_of_every_response() {
         }
     });
 }
+
+#[test]
+fn a_rotation_finishes_without_a_machine_that_has_failed() {
+    static BED: SharedBed = SharedBed::own(ichor_test_env::options);
+    with_env(&BED, async |env| {
+        set_mode(env, "Observe").await;
+        let workstation = Workstation::of(env, "rotate-ca --yes").await;
+        workstation.is_killed("", "rotate-after-call").await;
+        env.machine_of("worker-2").power_off().await;
+        let output = workstation.succeeds("--offline worker-2").await;
+        update_agent(env, &workstation, &output).await;
+        let ran = workstation.run("--finish --offline worker-2", "").await;
+        assert!(
+            ran.code == 0 && ran.stderr.contains("worker-2 was left out"),
+            "{ran:?}"
+        );
+        for name in names(env).into_iter().filter(|name| *name != "worker-2") {
+            assert!(accepts(env, name, &read(&workstation, "talosconfig")).await);
+            assert!(!accepts(env, name, &read(&workstation, "transition.talosconfig")).await);
+        }
+    });
+}

@@ -96,3 +96,19 @@ fn override_check() {
             .concat()
     );
 }
+
+#[test]
+fn the_offered_override_still_replaces_the_member() {
+    let setup = Setup::new().declares().argocd();
+    setup.cluster(|cluster| cluster["spec"]["talos"]["configSecretRef"] = json!({"name": "base"}));
+    setup.with(|world| {
+world.machines.get_mut("m1").unwrap()["status"] = json!({"maintenance": {"fingerprint": "abc="}, "identity": {"etcdMemberID": "00000000000000a1"}});
+});
+    let ran = setup.asked("approve m1 --replace-member", "y\nn");
+    assert!(
+        ran.err
+            .contains(r#"Run "approve m1 --replace-member --override" now?"#),
+        "{}",
+        ran.err
+    );
+}
