@@ -276,6 +276,29 @@ fn three_concurrent_removals_with_two_leaders_keep_quorum() {
     });
 }
 
+/// Concurrent deletions can all pass admission, because each review sees the other machines unchanged.
+/// Without the webhook, they always do.
+async fn without_admission(client: &kube::Client) {
+    let api = machines(client);
+    let duplicate = TalosMachine::new("duplicate", api.get("worker-1").await.unwrap().spec);
+    let params = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    let create = async || {
+        api.create(&params, &duplicate)
+            .await
+            .map_err(|error| error.to_string())
+    };
+    assert!(create().await.unwrap_err().contains("admission webhook"));
+    ichor_bed::bed::objects::remove_webhooks(client)
+        .await
+        .unwrap();
+    wait::until(SOON, "the end of admission", create)
+        .await
+        .unwrap();
+}
+
 #[test]
 fn five_concurrent_removals_keep_quorum() {
     for agents in [1, 2] {
@@ -287,6 +310,7 @@ fn five_concurrent_removals_keep_quorum() {
                 .patch("demo", &PatchParams::default(), &three)
                 .await
                 .unwrap();
+            without_admission(&client).await;
             several(bed, &["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"], 3, 3).await;
         });
     }

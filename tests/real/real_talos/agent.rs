@@ -35,6 +35,8 @@ async fn play() {
             "--dead-after=60s",
             "--configuration-watch=20s",
             "--configuration-trial=30s",
+            // A wrong route can also cut off the response to its own request.
+            "--settle-after=20s",
         ]
         .map(str::to_owned)
         .to_vec(),
