@@ -44,7 +44,7 @@ async fn reaches_all(env: &TestEnv, workstation: &Workstation) {
     }
 }
 
-async fn set_mode(env: &TestEnv, mode: &str) {
+pub async fn set_mode(env: &TestEnv, mode: &str) {
     let patch = format!(r#"{{"spec":{{"mode":"{mode}"}}}}"#);
     assert_eq!(
         env.kubectl(&["patch", "tcl/demo", "--type=merge", "-p", &patch])
@@ -58,13 +58,13 @@ async fn set_mode(env: &TestEnv, mode: &str) {
     }
 }
 
-async fn refuses(workstation: &Workstation, flags: &str, cause: &str) {
+pub async fn refuses(workstation: &Workstation, flags: &str, cause: &str) {
     let ran = workstation.run(flags, "").await;
     assert!(ran.code == 3 && ran.stderr.contains(cause), "{ran:?}");
 }
 
 /// Runs the printed command that updates the agent's Secret.
-async fn update_agent(env: &TestEnv, workstation: &Workstation, output: &str) {
+pub async fn update_agent(env: &TestEnv, workstation: &Workstation, output: &str) {
     // The base64 encoding of every PEM file starts like this.
     assert!(!output.contains("LS0tLS1"));
     let command = output
@@ -105,7 +105,7 @@ async fn troubled_pass(env: &TestEnv, workstation: &Workstation, flags: &str) {
     }
 }
 
-async fn is_rotated(env: &TestEnv, workstation: &Workstation) {
+pub async fn is_rotated(env: &TestEnv, workstation: &Workstation) {
     for name in names(env) {
         assert!(accepts(env, name, &read(workstation, "talosconfig")).await);
         assert!(!accepts(env, name, &read(workstation, "transition.talosconfig")).await);

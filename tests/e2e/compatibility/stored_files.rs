@@ -96,3 +96,8 @@ fn a_restore_of_e004a3ce_finishes() {
 fn a_restore_of_12f40bf1_finishes() {
     a_restore_finishes("12f40bf1");
 }
+
+#[test]
+fn a_restore_of_7cbdc2b2_finishes() {
+    a_restore_finishes("7cbdc2b2");
+}

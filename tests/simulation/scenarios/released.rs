@@ -3,6 +3,7 @@
 //! Each file in `tests/releases/*/clusters` holds a whole cluster, and the calls that the release's
 //! own agent made when it continued from that file. The current agent must make the same calls.
 
+mod records;
 mod situations;
 
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ use crate::clock::simulate;
 use crate::world::{SavedWorld, World};
 
 /// The releases that have such files. `ICHOR_CAPTURE` writes the missing files of the last one.
-const RELEASES: [&str; 2] = ["e004a3ce", "12f40bf1"];
+const RELEASES: [&str; 3] = ["e004a3ce", "12f40bf1", "7cbdc2b2"];
 
 #[derive(Serialize, Deserialize)]
 struct Fixture {
@@ -59,6 +60,7 @@ fn check(situation: Situation, name: &str, releases: &[&str]) {
     }
     for file in releases.iter().map(path) {
         let fixture: Fixture = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        records::assert_lossless(&fixture.cluster);
         assert_eq!(replay(situation, &fixture.cluster), fixture.calls);
     }
 }
@@ -89,6 +91,9 @@ fn replay(situation: Situation, cluster: &Value) -> Calls {
         assert!(world.leader().is_some());
         let without_the_cause = calls_until_idle(world, situation.end_cause(world)).await;
         let after_the_command = calls_until_idle(world, situation.command(world)).await;
+        if situation == Situation::EarlierChanges {
+            records::assert_history_continues(world, cluster).await;
+        }
         assert_eq!(world.violations(), []);
         let calls = Calls {
             untouched,

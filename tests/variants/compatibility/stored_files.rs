@@ -1,5 +1,7 @@
 //! The current release opens the backups and the restore journals of earlier releases.
 
+mod journals;
+
 use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -110,4 +112,9 @@ fn a_backup_of_e004a3ce_is_listed_and_restores() {
 #[test]
 fn a_backup_of_12f40bf1_is_listed_and_restores() {
     a_backup_is_listed_and_restores("12f40bf1");
+}
+
+#[test]
+fn a_backup_of_7cbdc2b2_is_listed_and_restores() {
+    a_backup_is_listed_and_restores("7cbdc2b2");
 }

@@ -1,7 +1,9 @@
 //! The pauses, waits and blocks that are recorded for a release.
 
 use super::RELEASES;
-use crate::api::resources::{BUDGET, LONGHORN_VOLUME, MACHINE, NODE, OPERATION, PATCH, POD};
+use crate::api::resources::{
+    BUDGET, CLUSTER, LONGHORN_VOLUME, MACHINE, NODE, OPERATION, PATCH, POD,
+};
 use crate::api::text;
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
@@ -14,6 +16,7 @@ use crate::scenarios::steps::{
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{BucketFault, Topology, World};
 
+use ichor_api::names::ALLOW_UNTESTED;
 use ichor_bed::sim::TalosVersion;
 use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
 use ichor_bed::sim::installer::ImageFault;
@@ -68,19 +71,34 @@ situations! {
         unknown_patch_release: UnknownPatchRelease,
         upgrade_behind_blocked_reboot: UpgradeBehindBlockedReboot,
     }
-    1.. => {
-        damaged_by_live_patch: DamagedByLivePatch,
-        damaged_by_trial: DamagedByTrial,
+    1..2 => {
         orphaned_osd: OrphanedOsd,
         rollback_behind_loss: RollbackBehindLoss,
         rollback_behind_upgrade: RollbackBehindUpgrade,
+    }
+    1.. => {
+        damaged_by_live_patch: DamagedByLivePatch,
+        damaged_by_trial: DamagedByTrial,
         unproven_upgrade: UnprovenUpgrade,
+    }
+    2.. => {
+        earlier_changes: EarlierChanges,
+        ignored_health_check: IgnoredHealthCheck,
+        started_patch: StartedPatch,
+        started_upgrade: StartedUpgrade,
+        untested_upgrade: UntestedUpgrade,
     }
 }
 
 const TALOS: &str = "v1.14.2";
 const KUBERNETES: &str = "v1.36.4";
 const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
+
+/// Makes the health check of `cp-1` pass or fail.
+fn set_fixed(world: &World, is_fixed: bool) {
+    let labels = json!({"fixed": is_fixed.then_some("true")});
+    world.edit(NODE, "cp-1", json!({"metadata": {"labels": labels}}));
+}
 
 impl Situation {
     /// The topology, the number of workers, and their Talos release.
@@ -91,6 +109,7 @@ impl Situation {
             | Self::RebootBehindPeer
             | Self::FailedAutomaticReboot => (AllPurpose, 0, V1_14),
             Self::UpgradeWithoutBackup => (Single, 0, V1_13),
+            Self::UntestedUpgrade => (Single, 0, V1_14),
             _ => (Single, 2, V1_14),
         }
     }
@@ -171,11 +190,58 @@ impl Situation {
                     .await,
             );
         };
+        let check = |node: &str| json!({"apiVersion": "v1", "kind": "Node", "name": node, "expression": "has(metadata.labels.fixed)"});
         let failing_check = || {
-            let check = json!({"apiVersion": "v1", "kind": "Node", "name": "cp-1", "expression": "has(metadata.labels.fixed)"});
-            world.edit_cluster(json!({"rollout": {"healthChecks": [check]}}));
+            world.edit_cluster(json!({"rollout": {"healthChecks": [check("cp-1")]}}));
         };
         match self {
+            // The window never opens, so only the marker lets this work continue.
+            Self::StartedPatch | Self::StartedUpgrade => {
+                failing_check();
+                world.edit_cluster(json!({"rollout": closed_window()}));
+                kubelet_patch("max-pods");
+                clock::minutes(2).await;
+                let name = if self == Self::StartedUpgrade {
+                    upgrade("WindowClosed").await
+                } else {
+                    "tcp/patch".to_owned()
+                };
+                world.types(&format!("kubectl ichor start {name}")).await;
+            }
+            // The check of worker-1 never passes. That of cp-1 fails too late to be ignored.
+            Self::IgnoredHealthCheck => {
+                set_fixed(world, true);
+                let checks = ["worker-1", "cp-1"].map(check);
+                world.edit_cluster(json!({"rollout": {"healthChecks": checks}}));
+                upgrade("HealthCheckFailed").await;
+                set_fixed(world, false);
+                world.types("kubectl ichor start --ignore-checks").await;
+            }
+            // No operation exists yet, so the next agent must read the annotation.
+            Self::UntestedUpgrade => {
+                world.annotate(CLUSTER, "demo", ALLOW_UNTESTED, "v1.15");
+                world.edit_cluster(json!({"mode": "Observe", "talos": {"version": "v1.15.0"}}));
+                world.up_to_date("ObserveMode").await;
+            }
+            Self::EarlierChanges => {
+                kubelet_patch("max-pods");
+                world.settle().await;
+                delete(world, PATCH, "patch");
+                world.settle().await;
+                let sysctl = json!({"machine": {"sysctls": {"vm.swappiness": "10"}}});
+                world.create_patch("kept", "worker", &sysctl);
+                world.settle().await;
+                let registry = world.sim.registry();
+                registry.set_fault(TALOS, Some(ImageFault::InstallerFailsLate));
+                let name = upgrade("InstallFailed").await;
+                clock::minutes(2).await;
+                registry.set_fault(TALOS, None);
+                world.types(&format!("kubectl ichor resume {name}")).await;
+                world.settle().await;
+                clock::minutes(10).await;
+                delete(world, OPERATION, &name);
+                Box::pin(Self::PausedOperation.arrange(world)).await;
+            }
             Self::UnprovenUpgrade => {
                 world.edit_cluster(json!({"talos": {"version": TALOS}}));
                 world.reach("after-Reboot", "worker-1").await;
@@ -376,11 +442,7 @@ impl Situation {
     pub async fn end_cause(self, world: &World) {
         self.set_fault(world, false).await;
         if !world.cluster()["spec"]["rollout"]["healthChecks"].is_null() {
-            world.edit(
-                NODE,
-                "cp-1",
-                json!({"metadata": {"labels": {"fixed": "true"}}}),
-            );
+            set_fixed(world, true);
         }
         if world.object(BUDGET, "budget-worker-1").is_some() {
             free(world, "worker-1");
@@ -409,7 +471,7 @@ impl Situation {
             | Self::CanceledUpgrade
             | Self::CanceledAutomaticReboot
             | Self::RestoreHold => "kubectl ichor resume tcl/demo".to_owned(),
-            Self::ObserveMode => edit(json!({"mode": "Manage"})),
+            Self::ObserveMode | Self::UntestedUpgrade => edit(json!({"mode": "Manage"})),
             Self::DowntimeNotAllowed => edit(json!({"rollout": {"allowDowntime": true}})),
             Self::UnknownPatchRelease => "kubectl ichor reboot worker-1".to_owned(),
             Self::PendingReboot | Self::FailedAutomaticReboot => {
