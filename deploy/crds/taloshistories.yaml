@@ -63,6 +63,10 @@ spec:
                         not count.
                       format: int32
                       type: integer
+                    extensions:
+                      description: Describes the system extensions that an upgrade changes, such as `add iscsi-tools`.
+                      nullable: true
+                      type: string
                     finishedAt:
                       description: When the change ended.
                       format: date-time

@@ -188,6 +188,14 @@ impl Error {
         }
     }
 
+    /// A failure, with the `command` that helps after the text `purpose`.
+    pub fn advising(what: impl Into<String>, purpose: &str, command: &str) -> Self {
+        Self::Failed {
+            what: what.into(),
+            next: format!("{purpose}\n  {command}"),
+        }
+    }
+
     fn kube(&self) -> Option<&kube::Error> {
         match self {
             Self::Api { source, .. } | Self::Read(ReadError::Api { source, .. }) => Some(source),

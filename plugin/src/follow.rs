@@ -383,6 +383,21 @@ fn take<C>(
     frame(Some(change), format)
 }
 
+/// Watches the object `name` in the session's namespace.
+pub fn named<K>(
+    session: &Session,
+    name: &str,
+) -> impl Stream<Item = Result<Change<K>, Error>> + use<K>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    K: Clone + Debug + DeserializeOwned + Send + 'static,
+{
+    let api = Api::namespaced(session.client(), &session.namespace);
+    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let resource = crate::resources::rbac_name(&K::plural(&()));
+    changes(api, config, resource, Some(&session.namespace))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,27 +10,46 @@ use crate::error::Request;
 use crate::percent::encode;
 use crate::session::Session;
 
+const BUDGETS: &str = "poddisruptionbudgets.policy";
+
 /// Determines why `pod` cannot be evicted, as far as the caller can read the objects involved.
 pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {
     seen_hold(session, pod).await.unwrap_or(Hold::Other)
 }
 
+/// The name of the PodDisruptionBudget that blocked `pod`, if it now allows an eviction.
+pub async fn lifted<'p>(session: &Session, pod: &'p DrainPodStatus) -> Option<&'p str> {
+    let name = &pod.budget.as_ref()?.name;
+    let budget = read(session, &pod.namespace, "/apis/policy/v1", BUDGETS, name).await?;
+    (pod.since.is_some() && budget["status"]["disruptionsAllowed"].as_i64()? > 0).then_some(name)
+}
+
+async fn read(
+    session: &Session,
+    namespace: &str,
+    api: &str,
+    resource: &'static str,
+    name: &str,
+) -> Option<Value> {
+    let plural = resource.split('.').next().unwrap_or_default();
+    // Names of PodDisruptionBudgets and owners can contain URL syntax.
+    let path = format!(
+        "{api}/namespaces/{}/{plural}/{}",
+        encode(namespace),
+        encode(name)
+    );
+    let request = Request::one("get", resource, namespace, name);
+    match session.get(request, &path).await {
+        // A workload that is gone has no operator.
+        Err(error) if error.is_not_found() && api == "/apis/apps/v1" => Some(Value::Null),
+        found => found.ok(),
+    }
+}
+
 async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     let namespace = pod.namespace.as_str();
-    let get = async |api: &str, resource: &'static str, name: &str| -> Option<Value> {
-        let plural = resource.split('.').next().unwrap_or_default();
-        // Names of PodDisruptionBudgets and owners can contain URL syntax.
-        let path = format!(
-            "{api}/namespaces/{}/{plural}/{}",
-            encode(namespace),
-            encode(name)
-        );
-        let request = Request::one("get", resource, namespace, name);
-        match session.get(request, &path).await {
-            // A workload that is gone has no operator.
-            Err(error) if error.is_not_found() && api == "/apis/apps/v1" => Some(Value::Null),
-            found => found.ok(),
-        }
+    let get = async |api: &str, resource: &'static str, name: &str| {
+        read(session, namespace, api, resource, name).await
     };
     let owner = |object: &Value, kind: &str| {
         let owners = object["metadata"]["ownerReferences"].as_array()?.iter();
@@ -39,7 +58,7 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     };
     let budget = &pod.budget.as_ref()?.name;
     let (budget, pod) = tokio::join!(
-        get("/apis/policy/v1", "poddisruptionbudgets.policy", budget),
+        get("/apis/policy/v1", BUDGETS, budget),
         get("/api/v1", "pods", &pod.name),
     );
     let (budget, pod) = (budget?, pod?);

@@ -5,6 +5,7 @@
 //! arguments, environment and streams, and returns the exit code.
 
 pub mod access;
+mod changes;
 pub mod cli;
 pub mod commands;
 pub mod error;
@@ -17,6 +18,7 @@ pub mod io;
 pub mod kubeconfig;
 #[cfg(test)]
 mod layers;
+mod objects;
 pub mod output;
 pub mod percent;
 pub mod plan;

@@ -17,6 +17,8 @@ use crate::write::audit::{AuditRecord, ObjectReference, stamp};
 
 /// The formats of a command that reports something.
 pub const DOCUMENTS: [Output; 2] = [Output::Json, Output::Yaml];
+/// The formats of a report with a table.
+pub const TABLES: [Output; 3] = [Output::Json, Output::Yaml, Output::Wide];
 /// The formats of a command that changes an object.
 pub const CHANGES: [Output; 3] = [Output::Json, Output::Yaml, Output::Name];
 

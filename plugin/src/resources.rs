@@ -41,6 +41,7 @@ pub fn rbac_name(plural: &str) -> &'static str {
         "talosmachines" => MACHINES,
         "talosclusters" => CLUSTERS,
         "talosoperations" => OPERATIONS,
+        "taloshistories" => HISTORIES,
         _ => PATCHES,
     }
 }
@@ -128,19 +129,28 @@ fn selecting(field: &str, value: Option<&str>) -> String {
     })
 }
 
+type LightCluster = Light<TalosClusterSpec, TalosClusterStatus>;
+type LightMachine = Light<TalosMachineSpec, TalosMachineStatus>;
+
+/// Lists the objects of kind `K`, each decoded as `T`.
+async fn list<T: DeserializeOwned, K: From<T> + Resource<DynamicType = ()>>(
+    session: &Session,
+    namespace: Option<&str>,
+    query: &str,
+) -> Result<Vec<K>, Error> {
+    let request = Request::many("list", rbac_name(&K::plural(&())), namespace);
+    let path = path(&K::plural(&()), namespace);
+    session.list::<T, K>(request, &path, query).await
+}
+
 /// Lists the clusters in one or all namespaces, optionally filtered by name.
 pub async fn clusters(
     session: &Session,
     namespace: Option<&str>,
     name: Option<&str>,
 ) -> Result<Vec<TalosCluster>, Error> {
-    let clusters: Vec<TalosCluster> = session
-        .list::<Light<TalosClusterSpec, TalosClusterStatus>, _>(
-            Request::many("list", CLUSTERS, namespace),
-            &path("talosclusters", namespace),
-            &selecting("metadata.name", name),
-        )
-        .await?;
+    let query = selecting("metadata.name", name);
+    let clusters = list::<LightCluster, TalosCluster>(session, namespace, &query).await?;
     for cluster in &clusters {
         session.check_agent(cluster);
     }
@@ -188,13 +198,8 @@ pub async fn machines(
     namespace: Option<&str>,
     cluster: Option<&str>,
 ) -> Result<Vec<TalosMachine>, Error> {
-    session
-        .list::<Light<TalosMachineSpec, TalosMachineStatus>, _>(
-            Request::many("list", MACHINES, namespace),
-            &path("talosmachines", namespace),
-            &selecting("spec.clusterRef.name", cluster),
-        )
-        .await
+    let query = selecting("spec.clusterRef.name", cluster);
+    list::<LightMachine, _>(session, namespace, &query).await
 }
 
 /// Lists the machines in a namespace that match a label selector, in kubectl's `-l` syntax.
@@ -203,13 +208,8 @@ pub async fn labelled(
     namespace: &str,
     labels: &str,
 ) -> Result<Vec<TalosMachine>, Error> {
-    session
-        .list::<Light<TalosMachineSpec, TalosMachineStatus>, _>(
-            Request::many("list", MACHINES, Some(namespace)),
-            &path("talosmachines", Some(namespace)),
-            &format!("&labelSelector={}", encode(labels)),
-        )
-        .await
+    let query = format!("&labelSelector={}", encode(labels));
+    list::<LightMachine, _>(session, Some(namespace), &query).await
 }
 
 /// Lists the operations in one or all namespaces.
@@ -217,9 +217,7 @@ pub async fn operations(
     session: &Session,
     namespace: Option<&str>,
 ) -> Result<Vec<TalosOperation>, Error> {
-    let request = Request::many("list", OPERATIONS, namespace);
-    let path = path("talosoperations", namespace);
-    session.list::<TalosOperation, _>(request, &path, "").await
+    list::<TalosOperation, _>(session, namespace, "").await
 }
 
 /// Lists the patches in one or all namespaces.
@@ -227,13 +225,7 @@ pub async fn patches(
     session: &Session,
     namespace: Option<&str>,
 ) -> Result<Vec<ichor_api::TalosConfigPatch>, Error> {
-    let (request, path) = (
-        Request::many("list", PATCHES, namespace),
-        path("talosconfigpatches", namespace),
-    );
-    session
-        .list::<ichor_api::TalosConfigPatch, _>(request, &path, "")
-        .await
+    list::<ichor_api::TalosConfigPatch, _>(session, namespace, "").await
 }
 
 /// Lists the histories in one or all namespaces, optionally filtered by cluster.
@@ -242,13 +234,7 @@ pub async fn histories(
     namespace: Option<&str>,
     cluster: Option<&str>,
 ) -> Result<Vec<TalosHistory>, Error> {
-    let (request, path) = (
-        Request::many("list", HISTORIES, namespace),
-        path("taloshistories", namespace),
-    );
-    session
-        .list::<TalosHistory, _>(request, &path, &selecting("metadata.name", cluster))
-        .await
+    list::<TalosHistory, _>(session, namespace, &selecting("metadata.name", cluster)).await
 }
 
 /// The recorded changes of a cluster. Empty if they cannot be read.
@@ -274,32 +260,14 @@ pub async fn config_patches(
     session: &Session,
     namespace: &str,
 ) -> Result<Vec<(String, String)>, Error> {
-    #[derive(Deserialize)]
-    struct Spec {
-        #[serde(rename = "clusterRef")]
-        cluster: Named,
-    }
-    #[derive(Deserialize)]
-    struct Named {
-        name: String,
-    }
-    let found: Vec<Light<Spec, serde::de::IgnoredAny>> = session
-        .list(
-            Request::many("list", PATCHES, Some(namespace)),
-            &path("talosconfigpatches", Some(namespace)),
-            "",
-        )
-        .await?;
-    let of = |light: Light<Spec, serde::de::IgnoredAny>| {
-        Some((light.metadata.name?, light.spec.cluster.name))
-    };
-    Ok(found.into_iter().filter_map(of).collect())
+    let all = patches(session, Some(namespace)).await?.into_iter();
+    let named = all.filter_map(|patch| Some((patch.metadata.name?, patch.spec.cluster_ref.name)));
+    Ok(named.collect())
 }
 
 /// The TalosMachine called `name`.
 pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
-    let found: Light<TalosMachineSpec, TalosMachineStatus> =
-        object(session, "talosmachines", "TalosMachine", name).await?;
+    let found: LightMachine = object(session, "talosmachines", "TalosMachine", name).await?;
     Ok(found.into())
 }
 
@@ -350,6 +318,27 @@ where
     try_patch(session, object, patch, false).await
 }
 
+/// The options of each patch that the plugin sends.
+pub fn patch_params(dry_run: bool) -> PatchParams {
+    PatchParams {
+        dry_run,
+        field_manager: Some(names::FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    }
+}
+
+/// The options that delete only the object with this `uid`.
+pub fn delete_params(uid: Option<String>, dry_run: bool) -> DeleteParams {
+    DeleteParams {
+        dry_run,
+        preconditions: Some(Preconditions {
+            uid,
+            resource_version: None,
+        }),
+        ..DeleteParams::default()
+    }
+}
+
 /// Deletes the operation, unless it is gone.
 pub async fn delete(
     session: &Session,
@@ -358,14 +347,7 @@ pub async fn delete(
 ) -> Result<(), Error> {
     let (name, namespace) = (name_of(&operation.metadata), &session.namespace);
     let uid = operation.metadata.uid.clone();
-    let params = DeleteParams {
-        dry_run,
-        preconditions: Some(Preconditions {
-            uid,
-            resource_version: None,
-        }),
-        ..DeleteParams::default()
-    };
+    let params = delete_params(uid, dry_run);
     let api: Api<TalosOperation> = Api::namespaced(session.client(), namespace);
     let request = Request::one("delete", OPERATIONS, namespace, name);
     match session.bounded(request, api.delete(name, &params)).await {
@@ -390,11 +372,7 @@ where
     let (name, namespace) = (name_of(object.meta()), &session.namespace);
     patch["metadata"]["uid"] = object.meta().uid.clone().into();
     let api: Api<K> = Api::namespaced(session.client(), namespace);
-    let params = PatchParams {
-        dry_run,
-        field_manager: Some(names::FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = patch_params(dry_run);
     let request = Request::one("patch", rbac_name(&K::plural(&())), namespace, name);
     session
         .bounded(request, api.patch(name, &params, &Patch::Merge(patch)))

@@ -172,15 +172,13 @@ impl WithPatch {
     /// Fails if the patch `name` was written, but the marker was not.
     pub(crate) fn result(&self, session: &Session, name: &str) -> Result<(), Error> {
         match self.stored.get() {
-            Some(Err(error)) => Err(Error::Failed {
-                what: format!(
+            Some(Err(error)) => Err(Error::advising(
+                format!(
                     "TalosConfigPatch {name} was changed, but may not have been started: {error}"
                 ),
-                next: format!(
-                    "To start it:\n  {}",
-                    session.suggest("kubectl ichor start", &format!("tcp/{name}"), "")
-                ),
-            }),
+                "To start it:",
+                &session.suggest("kubectl ichor start", &format!("tcp/{name}"), ""),
+            )),
             _ => Ok(()),
         }
     }

@@ -1,7 +1,6 @@
 //! Finds the object that a name on the command line refers to.
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_diagnosis::operation::single_machine;
 
 use crate::cli::{Kind, Named, Object};
 use crate::error::Error;
@@ -27,10 +26,8 @@ impl Found {
                 }
                 Kind::Cluster => Self::Cluster(resources::cluster(session, name).await?.into()),
                 Kind::Patch => {
-                    return Err(Error::Usage(format!(
-                        "this command does not apply to a TalosConfigPatch. To undo its change, edit the patch:\n  {}",
-                        session.suggest("kubectl ichor config update-patch", name, "")
-                    )));
+                    let text = "this command does not apply to a TalosConfigPatch";
+                    return Err(Error::Usage(text.to_owned()));
                 }
             })
         };
@@ -51,64 +48,6 @@ impl Found {
             hint,
         })
     }
-
-    /// Whether this is the operation, its cluster or one of its machines.
-    pub fn has_operation(&self, operation: &TalosOperation) -> bool {
-        match self {
-            Self::Operation(own) => own.metadata.name == operation.metadata.name,
-            Self::Cluster(own) => name_of(&own.metadata) == operation.spec.cluster_ref.name,
-            Self::Machine(own) => {
-                let name = name_of(&own.metadata);
-                operation.entry(name).is_some() || single_machine(operation) == Some(name)
-            }
-        }
-    }
-
-    /// Whether this is the machine or its cluster.
-    pub fn has_machine(&self, machine: &TalosMachine) -> bool {
-        match self {
-            Self::Operation(_) => false,
-            Self::Cluster(own) => name_of(&own.metadata) == machine.spec.cluster_ref.name,
-            Self::Machine(own) => own.metadata.name == machine.metadata.name,
-        }
-    }
-}
-
-/// The only one of `candidates`, each with the argument that would select it for the subcommand `verb`.
-pub async fn only<T>(
-    session: &Session,
-    verb: &'static str,
-    mut candidates: Vec<(String, T)>,
-) -> Result<T, Error> {
-    let here = session.given.at(&session.namespace);
-    if candidates.len() > 1 {
-        let command = |name| {
-            ichor_text::shell::Command::new("kubectl ichor")
-                .words(verb)
-                .arg(name)
-        };
-        let commands: Vec<_> = candidates
-            .iter()
-            .map(|(name, _)| format!("  {}{here}", command(name)))
-            .collect();
-        return Err(Error::Usage(format!(
-            "several changes match, so nothing was changed. Name one:\n{}",
-            commands.join("\n")
-        )));
-    }
-    if let Some((_, only)) = candidates.pop() {
-        return Ok(only);
-    }
-    if resources::clusters(session, Some(&session.namespace), None)
-        .await?
-        .is_empty()
-    {
-        return Err(resources::no_cluster(session, verb).await);
-    }
-    Err(Error::Failed {
-        what: format!("found no matching change to {verb}"),
-        next: format!("To see the unfinished work:\n  kubectl ichor why{here}"),
-    })
 }
 
 /// The name of the machine at the address `name`. Any other name costs no request.

@@ -45,9 +45,11 @@ mod retention;
 mod rollouts;
 mod stalls;
 mod start;
+mod states;
 mod steps;
 mod teardown;
 mod unattended;
+mod undisturbed;
 mod untested;
 mod upgrade_faults;
 mod upgrade_order;
@@ -258,6 +260,7 @@ impl World {
     /// Runs the command at `index` among those that `why` prints for `reason`, and returns it.
     async fn follow_choice(&self, reason: &str, index: usize) -> String {
         self.run_command("kubectl ichor why").await;
+        self.check_states().await;
         let (_, found) = self.why().await;
         let advice = &found
             .iter()

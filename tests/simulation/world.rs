@@ -17,6 +17,7 @@ mod predictions;
 mod safety;
 mod saved;
 mod spread;
+mod states;
 mod untidy;
 mod virtual_ip;
 

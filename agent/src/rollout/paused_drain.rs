@@ -105,9 +105,14 @@ async fn is_released(
             Box::pin(blocker)
                 .await
                 .ok()?
-                .is_none_or(|now| (&now.namespace, &now.name) != (&pod.namespace, &pod.name)),
+                .is_none_or(|now| cause(&now) != cause(pod)),
         );
     }
     let released = drain::is_released(&managed, &node, pod, operation.has_rules(UNDO));
     Box::pin(released).await.ok()
+}
+
+fn cause(pod: &DrainPodStatus) -> (&str, &str, Option<&String>) {
+    let budget = pod.budget.as_ref().map(|budget| &budget.name);
+    (&pod.namespace, &pod.name, budget)
 }

@@ -74,6 +74,8 @@ impl AuditRecord {
         let (action, user) = (self.action.phrase(), &self.user);
         match self.detail.as_str() {
             "" => format!("{action} by {user}"),
+            // The released actions have none for `start`, which is the only resume with a detail.
+            detail if self.action == AuditAction::Resumed => format!("{detail}, by {user}"),
             detail => format!("{action} by {user} ({detail})"),
         }
     }

@@ -67,6 +67,9 @@ pub struct ChangeRecord {
     /// The new version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
+    /// Describes the system extensions that an upgrade changes, such as `add iscsi-tools`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extensions: Option<String>,
     /// The machines that the change has reached. An operation lists the finished ones first. A long list is truncated, and then ends with `...`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
@@ -103,6 +106,7 @@ impl ChangeRecord {
             finished_at: None,
             from: None,
             to: None,
+            extensions: None,
             machines: Vec::new(),
             done: 0,
             total: 0,

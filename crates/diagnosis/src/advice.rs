@@ -32,10 +32,10 @@ pub use self::cluster::{is_ready, new_talosconfig};
 pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
-pub use self::patch::for_patch;
+pub use self::patch::{for_patch, revert_patch};
 pub use self::recovery::next_at_risk;
 use crate::objects::name_of;
-use crate::{Finding, Group, Reader, Subject};
+use crate::{Finding, Group, Reader, Subject, findings, reachability};
 
 /// How to undo a patch while the webhook is unavailable.
 pub const EDIT_THE_PATCH: &str = "A patch that fails its trial is reverted automatically within minutes. Correct any other patch with kubectl edit tcp, or in Git. While the webhook is unavailable, GitOps accounts can still edit a patch, and users with the override verb can also delete it";
@@ -345,7 +345,15 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         return advice;
     }
     match matter.subject {
+        _ if findings::expected::of_machine(matter, group) => Advice::note(AUTOMATIC),
         Subject::Agent => advisor.doctor(CHECK_THE_AGENT),
+        Subject::Cluster | Subject::Machine(_) if reachability::is_site_cut_off(group) => {
+            Advice::run(
+                "The cluster may still be running. Check the site's power, and the agent's route to port 50000. To see whether the control planes respond to you:",
+                talosctl(&advisor.control_plane_addresses().join(","), "version"),
+                "",
+            )
+        }
         Subject::Cluster
             if ichor_api::conditions::BackupReason::parse(&matter.on.reason).is_some() =>
         {
@@ -358,6 +366,9 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         Subject::Machine(machine) if machine.is_being_deleted() => advisor.removal(machine),
         Subject::Machine(machine) if is_off(machine) => {
             Advice::note("No action is needed. The machine catches up when it is powered on.")
+        }
+        Subject::Machine(machine) if findings::is_joining(machine, group) => {
+            Advice::note(AUTOMATIC)
         }
         Subject::Machine(machine) => advisor.unready(machine),
         Subject::PowerOn(machine) => advisor.power_on(machine),
@@ -409,16 +420,6 @@ pub fn blocked<'r>(
     reader: impl Into<Reader<'r>>,
 ) -> Advice {
     Advisor::new(group, reader.into()).blocked(reason, machine)
-}
-
-/// The next step after a failed boot. Names those of `patches` that were reverted.
-pub fn reverted<'r>(
-    machine: &TalosMachine,
-    patches: &[TalosConfigPatch],
-    group: &Group<'_>,
-    reader: impl Into<Reader<'r>>,
-) -> Advice {
-    Advisor::new(group, reader.into()).reverted(machine, patches)
 }
 
 /// How to approve `machine`.

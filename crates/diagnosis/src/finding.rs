@@ -1,12 +1,14 @@
 //! One finding, and whether it needs a person.
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
-use ichor_api::conditions::{BlockedReason as Reason, ConfigurationReason, REMOVAL, RolloutReason};
+use ichor_api::conditions::{
+    BlockedReason as Reason, ConfigurationReason, READY, REMOVAL, RolloutReason,
+};
 use ichor_api::machine::{BudgetStatus, DrainStatus};
 use ichor_api::operation::OperationPhase;
 use ichor_api::recovery::LossKind;
 use ichor_api::restore::HeldWorkKind;
-use ichor_api::{TalosConfigPatch, TalosMachine, TalosOperation, reason};
+use ichor_api::{Condition, TalosConfigPatch, TalosMachine, TalosOperation, reason};
 use ichor_rollout::{stored::is_slow_start, workloads};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -75,7 +77,49 @@ pub struct Finding<'a> {
     pub subject: Subject<'a>,
 }
 
+impl<'a> Subject<'a> {
+    /// A finding that is listed under `name`, and that reports no progress.
+    pub(crate) fn finding(
+        self,
+        name: &str,
+        reason: impl std::fmt::Display,
+        message: impl Into<String>,
+    ) -> Finding<'a> {
+        let kind = match self {
+            Self::Agent | Self::Cluster | Self::Rollouts => "TalosCluster",
+            Self::Patch(_) => "TalosConfigPatch",
+            Self::Operation(_) => "TalosOperation",
+            _ => "TalosMachine",
+        };
+        let on = Activity {
+            kind,
+            name: name.to_owned(),
+            reason: reason.to_string(),
+            moving: false,
+            since: None,
+            message: message.into(),
+        };
+        Finding { on, subject: self }
+    }
+
+    /// The finding that `condition` reports.
+    pub(crate) fn reporting(self, name: &str, condition: &Condition) -> Finding<'a> {
+        self.finding(name, &condition.reason, &condition.message)
+            .since(&condition.last_transition_time)
+    }
+}
+
 impl Finding<'_> {
+    pub(crate) fn since<'t>(mut self, at: impl Into<Option<&'t Time>>) -> Self {
+        self.on.since = at.into().cloned();
+        self
+    }
+
+    pub(crate) fn moving(mut self, moving: bool) -> Self {
+        self.on.moving = moving;
+        self
+    }
+
     /// Whether this is the hold after an etcd restore, or work that it holds.
     pub fn is_held(&self, group: &Group<'_>) -> bool {
         let holds = |kind, machine: &TalosMachine| {
@@ -172,13 +216,40 @@ impl Finding<'_> {
         printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
     }
 
+    /// Whether this is a machine's own fault, which other findings quote.
+    pub fn is_root(&self) -> bool {
+        !self.on.moving
+            && matches!(
+                self.subject,
+                Subject::Machine(_) | Subject::ControlPlane(_) | Subject::Damaged(_)
+            )
+    }
+
+    /// Whether the fault `root` is the cause of this finding.
+    pub fn follows_from(&self, root: &Self) -> bool {
+        use reason::Reason::{
+            AwaitingDaemonSets, DaemonSetNotReady, EtcdUnhealthy, MaxUnavailable, NotRecovered,
+        };
+        !self.is_root()
+            && match (reason::Reason::parse(&self.on.reason), root.subject) {
+                (Some(NotRecovered), Subject::Damaged(_)) => true,
+                (Some(AwaitingDaemonSets | DaemonSetNotReady), _) => self.on.name == root.on.name,
+                (Some(EtcdUnhealthy), Subject::Machine(m)) => m.is_control_plane() && !m.is(READY),
+                (Some(MaxUnavailable), Subject::Machine(m)) => {
+                    !m.is_control_plane() && !m.is(READY)
+                }
+                _ => false,
+            }
+    }
+
     /// Whether the machine lacks a change only because another machine failed to boot with it.
     pub(crate) fn is_withheld(&self) -> bool {
         self.on.reason == ConfigurationReason::Reverted.as_str()
             && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
     }
 
-    fn is_paused(&self) -> bool {
+    /// Whether the finding is about an operation that has paused.
+    pub fn is_paused(&self) -> bool {
         matches!(self.subject, Subject::Operation(o) if o.phase() == OperationPhase::Paused)
     }
 

@@ -2,58 +2,42 @@
 //! machines that were left unwiped.
 
 mod cluster;
+pub(crate) mod expected;
 mod machine;
 mod mode;
 pub mod patch;
 pub(crate) mod upgrade;
 pub(crate) mod waits;
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{
-    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, REMOVAL, UpgradeReason,
+    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, UpgradeReason,
 };
-use ichor_api::{Condition, ConditionStatus, TalosConfigPatch, TalosMachine};
 use ichor_text::abridged;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::cluster::clusters_own;
 pub use self::cluster::{
     MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
 };
+pub(crate) use self::machine::gated_configuration;
 pub use self::machine::{
-    awaiting_power_on, configuration, control_plane, damage, since, unready, unreported_by,
+    awaiting_power_on, configuration, control_plane, damage, is_joining, join, since, unready,
+    unreported_by,
 };
+pub use self::upgrade::upgrade_plan;
 use crate::age::Clock;
 use crate::objects::name_of;
 use crate::operation::{self, of_an_operation};
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// Every finding about one cluster. Both `kubectl ichor why` and the metric `ichor_needs_action`
 /// report this list.
-pub fn all<'a>(
-    group: &Group<'a>,
-    patches: &'a [TalosConfigPatch],
-    clock: Clock,
-) -> Vec<Finding<'a>> {
+pub fn all<'a>(group: &Group<'a>, clock: Clock) -> Vec<Finding<'a>> {
     let mut found = Vec::from_iter(agent(group, clock));
     found.extend(matters(group));
-    found.extend(patches.iter().filter_map(|p| patch::unusable(p, group)));
+    let patches = group.patches.iter();
+    found.extend(patches.filter_map(|p| patch::unusable(p, group)));
     found
-}
-
-pub(crate) fn from_condition(
-    kind: &'static str,
-    name: &str,
-    condition: &Condition,
-    moving: bool,
-) -> Activity {
-    Activity {
-        kind,
-        name: name.to_owned(),
-        reason: condition.reason.clone(),
-        moving,
-        since: Some(condition.last_transition_time.clone()),
-        message: condition.message.clone(),
-    }
 }
 
 /// Returns a group's current activities, starting with those of the cluster itself.
@@ -63,57 +47,23 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     found.extend(upgrade::unbooted(group));
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
-        let on = if let Some(finalizers) = machine.kept_by_others() {
-            Activity {
-                kind: "TalosMachine",
-                name: name.to_owned(),
-                reason: "ForeignFinalizer".to_owned(),
-                moving: false,
-                since: machine.metadata.deletion_timestamp.clone(),
-                message: format!(
-                    "Ichor has finished with this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
-                    finalizers.join(", ")
-                ),
-            }
+        let subject = Subject::Machine(machine);
+        if let Some(finalizers) = machine.kept_by_others() {
+            let message = format!(
+                "Ichor has finished with this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
+                finalizers.join(", ")
+            );
+            let kept = subject.finding(name, "ForeignFinalizer", message);
+            found.push(kept.since(&machine.metadata.deletion_timestamp));
         } else if machine.is_being_deleted() {
-            match machine.condition(REMOVAL) {
-                Some(removal) => {
-                    let moving = removal.status == ConditionStatus::True;
-                    let since = Some(since(machine, removal).clone());
-                    Activity {
-                        since,
-                        message: match machine.reset() {
-                            Some(reset) => format!(
-                                "reset by TalosOperation {}: {}",
-                                reset.operation, removal.message
-                            ),
-                            None => removal.message.clone(),
-                        },
-                        ..from_condition("TalosMachine", name, removal, moving)
-                    }
-                }
-                None => Activity {
-                    kind: "TalosMachine",
-                    name: name.to_owned(),
-                    reason: "Deleting".to_owned(),
-                    moving: false,
-                    since: machine.metadata.deletion_timestamp.clone(),
-                    message: format!("the agent has not started the removal of {name}"),
-                },
-            }
+            found.push(machine::removal(machine));
         } else if group.is_orphaned() && !machine.spec.approved && !machine.spec.rejected {
             // The agent reports this only after the approval.
-            Activity {
-                kind: "TalosMachine",
-                name: name.to_owned(),
-                reason: MachineReadyReason::ClusterMissing.as_str().to_owned(),
-                moving: false,
-                since: None,
-                message: format!(
-                    "TalosCluster {} does not exist in namespace {}",
-                    group.name, group.namespace
-                ),
-            }
+            let message = format!(
+                "TalosCluster {} does not exist in namespace {}",
+                group.name, group.namespace
+            );
+            found.push(subject.finding(name, MachineReadyReason::ClusterMissing, message));
         } else if let Some(matter) =
             of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
         {
@@ -121,24 +71,22 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             found.extend(unready(machine).filter(|_| has_moved(machine)));
             found.extend(unreported_by(&matter, machine, group));
             found.push(matter);
-            continue;
+        } else if is_joining(machine, group) {
+            found.extend(join(machine));
         } else if let Some(trouble) = unready(machine)
             && machine.spec.approved
-            && machine
-                .condition(READY)
-                .is_some_and(|c| c.status != ConditionStatus::True)
+            && !machine.is(READY)
         {
-            trouble.on
+            found.push(trouble);
         } else {
-            found.extend(control_plane(machine));
+            found.extend(control_plane(machine).or_else(|| join(machine)));
             found.extend(damage(machine));
-            found.extend(
-                machine::blocked_configuration(machine, group).or_else(|| configuration(machine)),
-            );
-            continue;
-        };
-        let subject = Subject::Machine(machine);
-        found.push(Finding { on, subject });
+            let blocked = gated_configuration(machine).filter(|gate| gate.needs_action(group));
+            found.extend(blocked.or_else(|| configuration(machine)));
+        }
+    }
+    for finding in &mut found {
+        finding.on.moving |= expected::of_machine(finding, group);
     }
     found.extend(waits::no_progress(&found, group));
     // These findings cause others, whose commands would not help.
@@ -211,16 +159,8 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         !matches!(matter.subject, Subject::Cluster)
             || reason.is_none_or(|reason| !summed_up.contains(&reason))
     });
-    let Some(status) = group.cluster.and_then(|cluster| cluster.status.as_ref()) else {
+    let Some(status) = group.status() else {
         return found;
-    };
-    let on = |name: &str, reason: &str, since: &Option<Time>, message| Activity {
-        kind: "TalosMachine",
-        name: name.to_owned(),
-        reason: reason.to_owned(),
-        moving: false,
-        since: since.clone(),
-        message,
     };
     for entry in &status.abandoned {
         let node = entry.node.as_deref();
@@ -231,10 +171,8 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         };
         let message =
             format!("the removal was abandoned{at} because its finalizer was removed{node}");
-        found.push(Finding {
-            on: on(&entry.machine, "Abandoned", &entry.since, message),
-            subject: Subject::Abandoned(entry),
-        });
+        let finding = Subject::Abandoned(entry).finding(&entry.machine, "Abandoned", message);
+        found.push(finding.since(&entry.since));
     }
     for entry in &status.not_wiped {
         let (reason, since, message) = match &entry.seen_again_at {
@@ -252,10 +190,8 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 "the machine was removed without being wiped, so its disk still has cluster data and credentials".to_owned(),
             ),
         };
-        found.push(Finding {
-            on: on(&entry.machine, reason, since, message),
-            subject: Subject::NotWiped(entry),
-        });
+        let finding = Subject::NotWiped(entry).finding(&entry.machine, reason, message);
+        found.push(finding.since(since));
     }
     found
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ichor_api::common::find_condition;
+use ichor_api::cluster::EtcdStatus;
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::restore::HeldWork;
 use ichor_api::rollout::natural_order;
@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::Given;
 use crate::age::{Clock, seconds_between};
 use crate::election::TAKEOVER;
-use crate::objects::{name_of, namespace_of};
+use crate::objects::{is_active_rollout, name_of, namespace_of};
 
 /// The age in seconds after which the reported etcd status is stale.
 pub const ETCD_STALE_AFTER: i64 = 120;
@@ -32,7 +32,7 @@ pub struct Group<'a> {
     pub machines: Vec<&'a TalosMachine>,
     /// The cluster's operations, including finished ones.
     pub operations: Vec<&'a TalosOperation>,
-    /// The patches that have been read, also of other clusters. They only improve the advice.
+    /// The patches that have been read, also of other clusters.
     pub patches: &'a [TalosConfigPatch],
     /// Since when no agent has been the leader, if that is known.
     pub leaderless_since: Option<Time>,
@@ -41,10 +41,38 @@ pub struct Group<'a> {
 impl<'a> Group<'a> {
     /// The time from `since` until the agent's last report, so that the local clock does not matter.
     pub fn age(&self, since: Option<&Time>) -> std::time::Duration {
-        let etcd = self.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
-        let times = since.zip(etcd.and_then(|etcd| etcd.observed_at.as_ref()));
+        let times = since.zip(self.etcd().and_then(|etcd| etcd.observed_at.as_ref()));
         let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
         age.unwrap_or_default()
+    }
+
+    /// The status of the TalosCluster.
+    pub fn status(&self) -> Option<&'a ichor_api::TalosClusterStatus> {
+        self.cluster?.status.as_ref()
+    }
+
+    /// The approved control planes.
+    pub fn control_planes(&self) -> impl Iterator<Item = &'a TalosMachine> {
+        let machines = self.machines.iter().copied();
+        machines.filter(|m| m.is_control_plane() && m.spec.approved)
+    }
+
+    /// The rollouts that have neither ended nor been canceled.
+    pub fn rollouts(&self) -> impl Iterator<Item = &'a TalosOperation> {
+        let operations = self.operations.iter().copied();
+        operations.filter(|o| is_active_rollout(o))
+    }
+
+    /// The agent's last report on etcd.
+    pub fn etcd(&self) -> Option<&'a EtcdStatus> {
+        self.cluster?.status.as_ref()?.etcd.as_ref()
+    }
+
+    /// The patch called `name`, if it has been read.
+    pub fn patch(&self, name: &str) -> Option<&'a TalosConfigPatch> {
+        let mut patches = self.patches.iter();
+        patches
+            .find(|p| namespace_of(&p.metadata) == self.namespace && name_of(&p.metadata) == name)
     }
 
     /// The machine called `name`.
@@ -80,11 +108,9 @@ impl<'a> Group<'a> {
     /// Describes how long the agent has not reported on the cluster, if the status is stale.
     pub fn agents_silence(&self, clock: Clock) -> Option<String> {
         let cluster = self.cluster?;
-        let status = cluster.status.as_ref();
-        let ready = status.and_then(|s| find_condition(&s.conditions, READY));
+        let ready = cluster.condition(READY);
         let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
-        let etcd = status.and_then(|s| s.etcd.as_ref());
-        let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
+        let seen = self.etcd().and_then(|etcd| etcd.observed_at.as_ref());
         // A later status is from an agent that has just been elected, or that runs without an election.
         if let Some(since) = &self.leaderless_since
             && seen.is_none_or(|seen| seconds_between(since, seen.0) <= TAKEOVER)
@@ -117,11 +143,7 @@ pub fn group<'a>(
                 namespace: key.0,
                 name: key.1,
                 cluster: Some(cluster),
-                is_cluster_unknown: false,
-                machines: Vec::new(),
-                operations: Vec::new(),
-                patches: &[],
-                leaderless_since: None,
+                ..Group::default()
             };
             (key, group)
         })
@@ -140,12 +162,7 @@ pub fn group<'a>(
             .or_insert_with(|| Group {
                 namespace: key.0,
                 name: key.1,
-                cluster: None,
-                is_cluster_unknown: false,
-                machines: Vec::new(),
-                operations: Vec::new(),
-                patches: &[],
-                leaderless_since: None,
+                ..Group::default()
             })
             .machines
             .push(machine);

@@ -4,6 +4,7 @@
 //! history, so that it shows current work even if that history is late or missing.
 
 mod cluster;
+mod damage;
 mod machines;
 mod operations;
 mod pace;
@@ -14,12 +15,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosMachine;
-use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus};
+use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, TalosHistoryStatus};
 use ichor_api::reason::{Reason, Remedy};
 use ichor_api::recovery::LossKind;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
+pub use self::operations::request;
 pub use self::pace::Pace;
 pub use self::patches::PatchSummary;
 use crate::age::seconds_between;
@@ -36,26 +38,36 @@ const TEXT: usize = 240;
 pub const MORE: &str = "...";
 /// A problem is recorded after this many seconds. Drains and restarts often have shorter ones.
 const LASTING: i64 = 60;
-/// The start of a patch is recorded up to this many seconds late.
-const LATENCY: i64 = 15;
 
-/// The present state of an unfinished change. It is not stored.
+/// The present state of a change that is unfinished, or whose machines need action. It is not stored.
 #[derive(Clone, Debug)]
-pub struct Present {
+pub struct Present<'g> {
     /// The state of the change.
     pub state: State,
     /// Why the change is not running.
     pub cause: Option<ChangeCause>,
+    /// The finding that decides the state.
+    pub finding: Option<Finding<'g>>,
 }
 
-/// Records what the objects show at `now`, and returns the state of each unfinished change by its ID.
+impl<'g> Present<'g> {
+    fn blocked(cause: ChangeCause, finding: Option<Finding<'g>>) -> Self {
+        Self {
+            state: State::NeedsAction,
+            cause: Some(cause),
+            finding,
+        }
+    }
+}
+
+/// Records what the objects show at `now`, and returns the present states by the ID of their change.
 /// Without `patches`, their records stay as they are. A second call changes nothing.
-pub fn update(
+pub fn update<'g>(
     history: &mut TalosHistoryStatus,
-    group: &Group<'_>,
+    group: &Group<'g>,
     patches: Option<&[PatchSummary]>,
     now: Timestamp,
-) -> BTreeMap<String, Present> {
+) -> BTreeMap<String, Present<'g>> {
     let mut log = Log {
         changes: &mut history.changes,
         group,
@@ -72,7 +84,9 @@ pub fn update(
     if let Some(patches) = patches {
         log.patches(patches, &mut history.patches);
     }
-    log.damage();
+    for machine in &group.machines {
+        log.damage(machine, &history.patches);
+    }
     let present = log.present;
     trim(&mut history.changes);
     present
@@ -91,10 +105,10 @@ struct Log<'a, 'g> {
     group: &'a Group<'g>,
     findings: Vec<Finding<'g>>,
     now: Time,
-    present: BTreeMap<String, Present>,
+    present: BTreeMap<String, Present<'g>>,
 }
 
-impl Log<'_, '_> {
+impl<'g> Log<'_, 'g> {
     /// The record with the ID of `new`, or else `new`.
     fn recorded(&self, new: ChangeRecord) -> ChangeRecord {
         self.changes
@@ -137,8 +151,8 @@ impl Log<'_, '_> {
         self.put(change);
     }
 
-    /// Stores an unfinished change, which the most important of `findings` describes.
-    fn follow(&mut self, mut change: ChangeRecord, findings: &[Finding<'_>]) -> bool {
+    /// The state that the most important of `findings` gives a change.
+    fn assess(&self, findings: &[Finding<'g>]) -> Present<'g> {
         let first = findings
             .iter()
             .min_by_key(|finding| finding.state(self.group));
@@ -146,15 +160,22 @@ impl Log<'_, '_> {
         let cause = first
             .filter(|own| state != State::Running && own.on.reason != Reason::Waiting.as_str())
             .map(|finding| self.cause(finding));
-        if let Some((finding, cause)) = first.zip(cause.clone()) {
+        Present {
+            state,
+            cause,
+            finding: first.cloned(),
+        }
+    }
+
+    /// Stores an unfinished change.
+    fn follow(&mut self, mut change: ChangeRecord, present: Present<'g>) -> bool {
+        if let Some(cause) = present.cause.clone() {
+            let state = present.state;
             let reason = Reason::parse(&cause.reason);
-            let has_paused = matches!(finding.subject, Subject::Operation(o) if o.status.as_ref().is_some_and(|s| s.hold.is_some()));
-            let is_lasting = has_paused
-                || finding
-                    .on
-                    .since
-                    .as_ref()
-                    .is_none_or(|since| self.has_lasted(since));
+            let is_lasting = present.finding.iter().all(|finding| {
+matches!(finding.subject, Subject::Operation(o) if o.status.iter().any(|s| s.hold.is_some()))
+|| finding.on.since.iter().all(|since| self.has_lasted(since))
+});
             // These reasons only follow from an earlier problem.
             let is_sequel = change.cause.is_some()
                 && matches!(reason, Some(Reason::Complete | Reason::NotRecovered));
@@ -167,8 +188,7 @@ impl Log<'_, '_> {
                 change.cause = Some(brief_cause(&cause.reason, ""));
             }
         }
-        self.present
-            .insert(change.id.clone(), Present { state, cause });
+        self.present.insert(change.id.clone(), present);
         self.put(change)
     }
 
@@ -225,62 +245,6 @@ impl Log<'_, '_> {
             }
         }
     }
-
-    /// Attributes each loss to the changes that were on the machine then. They may have ended since.
-    fn damage(&mut self) {
-        use ChangeType::{KubernetesUpgrade, Patch, PatchDeletion, Reboot, Rollback, TalosUpgrade};
-        for machine in &self.group.machines {
-            let (Some(finding), Some(record)) = (findings::damage(machine), machine.recovery())
-            else {
-                continue;
-            };
-            let Some(since) = finding
-                .on
-                .since
-                .as_ref()
-                .filter(|since| self.has_lasted(since))
-            else {
-                continue;
-            };
-            let cause = self.cause(&finding);
-            for change in self.changes.iter_mut() {
-                let latency = match change.type_ {
-                    Patch | PatchDeletion if !record.entries.is_empty() => LATENCY,
-                    TalosUpgrade | KubernetesUpgrade | Rollback | Reboot => 0,
-                    _ => continue,
-                };
-                if !has_reached(change, &cause.machine)
-                    || seconds_between(since.min(&record.changed_at), change.started_at.0) > latency
-                    || change
-                        .finished_at
-                        .as_ref()
-                        .is_some_and(|end| *end < record.changed_at)
-                {
-                    continue;
-                }
-                let present = self.present.get_mut(&change.id);
-                let is_explained = present.as_ref().is_none_or(|own| {
-                    own.state == State::NeedsAction
-                        && own
-                            .cause
-                            .as_ref()
-                            .is_some_and(|own| own.reason != cause.reason)
-                });
-                if change.cause.as_ref().is_none_or(|own| {
-                    !is_explained && (own.machine.is_empty() || own.reason != cause.reason)
-                }) {
-                    set_cause(change, cause.clone());
-                    bound(change);
-                }
-                if let Some(present) = present.filter(|_| !is_explained) {
-                    *present = Present {
-                        state: State::NeedsAction,
-                        cause: Some(cause.clone()),
-                    };
-                }
-            }
-        }
-    }
 }
 
 fn brief_cause(reason: &str, machine: &str) -> ChangeCause {
@@ -313,6 +277,7 @@ fn bound(change: &mut ChangeRecord) {
     for text in versions
         .chain(&mut change.actions)
         .chain(&mut change.user)
+        .chain(&mut change.extensions)
         .chain(message)
     {
         if text.len() > TEXT {

@@ -16,6 +16,7 @@ pub mod progress;
 pub mod reachability;
 mod reader;
 mod state;
+mod suspects;
 
 pub use finding::{Activity, Finding, Subject, describe_budget};
 pub use group::{ETCD_STALE_AFTER, Group, group, group_all};

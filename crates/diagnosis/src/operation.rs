@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::seconds_between;
 use crate::objects::{self, name_of};
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// The reason while a canceled automatic rollout is held.
 pub const HELD: &str = "RolloutHeld";
@@ -90,42 +90,24 @@ pub fn awaits_user(operation: &TalosOperation) -> bool {
 /// The state of the whole operation, reported under `name`.
 fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
     let (action, phase) = (action(operation), operation.phase());
-    let (reason, moving, since, message) = match (&operation.status, progressing(operation)) {
-        (Some(status), _) if phase == OperationPhase::Failed => (
-            "Failed",
-            false,
-            status.finished_at.as_ref(),
-            format!("{action}: {}", status.message),
-        ),
-        _ if let Some(obstacle) = operation.current_obstacle() => (
-            obstacle.reason.as_str(),
-            false,
-            Some(&obstacle.since),
-            format!("{action}: {}", obstacle.message),
-        ),
-        (_, Some(condition)) if !is_starting(operation) => (
-            condition.reason.as_str(),
-            phase == OperationPhase::Running && !is_wait(&condition.reason),
-            Some(&condition.last_transition_time),
-            format!("{action}: {}", condition.message),
-        ),
-        _ => (
-            "Pending",
-            true,
-            operation.metadata.creation_timestamp.as_ref(),
-            format!("{action} requested; waiting for the agent"),
-        ),
-    };
-    Finding {
-        on: Activity {
-            kind: "TalosOperation",
-            name: name.to_owned(),
-            reason: reason.to_owned(),
-            moving,
-            since: since.cloned(),
-            message,
-        },
-        subject: Subject::Operation(operation),
+    let subject = Subject::Operation(operation);
+    let report =
+        |reason: &str, text: &str| subject.finding(name, reason, format!("{action}: {text}"));
+    match (&operation.status, progressing(operation)) {
+        (Some(status), _) if phase == OperationPhase::Failed => {
+            report("Failed", &status.message).since(&status.finished_at)
+        }
+        _ if let Some(obstacle) = operation.current_obstacle() => {
+            report(&obstacle.reason, &obstacle.message).since(&obstacle.since)
+        }
+        (_, Some(step)) if !is_starting(operation) => report(&step.reason, &step.message)
+            .since(&step.last_transition_time)
+            .moving(phase == OperationPhase::Running && !is_wait(&step.reason)),
+        _ => {
+            let message = format!("{action} requested; waiting for the agent");
+            let finding = subject.finding(name, Reason::Pending, message).moving(true);
+            finding.since(&operation.metadata.creation_timestamp)
+        }
     }
 }
 
@@ -165,21 +147,15 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'
         return (machine == name).then(|| overall(operation, name));
     }
     let entry = operation.entry(name).filter(|entry| stands_out(entry))?;
-    let mut matter = overall(operation, name);
     // Older agents report a reason only for the whole operation.
-    if !entry.reason.is_empty() {
-        matter.on = Activity {
-            reason: entry.reason.clone(),
-            moving: entry.phase == OperationPhase::Running && !is_wait(&entry.reason),
-            since: entry
-                .blocked_since
-                .clone()
-                .or_else(|| entry.started_at.clone()),
-            message: format!("{}: {}", action(operation), entry.message),
-            ..matter.on
-        };
+    if entry.reason.is_empty() {
+        return Some(overall(operation, name));
     }
-    Some(matter)
+    let message = format!("{}: {}", action(operation), entry.message);
+    let finding = Subject::Operation(operation)
+        .finding(name, &entry.reason, message)
+        .since(entry.blocked_since.as_ref().or(entry.started_at.as_ref()));
+    Some(finding.moving(entry.phase == OperationPhase::Running && !is_wait(&entry.reason)))
 }
 
 /// The unfinished operation on `machine`, or the shutdown that powered it off.
@@ -205,20 +181,10 @@ fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<
             && operation.spec.node.as_ref()?.action == NodeAction::Shutdown
             && operation.phase() == OperationPhase::Complete
             && seconds_between(at, ready.last_transition_time.0) < NOTICED;
-        is_off.then(|| Finding {
-            on: Activity {
-                kind: "TalosOperation",
-                name: name.to_owned(),
-                reason: "PoweredOff".to_owned(),
-                moving: false,
-                since: Some(at.clone()),
-                message: format!(
-                    "shut down by TalosOperation {}",
-                    name_of(&operation.metadata)
-                ),
-            },
-            subject: Subject::Operation(operation),
-        })
+        let shutdown = name_of(&operation.metadata);
+        let message = format!("shut down by TalosOperation {shutdown}");
+        let finding = Subject::Operation(operation).finding(name, Reason::PoweredOff, message);
+        is_off.then(|| finding.since(at))
     })
 }
 
@@ -320,23 +286,14 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let Some(cluster) = group.cluster else {
         return found;
     };
-    let mut add = |reason: &str, message| {
-        found.push(Finding {
-            on: Activity {
-                kind: "TalosCluster",
-                name: group.name.to_owned(),
-                reason: reason.to_owned(),
-                moving: false,
-                since: None,
-                message,
-            },
-            subject: Subject::Rollouts,
-        });
+    let mut add = |reason: &str, message: String| {
+        found.push(Subject::Rollouts.finding(group.name, reason, message));
     };
     if cluster.rollout().paused {
         add(
             RolloutReason::RolloutPaused.as_str(),
-            "spec.rollout.paused stops automatic rollouts".to_owned(),
+            "spec.rollout.paused stops automatic rollouts, except settings that restart nothing"
+                .to_owned(),
         );
     }
     if let Some(hold) = objects::hold(cluster) {
@@ -347,10 +304,7 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 hold.operation
             ),
         );
-    } else if let Some(last) = cluster
-        .status
-        .as_ref()
-        .and_then(|s| s.canceled_rollouts.last())
+    } else if let Some(last) = group.status().and_then(|s| s.canceled_rollouts.last())
         && !last.done.is_empty()
         && is_recent(group, Some(&last.canceled_at))
         && !is_superseded(group, None, Some(&last.canceled_at))

@@ -364,6 +364,13 @@ pub fn versions(operation: &TalosOperation, group: &Group<'_>) -> (Option<String
     (from.map(|v| v.to_string()), to.map(|v| v.to_string()))
 }
 
+/// The extensions that an automatic upgrade has yet to change, such as `add iscsi-tools`.
+pub fn extensions(operation: &TalosOperation, group: &Group<'_>) -> Option<String> {
+    let (cluster, (_, target)) = group.cluster.zip(operation.planned_for())?;
+    let is_current = operation.installs_talos() && target == cluster.target_id(Component::Talos);
+    is_current.then(|| ichor_upgrade::extensions::request(cluster, members(group)))?
+}
+
 /// In one upgrade, Kubernetes comes before Talos only to reach a version that the new Talos supports.
 fn leads_to(earlier: &TalosOperation, next: &TalosOperation) -> bool {
     let (Some(kubernetes), Some(UpgradeRequest::Talos(talos))) =

@@ -1,7 +1,7 @@
 //! Machines that are running although the agent cannot reach their Talos API.
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
+use ichor_api::conditions::{MachineReadyReason::NodeUnreachable, NODE_READY};
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -11,11 +11,17 @@ use crate::objects::name_of;
 
 /// Whether the Talos API is unreachable while the Node is Ready. Such a machine is not down.
 pub fn is_cut_off(machine: &TalosMachine) -> bool {
-    let unreachable = MachineReadyReason::NodeUnreachable.as_str();
-    machine
-        .condition(READY)
-        .is_some_and(|c| c.reason == unreachable)
-        && machine.is(NODE_READY)
+    machine.ready_reason() == Some(NodeUnreachable) && machine.is(NODE_READY)
+}
+
+/// Whether the agent reaches no machine of a remote cluster, and so knows nothing about its quorum.
+pub fn is_site_cut_off(group: &Group<'_>) -> bool {
+    let mut approved = group.machines.iter().filter(|m| m.spec.approved).peekable();
+    group
+        .cluster
+        .is_some_and(|cluster| !cluster.is_local() && !cluster.is_being_deleted())
+        && approved.peek().is_some()
+        && approved.all(|m| m.ready_reason() == Some(NodeUnreachable) && !m.is(NODE_READY))
 }
 
 /// Says that the other machines are unlikely to be at fault.

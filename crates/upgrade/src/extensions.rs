@@ -1,12 +1,15 @@
 //! Compares the system extensions that an installer entry lists with those that a machine runs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::upgrade::InstallerChoice;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_text::abridged;
 use ichor_text::shell::Command;
 
 use crate::Blocker;
-use crate::image::runs;
+use crate::image::{EMPTY_SCHEMATIC, runs};
 use crate::running::{self, name};
 
 /// Talos reports these as extensions, but its image builder generates them.
@@ -61,6 +64,32 @@ pub fn reported(machine: &TalosMachine) -> Option<Vec<&str>> {
 /// Whether the machine runs the installer of `entry`, in any version.
 pub fn has_booted(machine: &TalosMachine, entry: &InstallerChoice) -> bool {
     running::talos(machine).is_ok_and(|version| runs(machine, &entry.repository, &version))
+}
+
+/// Describes how the installer entries change the extensions of `machines`, such as `add iscsi-tools`.
+pub fn request<'m>(
+    cluster: &TalosCluster,
+    machines: impl IntoIterator<Item = &'m TalosMachine>,
+) -> Option<String> {
+    let mut changes = BTreeMap::<_, BTreeSet<_>>::new();
+    for machine in machines {
+        if let Some((entry, running)) = cluster.installer_entry(machine).zip(reported(machine))
+&& !has_booted(machine, entry)
+// An entry without a list can have any extensions.
+&& (!entry.extensions.is_empty() || entry.repository.ends_with(EMPTY_SCHEMATIC))
+        {
+            for added in entry.extensions.iter().filter(|e| !contains(&running, e)) {
+                changes.entry("add").or_default().insert(short(added));
+            }
+            for removed in running.iter().filter(|e| !contains(&entry.extensions, e)) {
+                changes.entry("remove").or_default().insert(short(removed));
+            }
+        }
+    }
+    changes
+        .into_iter()
+        .map(|(verb, names)| format!("{verb} {}", abridged(&Vec::from_iter(names), 3)))
+        .reduce(|added, removed| format!("{added}, {removed}"))
 }
 
 /// The listed extensions that the machine lacks although it runs its entry's installer.

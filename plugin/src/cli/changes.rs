@@ -10,7 +10,7 @@ use super::{DryRun, Named};
 /// Arguments of `start`.
 #[derive(Args, Debug)]
 pub struct StartArgs {
-    /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change waits
+    /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
     pub name: Option<Named>,
     /// Also pass the health checks that fail now

@@ -60,7 +60,7 @@ pub(super) const STATUS: &[Kind] = &[
     Kind::Operation,
     Kind::Patch,
 ];
-/// The types of `pause` and `rollback`.
+/// The types that `pause` and `rollback` act on.
 pub(super) const PAUSE: &[Kind] = &[Kind::Operation, Kind::Cluster, Kind::Machine, Kind::Node];
 /// The types that Git can manage.
 pub(super) const DECLARED: &[Kind] = &[Kind::Machine, Kind::Cluster, Kind::Patch];

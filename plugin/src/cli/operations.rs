@@ -5,7 +5,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use super::DryRun;
 use super::complete::{complete_machine_or_node, complete_pause_target, complete_resume_target};
-use super::parse::{parse_machine_or_node, parse_pause_target, parse_resume_target};
+use super::parse::{parse_machine_or_node, parse_resume_target, parse_status_target};
 
 /// The machines of `reboot` and `plan reboot`.
 #[derive(Args, Debug)]
@@ -74,7 +74,7 @@ pub enum Target {
 #[derive(Args, Debug)]
 pub struct PauseArgs {
     /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
-    #[arg(value_name = "NAME", value_parser = parse_pause_target, add = ArgValueCompleter::new(complete_pause_target))]
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]
     pub target: Option<super::Named>,
     /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
     #[arg(long = "override")]

@@ -83,14 +83,6 @@ pub async fn run_until(
         let mut call = Call {
             start: start.as_ref().filter(|_| is_last),
             now: args.now,
-            summary: "",
-            session,
-            env,
-            action,
-            name,
-            content: None,
-            versions: &[],
-            base: None,
             joining: known.as_deref().map(|fingerprint| Joining {
                 fingerprint,
                 member,
@@ -98,6 +90,7 @@ pub async fn run_until(
             override_asked: args.override_,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
+            ..Call::new(session, env, action, name)
         };
         let mut ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
         if action == Action::Approve && fingerprint.is_none() && ended.completed && !shown.dry_run {

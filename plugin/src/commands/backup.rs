@@ -44,11 +44,7 @@ pub async fn run(
             create(session, name_of(&cluster.metadata), *watch, output, io).await
         }
         BackupAction::List(target) => {
-            output::only(
-                output,
-                &[Output::Json, Output::Yaml, Output::Wide],
-                "backup list",
-            )?;
+            output::only(output, &output::TABLES, "backup list")?;
             let cluster = select(session, target.name.as_deref(), "backup list").await?;
             list(session, &cluster, output, io).await
         }
@@ -61,40 +57,16 @@ async fn select(
     name: Option<&str>,
     command: &'static str,
 ) -> Result<TalosCluster, Error> {
-    let namespace = &session.namespace;
-    let mut clusters = match name {
-        Some(name) => vec![resources::cluster(session, name).await?],
-        None => resources::clusters(session, Some(namespace), None).await?,
-    };
-    if clusters.len() > 1 {
-        let names: Vec<_> = clusters
-            .iter()
-            .map(|cluster| name_of(&cluster.metadata))
-            .collect();
-        return Err(Error::Usage(format!(
-            "namespace {namespace} has several TalosClusters. Name one of them: {}",
-            names.join(", ")
-        )));
+    let cluster = resources::named_or_only_cluster(session, name, command).await?;
+    if cluster.spec.backup.is_some() {
+        return Ok(cluster);
     }
-    match clusters.pop() {
-        None => Err(Error::Failed {
-            what: format!("no TalosCluster found in namespace {namespace}"),
-            next: resources::elsewhere(session, command)
-                .await
-                .unwrap_or_default(),
-        }),
-        Some(cluster) if cluster.spec.backup.is_none() => Err(Error::Failed {
-            what: format!(
-                "backups are not configured for TalosCluster {}",
-                name_of(&cluster.metadata)
-            ),
-            next: format!(
-                "Set spec.backup. For its fields:\n  kubectl explain taloscluster.spec.backup{}",
-                session.given.flags()
-            ),
-        }),
-        Some(cluster) => Ok(cluster),
-    }
+    let (name, flags) = (name_of(&cluster.metadata), session.given.flags());
+    Err(Error::advising(
+        format!("backups are not configured for TalosCluster {name}"),
+        "Set spec.backup. For its fields:",
+        &format!("kubectl explain taloscluster.spec.backup{flags}"),
+    ))
 }
 
 async fn list(

@@ -2,27 +2,21 @@
 
 use ichor_api::conditions::JOINING;
 use ichor_api::{TalosMachine, TalosOperation};
-use ichor_diagnosis::operation::action;
 use ichor_text::{abridged, printable};
 use serde_json::json;
 
 use super::{remove, upgrade};
+use crate::changes::{self, Change, Filter, Work};
 use crate::cli::{CancelArgs, DryRun, Output, RemoveWriteArgs};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
-use crate::output;
-use crate::propose::Change;
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::target::{self, Found};
+use crate::target::Found;
+use crate::view::history::title_of;
 use crate::view::rollout::Machines;
 use crate::write::plan::Action;
-
-enum Work {
-    Operation(Box<TalosOperation>),
-    Removal(Box<TalosMachine>),
-    Join(Box<TalosMachine>),
-}
+use crate::{output, propose};
 
 /// Cancels the named change, or the only unfinished one.
 pub async fn run(
@@ -33,26 +27,24 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "cancel")?;
-    let work = Box::pin(find(session, args)).await?;
-    let subject = match &work {
-        Work::Operation(own) => format!("the {} {}", action(own), name_of(&own.metadata)),
-        Work::Removal(own) => format!("the removal of {}", name_of(&own.metadata)),
-        Work::Join(own) => format!("the join of {}", name_of(&own.metadata)),
-    };
+    let filter = Filter::named(session, args.name.as_ref()).await?;
+    let change = Box::pin(find(session, &filter)).await?;
     let question = format!(
-        "Cancel {subject} in namespace {} ({})?",
+        "Cancel {} ({}) in namespace {} ({})?",
+        change.argument(),
+        printable(&change.title),
         session.namespace,
         printable(&session.place)
     );
-    if !args.yes && args.dry_run == DryRun::None && io.is_interactive() && !io.confirm(&question) {
-        return Err(Error::declined());
-    }
-    match work {
+    let asks = !args.yes && args.dry_run == DryRun::None && io.is_interactive();
+    match change.work {
+        Work::Patch { .. } => Err(filter.refuse_patch(session, "cancel", &change)),
+        _ if asks && !io.confirm(&question) => Err(Error::declined()),
         Work::Operation(own) => operation(session, &own, args.dry_run, output, io).await,
         Work::Join(own) => Box::pin(join(session, &own, args, output, env, io)).await,
-        Work::Removal(own) => {
+        Work::Removal => {
             let args = RemoveWriteArgs {
-                machines: vec![name_of(&own.metadata).to_owned()],
+                machines: vec![change.name],
                 yes: true,
                 watch: false,
                 wait: false,
@@ -67,67 +59,35 @@ pub async fn run(
     }
 }
 
-async fn find(session: &Session, args: &CancelArgs) -> Result<Work, Error> {
-    let found = match &args.name {
-        Some(name) => Some(Found::named(session, name).await?),
-        None => None,
-    };
-    if let Some(Found::Operation(own)) = found {
-        return Ok(Work::Operation(own));
+async fn find(session: &Session, filter: &Filter) -> Result<Change, Error> {
+    // An operation that has ended is dismissed.
+    if let Filter::Object(Found::Operation(named)) = filter {
+        return Ok(Change {
+            cluster: named.spec.cluster_ref.name.clone(),
+            name: name_of(&named.metadata).to_owned(),
+            title: title_of(named, &ichor_diagnosis::Group::default()),
+            work: Work::Operation(named.clone()),
+        });
     }
-    let namespace = Some(session.namespace.as_str());
-    let mut all = Vec::new();
-    let mut resets = Vec::new();
-    for machine in resources::machines(session, namespace, None).await? {
-        let is_joining = machine.condition(JOINING).is_some()
-            || (machine.spec.approved
-                && machine.spec.join.is_some()
-                && machine.identity().node_id.is_none());
-        if found.iter().all(|own| own.has_machine(&machine))
-            && (machine.is_being_deleted() || is_joining)
+    let mut all = filter.changes(session).await?;
+    if let Filter::Object(Found::Machine(_)) = filter {
+        let is_wider =
+            |o: &TalosOperation| o.entries().len() > 1 || o.kubernetes_target().is_some();
+        changes::prefer(&mut all, |c| {
+            matches!(c.work, Work::Removal | Work::Join(_))
+        });
+        changes::prefer(&mut all, |c| c.operation().is_some_and(|o| !is_wider(o)));
+        // The name of one machine must not cancel the rollout of all.
+        if let Some(Change { name, .. }) = all.iter().find(|c| c.operation().is_some_and(is_wider))
         {
-            resets.extend(machine.reset().map(|reset| reset.operation.clone()));
-            let work = if machine.is_being_deleted() {
-                Work::Removal
-            } else {
-                Work::Join
-            };
-            all.push((
-                format!("tm/{}", name_of(&machine.metadata)),
-                work(machine.into()),
+            return Err(Error::advising(
+                format!("nothing was canceled, because {name} also changes other machines"),
+                "To cancel it on all of them:",
+                &session.suggest("kubectl ichor cancel", name, ""),
             ));
         }
     }
-    let mut wider = None;
-    let is_machine = matches!(found, Some(Found::Machine(_)));
-    if all.is_empty() || !is_machine {
-        for own in resources::operations(session, namespace).await? {
-            let name = name_of(&own.metadata).to_owned();
-            // The name of one machine must not cancel the rollout of all, and a routine backup is no change.
-            let is_wider =
-                is_machine && (own.entries().len() > 1 || own.kubernetes_target().is_some());
-            let is_incidental = own.spec.etcd_snapshot.is_some() || resets.contains(&name);
-            if !(own.phase().is_over() || own.is_being_deleted() || is_incidental)
-                && found.iter().all(|found| found.has_operation(&own))
-            {
-                if is_wider {
-                    wider = Some(name);
-                } else {
-                    all.push((name, Work::Operation(own.into())));
-                }
-            }
-        }
-    }
-    if let Some(name) = wider.filter(|_| all.is_empty()) {
-        return Err(Error::Failed {
-            what: format!("nothing was canceled, because {name} also changes other machines"),
-            next: format!(
-                "To cancel it on all of them:\n  {}",
-                session.suggest("kubectl ichor cancel", &name, "")
-            ),
-        });
-    }
-    target::only(session, "cancel", all).await
+    changes::only(session, "cancel", all, |_| true).await
 }
 
 fn suffix(dry_run: DryRun) -> &'static str {
@@ -200,11 +160,11 @@ async fn join(
     }
     if ichor_diagnosis::advice::is_from_git(machine) {
         let changes = [
-            Change {
+            propose::Change {
                 path: &["spec", "approved"],
                 value: false.into(),
             },
-            Change {
+            propose::Change {
                 path: &["spec", "rejected"],
                 value: true.into(),
             },

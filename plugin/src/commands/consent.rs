@@ -41,13 +41,11 @@ pub async fn accept_loss(
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
     let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
-        return Err(Error::Failed {
-            what: format!("{name} has no loss to accept"),
-            next: format!(
-                "To see its state:\n  {}",
-                session.suggest("kubectl ichor why", name, "")
-            ),
-        });
+        return Err(Error::advising(
+            format!("{name} has no loss to accept"),
+            "To see its state:",
+            &session.suggest("kubectl ichor why", name, ""),
+        ));
     };
     confirm(session, &machine, &[name], !yes, io).await?;
     let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});

@@ -3,8 +3,6 @@
 use futures::StreamExt as _;
 use futures::stream::select;
 use ichor_api::TalosMachine;
-use kube::api::Api;
-use kube::runtime::watcher;
 use serde_json::json;
 
 use super::removal::Around;
@@ -14,7 +12,7 @@ use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, MACHINES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::drain;
 
@@ -26,11 +24,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(
-        output,
-        &[Output::Json, Output::Yaml, Output::Wide],
-        "drain status",
-    )?;
+    output::only(output, &output::TABLES, "drain status")?;
     let found = resources::find_machine(session, name).await;
     session.tell(io);
     let machine = found?;
@@ -58,9 +52,7 @@ async fn follow_drain(
     let name = name_of(&machine.metadata).to_owned();
     let uid = machine.metadata.uid.clone();
     let namespace = session.namespace.clone();
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), &namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let machines = follow::changes(api, config, MACHINES, Some(&namespace))
+    let machines = follow::named::<TalosMachine>(session, &name)
         .map(|c| c.map(|c| Either::Machines(Box::new(c))));
     let changes = select(machines, operations(session, Some(&namespace)))
         .map(|change| change.map(Either::change));

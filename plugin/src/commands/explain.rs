@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use futures::Stream;
-use ichor_api::conditions::{BlockedReason, ConfigurationReason};
+use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::DrainPodStatus;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosOperation};
+use ichor_api::{TalosCluster, TalosOperation};
 use ichor_diagnosis::advice::{self, Advice};
-use ichor_diagnosis::{Finding, Group, Subject, findings, group_all, operation};
+use ichor_diagnosis::{Finding, Group, Subject, findings, operation};
 use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::follow::{self, Change, Frame};
 use crate::format::Format;
-use crate::hold::hold;
+use crate::hold::{hold, lifted};
 use crate::io::Io;
+use crate::objects::Objects;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::why;
@@ -23,7 +24,7 @@ use crate::view::why;
 const REFRESH: Duration = Duration::from_secs(15);
 
 /// The work that has stopped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topic {
     pub cluster: String,
     pub operation: Option<String>,
@@ -35,6 +36,8 @@ pub struct Topic {
 #[derive(Debug, Default)]
 struct Explanation {
     lines: Vec<String>,
+    /// The line with the cause of each finding, and that cause without its subject.
+    causes: Vec<(String, String)>,
     /// The machines with a loss that needs action.
     damaged: Vec<String>,
 }
@@ -54,12 +57,13 @@ impl Topic {
             let is_own = matches!(matter.subject, Subject::Operation(o) if o.metadata.name == self.operation && operation::awaits_user(o));
             is_own || matter.is_urgent(group)
         };
-        let mut damaged = Vec::new();
+        let (mut causes, mut damaged) = (Vec::new(), Vec::new());
         let render = |explained: &[(Finding<'_>, Advice)], _: &Group<'_>| {
             let losses = explained
                 .iter()
                 .filter(|(own, _)| matches!(own.subject, Subject::Damaged(_)));
             damaged.extend(losses.map(|(own, _)| own.on.name.clone()));
+            causes.extend(explained.iter().map(|(f, _)| (f.cause(), f.bare_cause())));
             why::paragraphs(explained, format)
         };
         let paragraphs = Box::pin(cluster(
@@ -75,7 +79,11 @@ impl Topic {
             .into_iter()
             .flat_map(|lines| std::iter::once(String::new()).chain(lines))
             .collect();
-        Explanation { lines, damaged }
+        Explanation {
+            lines,
+            causes,
+            damaged,
+        }
     }
 }
 
@@ -88,29 +96,14 @@ pub async fn cluster<T>(
     is_shown: impl Fn(&Finding<'_>, &Group<'_>) -> bool,
     render: impl FnOnce(&[(Finding<'_>, Advice)], &Group<'_>) -> Vec<T>,
 ) -> Vec<T> {
-    let (namespace, name) = (Some(namespace), Some(name));
-    let (leaderless_since, Ok(clusters), Ok(machines), operations, patches) = tokio::join!(
-        resources::leaderless_since(session),
-        resources::clusters(session, namespace, name),
-        resources::machines(session, namespace, name),
-        resources::operations(session, namespace),
-        patches(session, namespace, true),
-    ) else {
+    let objects = Objects::read(session, Some(namespace), Some(name)).await;
+    let objects = objects.unwrap_or_default();
+    let Some(group) = objects.groups(Some(name)).pop() else {
         return Vec::new();
     };
-    let Some(mut group) = group_all(&clusters, &machines, operations.iter().flatten(), name).pop()
-    else {
-        return Vec::new();
-    };
-    (group.patches, group.leaderless_since) = (&patches, leaderless_since);
-    let mut explained = Vec::new();
-    for matter in findings::merged(&findings::all(&group, &patches, format.clock), &group) {
-        if is_shown(&matter, &group) {
-            let advice = advise(session, &matter, &group, format).await;
-            explained.push((matter, advice));
-        }
-    }
-    render(&explained, &group)
+    let mut matters = findings::merged(&findings::all(&group, format.clock), &group);
+    matters.retain(|matter| is_shown(matter, &group));
+    render(&explained(session, matters, &group, format).await, &group)
 }
 
 /// Prints the lines of `render`, which receives the damaged machines, and then explains `topic`.
@@ -127,21 +120,17 @@ pub async fn print(
     };
     let lines = render(&explanation.damaged, &format);
     io.out_lines(&lines);
-    io.out_lines(without_causes_in(&lines, &explanation.lines));
+    io.out_lines(without_causes_in(&lines, &explanation));
 }
 
-/// A finding's cause is the operation's message, after the name of its action.
-fn without_causes_in(shown: &[String], explanation: &[String]) -> Vec<String> {
-    let is_shown = |line: &str| {
-        line.split_once(": ").is_some_and(|(_, cause)| {
-            cause.contains(' ') && shown.iter().any(|own| own.ends_with(cause))
-        })
-    };
-    explanation
-        .iter()
-        .filter(|line| !is_shown(line))
-        .cloned()
-        .collect()
+fn without_causes_in(shown: &[String], explanation: &Explanation) -> Vec<String> {
+    let mut lines = explanation.lines.clone();
+    for (line, cause) in &explanation.causes {
+        if !cause.is_empty() && shown.iter().any(|other| other.ends_with(cause)) {
+            lines.retain(|other| other != line);
+        }
+    }
+    lines
 }
 
 /// Like [`follow::run`]. While `frame` sets a topic, its explanation follows the frame,
@@ -177,7 +166,7 @@ pub async fn follow<C>(
         }
         match &mut frame {
             Frame::Show(lines) => {
-                let more = without_causes_in(lines, &explanation.borrow().lines);
+                let more = without_causes_in(lines, &explanation.borrow());
                 lines.extend(more);
             }
             Frame::End(lines) => last.clone_from(lines),
@@ -188,39 +177,35 @@ pub async fn follow<C>(
     tokio::select! { biased; ended = shown => ended?, () = refresh => {} }
     if let Some(topic) = topic.send_replace(None) {
         let explanation = topic.explain(session, &session.format(io)).await;
-        io.out_lines(without_causes_in(&last, &explanation.lines));
+        io.out_lines(without_causes_in(&last, &explanation));
     }
     Ok(())
 }
 
-/// The patches in one or all namespaces. Empty if they are not needed or cannot be listed.
-pub async fn patches(
+/// Pairs each finding with its advice.
+pub async fn explained<'a>(
     session: &Session,
-    namespace: Option<&str>,
-    is_needed: bool,
-) -> Vec<TalosConfigPatch> {
-    if !is_needed {
-        return Vec::new();
+    matters: Vec<Finding<'a>>,
+    group: &Group<'_>,
+    format: &Format,
+) -> Vec<(Finding<'a>, Advice)> {
+    let mut explained = Vec::new();
+    for mut matter in matters {
+        let advice = advise(session, &mut matter, group, format).await;
+        explained.push((matter, advice));
     }
-    resources::patches(session, namespace)
-        .await
-        .unwrap_or_default()
+    explained
 }
 
-/// The advice for `matter`, with the details that need further reads.
-pub async fn advise(
+/// The advice for `matter`, with the details that need further reads. They can also correct its cause.
+async fn advise(
     session: &Session,
-    matter: &Finding<'_>,
+    matter: &mut Finding<'_>,
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
     if group.agents_silence(format.clock).is_some() {
         return advice::of(matter, group, format);
-    }
-    if let Subject::Configuration(machine) = matter.subject
-        && matter.on.reason == ConfigurationReason::Reverted.as_str()
-    {
-        return advice::reverted(machine, group.patches, group, format);
     }
     if let Subject::Machine(machine) = matter.subject
         && matter.on.reason == BlockedReason::LocalData.as_str()
@@ -241,6 +226,17 @@ pub async fn advise(
         && matter.on.reason == BlockedReason::DrainFailed.as_str();
     if !is_draining || matter.is_held(group) {
         return advice::of(matter, group, format);
+    }
+    // The agent's report is from the time of the pause.
+    if matter.is_paused()
+        && let Some(pod) = blocking_pod(matter)
+        && let Some(budget) = lifted(session, pod).await
+    {
+        matter.on.message = format!(
+            "the drain has paused, but PodDisruptionBudget {budget} now allows an eviction"
+        );
+        let text = "If the pods can run only on this Node, the next drain stops again.";
+        return Advice::note(text).then_resume(matter, group, format);
     }
     match blocking_pod(matter) {
         Some(pod) => {

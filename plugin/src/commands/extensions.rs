@@ -101,13 +101,11 @@ impl Selection {
         let names = machines.iter().filter(is_selected);
         let names: Vec<_> = names.map(|m| name_of(&m.metadata).to_owned()).collect();
         if names.is_empty() {
-            return Err(Error::Failed {
-                what: format!("no member of TalosCluster {cluster_name} is selected"),
-                next: format!(
-                    "To list the machines:\n  {}",
-                    session.suggest("kubectl ichor status", cluster_name, "-o wide")
-                ),
-            });
+            return Err(Error::advising(
+                format!("no member of TalosCluster {cluster_name} is selected"),
+                "To list the machines:",
+                &session.suggest("kubectl ichor status", cluster_name, "-o wide"),
+            ));
         }
         Ok(Self {
             cluster,

@@ -2,7 +2,6 @@
 
 use ichor_api::TalosMachine;
 use ichor_diagnosis::age::seconds_between;
-use ichor_diagnosis::history::PatchSummary;
 use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
@@ -21,11 +20,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(
-        output,
-        &[Output::Json, Output::Yaml, Output::Wide],
-        "history",
-    )?;
+    output::only(output, &output::TABLES, "history")?;
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     // Read first: in objects that are older than the history, work would seem to start again.
     let stored = resources::histories(session, namespace, None).await;
@@ -68,7 +63,6 @@ pub async fn run(
             status.changes.retain(|change| change.result.is_some());
         }
     }
-    let patches: Option<Vec<_>> = patches.map(|all| all.iter().map(PatchSummary::of).collect());
     let (machines, operations) = (machines.unwrap_or_default(), operations.unwrap_or_default());
     let (format, groups) = (
         session.format(io),
@@ -92,6 +86,7 @@ pub async fn run(
         };
         let is_in_period = match entry.state {
             State::Done => args.since.is_none_or(is_recent),
+            _ if entry.finished_at.is_some() => args.since.is_none_or(is_recent),
             _ => args.unfinished || form.is_none(),
         };
         is_in_period

@@ -11,8 +11,6 @@ use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::findings;
 use ichor_text::printable;
 use ichor_text::shell::Command;
-use kube::api::Api;
-use kube::runtime::watcher;
 use tokio::time::Instant;
 
 use super::explain::{self, Topic};
@@ -228,22 +226,17 @@ pub async fn follow(
     fingerprint: &str,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let namespace = &session.namespace;
     let machine = resources::machine(session, name).await?;
     if machine.spec.join.as_deref() != Some(fingerprint) {
         return Ok(exit::DONE);
     }
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api, config, "talosmachines", Some(namespace));
+    let changes = follow::named::<TalosMachine>(session, name);
     let (mut code, mut began) = (exit::ERROR, false);
     let followed = follow::run(session, io, changes, |change, _| {
         let machine = match change {
             Some(Change::All(mut all)) => all.pop(),
             Some(Change::Applied(machine)) => Some(machine),
-            Some(Change::Gone(_)) => {
-                return Frame::End(vec![format!("TalosMachine {name} was deleted.")]);
-            }
+            Some(Change::Gone(_)) => None,
             _ => return Frame::NotYet,
         };
         let Some(machine) = machine else {

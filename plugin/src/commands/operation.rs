@@ -4,7 +4,6 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::operation::{action, single_machine};
 use kube::api::{Api, PostParams};
-use kube::runtime::watcher;
 
 use super::explain::{self, Topic};
 use super::operate;
@@ -145,21 +144,7 @@ impl Submission<'_> {
             return Box::pin(operate::follow(session, operation, self.machines, None, io)).await;
         }
         let operation = operate::first_report(session, operation).await;
-        explain::print(
-            session,
-            |damaged, format| {
-                operate::lines(
-                    Display::default().set_damaged(damaged),
-                    &operation,
-                    self.machines,
-                    None,
-                    format,
-                )
-            },
-            Topic::of(&operation),
-            io,
-        )
-        .await;
+        print(session, &operation, self.machines, Display::default(), io).await;
         if !operation.phase().is_over() {
             io.note(&format!(
                 "To watch:\n  {}\nTo cancel:\n  {}",
@@ -173,6 +158,20 @@ impl Submission<'_> {
             _ => exit::DONE,
         })
     }
+}
+
+async fn print(
+    session: &Session,
+    operation: &TalosOperation,
+    machines: &[TalosMachine],
+    mut display: Display,
+    io: &mut Io<'_>,
+) {
+    let render = |damaged: &[String], format: &crate::format::Format| {
+        display.set_damaged(damaged);
+        operate::lines(&mut display, operation, machines, None, format)
+    };
+    explain::print(session, render, Topic::of(operation), io).await;
 }
 
 /// Runs `status top/NAME`. A watch ends with the operation.
@@ -198,31 +197,12 @@ pub async fn status(
         match form {
             Some(form) => output::document(io, form, &operation)?,
             None if output == Some(Output::Name) => output::name(io, &operation),
-            None => {
-                explain::print(
-                    session,
-                    |damaged, format| {
-                        operate::lines(
-                            display.set_damaged(damaged),
-                            &operation,
-                            &machines,
-                            None,
-                            format,
-                        )
-                    },
-                    Topic::of(&operation),
-                    io,
-                )
-                .await;
-            }
+            None => print(session, &operation, &machines, display, io).await,
         }
         return Ok(exit::DONE);
     }
-    let formats = [Output::Json, Output::Yaml, Output::Wide];
-    output::only(output, &formats, "status --watch")?;
-    let api: Api<TalosOperation> = Api::namespaced(session.client(), namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api, config, OPERATIONS, Some(namespace));
+    output::only(output, &output::TABLES, "status --watch")?;
+    let changes = follow::named::<TalosOperation>(session, name);
     let mut known: Known<TalosOperation> = Known(None);
     Box::pin(explain::follow(
         session,

@@ -8,13 +8,14 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
+use crate::changes::{self, Change, Filter, Work};
 use crate::cli::{Output, PauseArgs};
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
-use crate::target::{self, Found};
+use crate::target::Found;
 use crate::write::flow::Call;
 use crate::write::gather::Gathered;
 use crate::write::plan::Action;
@@ -30,29 +31,31 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "pause")?;
-    let found = match &args.target {
-        Some(name) => Some(Found::named(session, name).await?),
-        None => None,
-    };
-    let target = match found {
-        Some(Found::Cluster(cluster)) => {
+    let target = match Filter::named(session, args.target.as_ref()).await? {
+        Filter::Object(Found::Cluster(cluster)) => {
             let name = name_of(&cluster.metadata);
             let route = route(session, &cluster, Action::Pause, args.override_, env).await?;
-            let mut operations = resources::operations(session, Some(&session.namespace)).await;
-            if cluster.rollout().paused && !operations.as_ref().is_err_and(Error::is_not_found) {
-                let all = operations?;
-                end_starts(session, &cluster, &all).await?;
-                operations = Ok(all);
+            let mut rollouts = match resources::operations(session, Some(&session.namespace)).await
+            {
+                Err(error) if cluster.rollout().paused && !error.is_not_found() => {
+                    return Err(error);
+                }
+                listed => listed.unwrap_or_default(),
+            };
+            rollouts.retain(|o| o.spec.cluster_ref.name == name && is_active_rollout(o));
+            if cluster.rollout().paused {
+                end_starts(session, &cluster, &rollouts).await?;
             }
             let code = set_paused(session, &cluster, Action::Pause, route, output, env, io).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
-            warn_of_requested_rollouts(session, name, &operations.unwrap_or_default(), io);
+            io.note("These continue: settings that restart nothing, the undo of a damaging patch, joins, removals, backups and operations that a user requests.");
+            warn_of_requested_rollouts(session, &rollouts, io);
             format!("tcl/{name}")
         }
-        found => {
-            let operation = rollout(session, found).await?;
+        filter => {
+            let operation = rollout(session, filter).await?;
             let name = name_of(&operation.metadata);
             require_rollout(session, &operation, "pause")?;
             let mut patch = json!({"metadata": {"annotations": {names::PAUSE: "true"}}});
@@ -74,20 +77,18 @@ pub async fn run(
 }
 
 /// The named operation, or else the only rollout of the named machine or of the namespace.
-async fn rollout(session: &Session, found: Option<Found>) -> Result<TalosOperation, Error> {
-    if let Some(Found::Operation(operation)) = found {
+async fn rollout(session: &Session, filter: Filter) -> Result<TalosOperation, Error> {
+    if let Filter::Object(Found::Operation(operation)) = filter {
         return Ok(*operation);
     }
-    let mut all = resources::operations(session, Some(&session.namespace)).await?;
-    all.retain(|o| is_active_rollout(o) && found.iter().all(|own| own.has_operation(o)));
-    target::only(
-        session,
-        "pause",
-        all.into_iter()
-            .map(|o| (name_of(&o.metadata).to_owned(), o))
-            .collect(),
-    )
-    .await
+    let mut all = filter.changes(session).await?;
+    let is_rollout = |change: &Change| change.operation().is_some_and(is_active_rollout);
+    changes::prefer(&mut all, is_rollout);
+    let change = changes::only(session, "pause", all, |c| is_rollout(c) || c.is_patch()).await?;
+    match change.work {
+        Work::Operation(operation) => Ok(*operation),
+        _ => Err(filter.refuse_patch(session, "pause", &change)),
+    }
 }
 
 /// Stops the changes that were started during an earlier pause, which this pause does not edit.
@@ -99,14 +100,8 @@ async fn end_starts(
     if cluster.annotation(names::START).is_some() {
         resources::patch(session, cluster, Start::patch(None)).await?;
     }
-    for operation in operations
-        .iter()
-        .filter(|o| o.spec.cluster_ref.name == name_of(&cluster.metadata))
-    {
-        if operation.is_automatic()
-            && is_active_rollout(operation)
-            && operation.annotation(names::START).is_some()
-        {
+    for operation in operations {
+        if operation.is_automatic() && operation.annotation(names::START).is_some() {
             resources::patch(session, operation, Start::patch(None)).await?;
         }
     }
@@ -202,20 +197,9 @@ pub(super) async fn set_paused(
             dry_run: false,
         };
         let mut call = Call {
-            start: None,
-            now: false,
-            summary: "",
-            session,
-            env,
-            action,
-            name,
-            content: None,
-            joining: None,
-            versions: &[],
-            base: None,
             override_asked: true,
-            dry_run: false,
             interactive: io.is_interactive(),
+            ..Call::new(session, env, action, name)
         };
         let ended =
             Box::pin(shown.perform(&mut call, io, std::pin::pin!(interrupt::pressed()))).await?;
@@ -250,18 +234,9 @@ pub(super) async fn set_paused(
     Ok(exit::DONE)
 }
 
-fn warn_of_requested_rollouts(
-    session: &Session,
-    cluster: &str,
-    operations: &[TalosOperation],
-    io: &mut Io<'_>,
-) {
+fn warn_of_requested_rollouts(session: &Session, operations: &[TalosOperation], io: &mut Io<'_>) {
     for operation in operations {
-        if is_active_rollout(operation)
-            && operation.spec.cluster_ref.name == cluster
-            && operation.phase() != OperationPhase::Paused
-            && !operation.is_automatic()
-        {
+        if operation.phase() != OperationPhase::Paused && !operation.is_automatic() {
             let name = name_of(&operation.metadata);
             let pause = session.suggest("kubectl ichor pause", name, "");
             io.note(&format!("Warning: {name} continues, because a user requested it. To pause it too:\n  {pause}"));

@@ -24,7 +24,7 @@ pub async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml, Output::Wide], "plan")?;
+    output::only(output, &output::TABLES, "plan")?;
     let (format, wide) = (session.format(io), output == Some(Output::Wide));
     let (machine, action) = match action {
         PlanAction::Remove { machine } => (machine, None),

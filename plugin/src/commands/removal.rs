@@ -4,9 +4,6 @@ use futures::StreamExt as _;
 use futures::stream::select;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::{Given, Group};
-use ichor_text::shell::Command;
-use kube::api::Api;
-use kube::runtime::watcher;
 use serde_json::json;
 
 use super::status::{Either, Known, operations};
@@ -15,7 +12,7 @@ use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, MACHINES, name_of, namespace_of};
+use crate::resources::{self, name_of, namespace_of};
 use crate::session::Session;
 use crate::view::{history, removal};
 
@@ -38,11 +35,7 @@ pub async fn show(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(
-        output,
-        &[Output::Json, Output::Yaml, Output::Wide],
-        "status MACHINE",
-    )?;
+    output::only(output, &output::TABLES, "status MACHINE")?;
     let found = resources::find_machine(session, name).await;
     if let Err(Error::NotFound { .. }) = found
         && let Some(became) = became(session, name).await
@@ -102,9 +95,12 @@ impl Around {
             resources::machines(session, namespace, cluster),
             resources::operations(session, namespace),
         );
-        let is_damaged = ichor_diagnosis::findings::damage(machine).is_some();
+        let patches = match ichor_diagnosis::findings::damage(machine) {
+            Some(_) => resources::patches(session, namespace).await.ok(),
+            None => None,
+        };
         Self {
-            patches: super::explain::patches(session, namespace, is_damaged).await,
+            patches: patches.unwrap_or_default(),
             clusters: clusters.ok(),
             machines: machines.unwrap_or_default(),
             operations: operations.unwrap_or_default(),
@@ -228,21 +224,14 @@ async fn watch_machine(
     let name = name_of(&machine.metadata).to_owned();
     let uid = machine.metadata.uid.clone();
     let namespace = session.namespace.clone();
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), &namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
     // An old copy of the cluster would make the agent look silent. The watch works without it.
-    let own = watcher::Config::default()
-        .fields(&format!("metadata.name={}", machine.spec.cluster_ref.name));
-    let cluster = follow::changes(
-        Api::namespaced(session.client(), &namespace),
-        own,
-        resources::CLUSTERS,
-        Some(&namespace),
-    )
-    .filter(|change| std::future::ready(matches!(change, Ok(Change::All(_) | Change::Applied(_)))))
-    .map(|c| c.map(|c| Either::Clusters(Box::new(c))));
+    let cluster = follow::named(session, &machine.spec.cluster_ref.name)
+        .filter(|change| {
+            std::future::ready(matches!(change, Ok(Change::All(_) | Change::Applied(_))))
+        })
+        .map(|c| c.map(|c| Either::Clusters(Box::new(c))));
     let changes = select(
-        follow::changes(api, config, MACHINES, Some(&namespace))
+        follow::named::<TalosMachine>(session, &name)
             .map(|c| c.map(|c| Either::Machines(Box::new(c)))),
         select(operations(session, Some(&namespace)), cluster),
     )
@@ -289,16 +278,13 @@ async fn watch_machine(
     .await;
     let last = latest.as_ref().unwrap_or(machine);
     if matches!(followed, Err(Error::Interrupted)) && last.is_being_deleted() {
-        let here = session.given.at(&namespace);
-        let watch = Command::new("kubectl ichor status").arg(&name).words("-w");
-        let cancel = Command::new("kubectl ichor remove")
-            .arg(&name)
-            .words("--cancel");
+        let watch = session.suggest("kubectl ichor status", &name, "-w");
+        let cancel = session.suggest("kubectl ichor remove", &name, "--cancel");
         io.note(&format!(
-            "\nThe removal of {name} continues. To watch it again:\n  {watch}{here}"
+            "\nThe removal of {name} continues. To watch it again:\n  {watch}"
         ));
         if !last.is_past_return() {
-            io.note(&format!("To cancel it:\n  {cancel}{here}"));
+            io.note(&format!("To cancel it:\n  {cancel}"));
         }
     }
     followed?;

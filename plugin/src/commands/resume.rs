@@ -9,6 +9,7 @@ use ichor_diagnosis::operation::reset_machine;
 use serde_json::{Value, json};
 
 use super::{resume_cluster, skip};
+use crate::changes::{self, Change, Filter};
 use crate::cli::{Output, ResumeArgs, Target};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
@@ -36,20 +37,16 @@ pub async fn run(
             "--accept-loss applies only to a machine".to_owned(),
         )),
         (None, []) => {
-            let all = resources::operations(session, Some(&session.namespace)).await?;
-            let paused = all
-                .iter()
-                .filter(|o| o.phase() == OperationPhase::Paused)
-                .map(|o| name_of(&o.metadata));
-            let name = crate::target::only(
-                session,
-                "resume",
-                paused.map(|name| (name.to_owned(), name)).collect(),
-            )
-            .await?;
+            let mut all = Filter::All.changes(session).await?;
+            all.retain(|c| {
+                c.operation().map(TalosOperation::phase) == Some(OperationPhase::Paused)
+            });
+            let Change { name, title, .. } =
+                &changes::only(session, "resume", all, |_| true).await?;
+            let title = ichor_text::printable(title);
             // An empty variable in a script must not resume anything.
             if !args.yes {
-                crate::start::confirm(&format!("Resume TalosOperation {name}?"), io)?;
+                crate::start::confirm(&format!("Resume TalosOperation {name} ({title})?"), io)?;
             }
             Box::pin(work(session, name, output, io)).await
         }
@@ -62,19 +59,12 @@ pub async fn run(
         )),
         (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, output, io)).await,
         (Some(Target::Work(name)), []) => Box::pin(work(session, name, output, io)).await,
-        (Some(Target::Work(name)), machines) => {
-            Box::pin(skip::run(
-                session,
-                Some(name),
-                machines,
-                args.yes,
-                output,
-                io,
-            ))
-            .await
-        }
-        (None, machines) => {
-            Box::pin(skip::run(session, None, machines, args.yes, output, io)).await
+        (target, machines) => {
+            let name = match target {
+                Some(Target::Work(name)) => Some(name.as_str()),
+                _ => None,
+            };
+            Box::pin(skip::run(session, name, machines, args.yes, output, io)).await
         }
     }
 }
@@ -88,20 +78,15 @@ async fn patch(
 ) -> Result<u8, Error> {
     let mut machines = resources::machines(session, Some(&session.namespace), None).await?;
     machines.retain(|machine| {
-        let mut entries = machine
-            .status
-            .iter()
-            .flat_map(|status| &status.configuration);
+        let mut entries = ichor_machine_config::on_record(machine).iter();
         entries.any(|own| own.state == EntryState::Failed && own.patch == name)
     });
     let Some(last) = machines.last() else {
-        return Err(Error::Failed {
-            what: format!("nothing to resume: no trial of TalosConfigPatch {name} has failed"),
-            next: format!(
-                "To see its state:\n  {}",
-                session.suggest("kubectl ichor why", &format!("tcp/{name}"), "")
-            ),
-        });
+        return Err(Error::advising(
+            format!("nothing to resume: no trial of TalosConfigPatch {name} has failed"),
+            "To see its state:",
+            &session.suggest("kubectl ichor why", &format!("tcp/{name}"), ""),
+        ));
     };
     for machine in &machines {
         let patch = json!({"metadata": {"annotations": {names::RESUME: machine.failed_trial()}}});
@@ -168,15 +153,13 @@ async fn work(
         .filter(|o| !o.phase().is_over())
         .and_then(reset_machine)
     {
-        return Err(Error::Failed {
-            what: format!(
+        return Err(Error::advising(
+            format!(
                 "cannot resume TalosOperation {name}: a reset follows the removal of its machine"
             ),
-            next: format!(
-                "To see how to continue it:\n  {}",
-                session.suggest("kubectl ichor why", machine, "")
-            ),
-        });
+            "To see how to continue it:",
+            &session.suggest("kubectl ichor why", machine, ""),
+        ));
     }
     let what = match (named.map(TalosOperation::phase), &machine) {
         (Some(phase), _) => format!(

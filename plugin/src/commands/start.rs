@@ -2,31 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::config_patch::PatchState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
 use ichor_api::{TalosOperation, names};
 use ichor_diagnosis::age::point;
 use ichor_diagnosis::findings::patch;
 use ichor_diagnosis::objects::is_paused_by_user;
-use ichor_diagnosis::operation::action;
 use ichor_text::{abridged, printable};
 
-use crate::cli::{DryRun, Kind, Named, Output, StartArgs};
+use crate::changes::{self, Change, Filter, Work};
+use crate::cli::{DryRun, Output, StartArgs};
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
 use crate::start::{self, LIFETIME, Scope};
-use crate::target::{self, Found};
 use crate::{access, output};
-
-#[derive(Clone, Copy)]
-enum Change<'a> {
-    Operation(&'a TalosOperation),
-    /// All pending patches of the cluster. Only the named one skips the settle time.
-    Patches(&'a str),
-}
 
 /// Lists everything that would start, asks for confirmation, and stores the markers.
 pub async fn run(
@@ -37,36 +28,21 @@ pub async fn run(
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, "start")?;
     io.lines_to_stderr = output.is_some();
-    let namespace = Some(session.namespace.as_str());
-    let mut scopes = Vec::new();
-    for cluster in resources::clusters(session, namespace, None).await? {
-        scopes.push(Scope::read(session, cluster).await?);
-    }
-    let mut operations = resources::operations(session, namespace).await?;
-    operations.retain(|o| is_active_rollout(o) && (o.is_automatic() || args.ignore_checks));
-    let candidates = candidates(session, args.name.as_ref(), &scopes, &operations).await?;
-    let (scope, change) = target::only(session, "start", candidates).await?;
-    let (cluster, name) = (&scope.cluster, name_of(&scope.cluster.metadata));
+    let change = Box::pin(find(session, args)).await?;
+    let (name, operation) = (&change.cluster, change.operation());
+    let scope = &Scope::read(session, resources::cluster(session, name).await?).await?;
+    let cluster = &scope.cluster;
     scope.check(session)?;
-    let (operation, patches) = match change {
-        Change::Patches(_) => (None, scope.pending()),
-        // A new extension may need its patch to boot.
-        Change::Operation(own) if own.is_automatic() && own.installs_talos() => {
-            (Some(own), scope.pending())
-        }
-        Change::Operation(own) => (Some(own), BTreeSet::new()),
-    };
+    let mut patches = scope.pending();
+    // A new extension may need its patch to boot.
+    if operation.is_some_and(|o| !o.is_automatic() || !o.installs_talos()) {
+        patches.clear();
+    }
     let mut listed = Vec::new();
     if let Some(operation) = operation {
         check_unpaused(session, operation)?;
-        require(
-            session,
-            "talosoperations",
-            name_of(&operation.metadata),
-            args,
-        )
-        .await?;
-        listed.extend(describe(operation, scope));
+        require(session, "talosoperations", &change.name, args).await?;
+        listed.extend(describe(operation, &change.title, scope));
     }
     if !patches.is_empty() {
         require(session, "talosclusters", name, args).await?;
@@ -88,8 +64,9 @@ pub async fn run(
             printable(&failed.message)
         ));
     }
-    if let Change::Patches(name) = change {
-        marker.settled = vec![name.to_owned()];
+    // Only the named patch skips the settle time.
+    if change.is_patch() {
+        marker.settled = vec![change.name.clone()];
     }
     marker.operation = operation.and_then(|own| own.metadata.name.clone());
     let is_dry = args.dry_run != DryRun::None;
@@ -164,82 +141,35 @@ pub(super) fn check_unpaused(session: &Session, operation: &TalosOperation) -> R
     )))
 }
 
-/// The changes that `named` can refer to.
-async fn candidates<'a>(
-    session: &Session,
-    named: Option<&'a Named>,
-    scopes: &'a [Scope],
-    operations: &'a [TalosOperation],
-) -> Result<Vec<(String, (&'a Scope, Change<'a>))>, Error> {
-    let rollouts = |scope: &'a Scope, fits: &dyn Fn(&TalosOperation) -> bool| -> Vec<_> {
-        let own = operations
-            .iter()
-            .filter(|o| o.spec.cluster_ref.name == name_of(&scope.cluster.metadata) && fits(o));
-        own.map(|o| {
-            (
-                name_of(&o.metadata).to_owned(),
-                (scope, Change::Operation(o)),
-            )
-        })
-        .collect()
-    };
-    let patches =
-        |scope: &'a Scope, name: &'a str| (format!("tcp/{name}"), (scope, Change::Patches(name)));
-    if let Some(Named {
-        name,
-        kind: kind @ (None | Some(Kind::Patch)),
-    }) = named
-    {
-        for scope in scopes {
-            if scope.pending().contains(name.as_str()) {
-                return Ok(vec![patches(scope, name)]);
-            }
-            if let Some(patch) = scope.patches.iter().find(|p| name_of(&p.metadata) == name) {
-                let mut states = patch
-                    .status
-                    .iter()
-                    .flat_map(|s| &s.machines)
-                    .map(|m| m.state);
-                let is_staged =
-                    states.any(|state| !matches!(state, PatchState::Applied | PatchState::Refused));
-                return Ok(rollouts(scope, &|o| {
-                    is_staged && o.is_automatic() && o.spec.reboot.is_some()
-                }));
-            }
-        }
-        if kind.is_some() {
-            return super::config::patch::get(session, name)
-                .await
-                .map(|_| Vec::new());
-        }
-    }
-    let found = match named {
-        Some(named) => Some(Found::named(session, named).await?),
-        None => None,
+async fn find(session: &Session, args: &StartArgs) -> Result<Change, Error> {
+    let applies = |change: &Change| match &change.work {
+        Work::Operation(o) => is_active_rollout(o) && (o.is_automatic() || args.ignore_checks),
+        Work::Patch { is_unsent, .. } => *is_unsent,
+        Work::Removal | Work::Join(_) => false,
     };
     let mut all = Vec::new();
-    for scope in scopes {
-        all.extend(rollouts(scope, &|o| {
-            found.iter().all(|own| own.has_operation(o))
-        }));
-        let machines: Vec<_> = scope
-            .machines
-            .iter()
-            .filter(|m| found.iter().all(|own| own.has_machine(m)))
-            .collect();
-        // The patches are one change, but a user who must choose looks for a certain name.
-        let shown = if all.is_empty() { 1 } else { usize::MAX };
-        all.extend(
-            patch::pending(&scope.patches, &machines)
-                .into_iter()
-                .take(shown)
-                .map(|name| patches(scope, name)),
-        );
+    // Here a patch takes precedence over another object with its name.
+    if let Some(bare) = args.name.as_ref().filter(|named| named.kind.is_none()) {
+        all = Filter::Patch(bare.name.clone()).changes(session).await?;
     }
-    Ok(all)
+    if all.is_empty() {
+        let filter = Filter::named(session, args.name.as_ref()).await?;
+        all = filter.changes(session).await?;
+    }
+    if args.name.is_some() {
+        all.retain(applies);
+    }
+    // A cluster's patches start together.
+    if all
+        .iter()
+        .all(|change| change.is_patch() && applies(change))
+    {
+        all.dedup_by(|a, b| a.cluster == b.cluster);
+    }
+    changes::only(session, "start", all, applies).await
 }
 
-fn describe(operation: &TalosOperation, scope: &Scope) -> Vec<String> {
+fn describe(operation: &TalosOperation, title: &str, scope: &Scope) -> Vec<String> {
     let is_left = |name: &str| {
         operation.entries().is_empty()
             || operation
@@ -252,16 +182,13 @@ fn describe(operation: &TalosOperation, scope: &Scope) -> Vec<String> {
         .filter(|m| m.spec.approved && is_left(name_of(&m.metadata)))
         .collect();
     let names: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
-    let to = operation
-        .upgrade_request()
-        .and_then(|own| Some(format!(" to {} {}", own.component(), own.to()?)));
-    let mut lines = vec![format!(
-        "TalosOperation {}: {} of {}{}",
-        name_of(&operation.metadata),
-        action(operation),
-        abridged(&names, 10),
-        to.unwrap_or_default()
-    )];
+    let (name, names) = (name_of(&operation.metadata), abridged(&names, 10));
+    let of = if operation.spec.reboot.is_some() {
+        "of"
+    } else {
+        "on"
+    };
+    let mut lines = vec![format!("TalosOperation {name}: {title} {of} {names}")];
     let staged: BTreeSet<_> = machines
         .iter()
         .flat_map(|m| ichor_rollout::Machine::reported(m).entries)

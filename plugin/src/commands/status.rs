@@ -6,7 +6,6 @@ use futures::StreamExt as _;
 use futures::stream::{Stream, select};
 use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;
 use kube::runtime::watcher;
@@ -17,6 +16,7 @@ use crate::commands::removal;
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
+use crate::objects::Objects;
 use crate::output;
 use crate::resources::{self, CLUSTERS, MACHINES, OPERATIONS, name_of, namespace_of};
 use crate::session::Session;
@@ -32,13 +32,14 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
+    let view = patch::View::Status { watch: args.watch };
     if let Some(Named {
         name,
         kind: Some(Kind::Patch),
     }) = &args.name
     {
         let found = patch::get(session, name).await?;
-        return Box::pin(patch::status(session, &found, args.watch, output, io)).await;
+        return Box::pin(patch::show(session, &found, view, output, io)).await;
     }
     if let Some(Named { name, .. }) = &args.name
         && !is_cluster(session, name, namespace.as_deref()).await?
@@ -47,7 +48,7 @@ pub async fn run(
         if matches!(shown, Err(Error::NotFound { .. }))
             && let Ok(found) = patch::get(session, name).await
         {
-            return Box::pin(patch::status(session, &found, args.watch, output, io)).await;
+            return Box::pin(patch::show(session, &found, view, output, io)).await;
         }
         if matches!(shown, Err(Error::NotFound { .. }))
             && resources::operation(session, name).await.is_ok()
@@ -60,33 +61,18 @@ pub async fn run(
         return shown;
     }
     if args.watch {
-        output::only(
-            output,
-            &[Output::Json, Output::Yaml, Output::Wide],
-            "status --watch",
-        )?;
+        output::only(output, &output::TABLES, "status --watch")?;
         return Box::pin(watch(session, args, namespace.as_deref(), output, io)).await;
     }
     let only = args.name.as_ref().map(|named| named.name.as_str());
     // List concurrently, so that the command takes one round trip.
-    let ((leaderless_since, histories), clusters, machines, operations) = tokio::join!(
-        unwatched(session, namespace.as_deref(), only, output),
-        resources::clusters(session, namespace.as_deref(), only),
-        resources::machines(session, namespace.as_deref(), only),
-        resources::operations(session, namespace.as_deref()),
+    let (histories, objects) = tokio::join!(
+        histories(session, namespace.as_deref(), only, output),
+        Objects::read(session, namespace.as_deref(), only),
     );
     session.tell(io);
-    // If operations cannot be listed, show the rest.
-    let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
-    let mut groups = ichor_diagnosis::group_all(&clusters, &machines, &operations, only);
-    let is_damaged = machines
-        .iter()
-        .any(|m| ichor_diagnosis::findings::damage(m).is_some());
-    let patches = super::explain::patches(session, namespace.as_deref(), is_damaged).await;
-    for group in &mut groups {
-        group.leaderless_since.clone_from(&leaderless_since);
-        group.patches = &patches;
-    }
+    let objects = objects?;
+    let groups = objects.groups(only);
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &status::report(&groups, session.clock()))?;
@@ -113,22 +99,19 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// Reads the election Lease and, for text, the histories. The summary works without either.
-async fn unwatched(
+/// The histories, which only text shows. The summary works without them.
+async fn histories(
     session: &Session,
     namespace: Option<&str>,
     only: Option<&str>,
     output: Option<Output>,
-) -> (Option<Time>, Vec<TalosHistory>) {
-    let histories = async {
-        match output {
-            None | Some(Output::Wide) => resources::histories(session, namespace, only)
-                .await
-                .unwrap_or_default(),
-            Some(_) => Vec::new(),
-        }
-    };
-    tokio::join!(resources::leaderless_since(session), histories)
+) -> Vec<TalosHistory> {
+    match output {
+        None | Some(Output::Wide) => resources::histories(session, namespace, only)
+            .await
+            .unwrap_or_default(),
+        Some(_) => Vec::new(),
+    }
 }
 
 /// Whether `name` is a TalosCluster. Otherwise it is treated as a machine's name.
@@ -257,16 +240,16 @@ async fn watch(
     let mut known_machines = Known(None);
     let mut known_operations = Known(None);
     // The shipped roles can get the Lease, but not watch it.
-    let first = tokio::time::timeout(
-        LEASE_INTERVAL / 5,
-        unwatched(session, namespace, only, output),
-    )
-    .await;
+    let unwatched = || {
+        let histories = histories(session, namespace, only, output);
+        futures::future::join(resources::leaderless_since(session), histories)
+    };
+    let first = tokio::time::timeout(LEASE_INTERVAL / 5, unwatched()).await;
     let latest = tokio::sync::watch::Sender::new(first.unwrap_or_default());
     let poll = async {
         loop {
             tokio::time::sleep(LEASE_INTERVAL).await;
-            latest.send_replace(unwatched(session, namespace, only, output).await);
+            latest.send_replace(unwatched().await);
         }
     };
     let shown = Box::pin(follow::run(session, io, stream, |change, format| {

@@ -116,18 +116,11 @@ impl Update<'_> {
         let mut call = Call {
             start: start.as_ref(),
             now: self.args.now,
-            summary: "",
-            joining: None,
-            versions: &[],
-            base: None,
-            session: self.session,
-            env: self.env,
-            action: ACTION,
-            name: &self.args.name,
             content: Some(content),
             override_asked: self.overridden,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
+            ..Call::new(self.session, self.env, ACTION, &self.args.name)
         };
         if !shown.silent
             && let Some(reach) = self.reach(&content.text).await

@@ -167,20 +167,13 @@ impl Request<'_> {
             dry_run,
         };
         let mut call = Call {
-            start: None,
-            now: false,
             summary: self.summary,
-            session,
-            env,
-            action,
-            name,
-            content: None,
-            joining: None,
             versions: self.changes,
             base: self.base,
             override_asked: self.override_asked,
             dry_run,
             interactive: io.is_interactive(),
+            ..Call::new(session, env, action, name)
         };
         let ended = shown
             .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))

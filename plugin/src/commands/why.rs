@@ -2,18 +2,20 @@
 
 use ichor_api::TalosMachine;
 use ichor_diagnosis::advice;
-use ichor_diagnosis::{Finding, Group, findings, group_all, operation};
+use ichor_diagnosis::{Finding, Group, findings, operation};
 
-use super::explain::advise;
+use super::explain::explained;
 use crate::cli::{Kind, Named, Output};
-use crate::commands::config::patch;
+use crate::commands::config::patch::{self, View};
 use crate::commands::removal;
 use crate::error::{Error, exit};
 use crate::format::Format;
 use crate::io::Io;
+use crate::objects::Objects;
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
+use crate::view::history::Timeline;
 use crate::view::status::is_under_pressure;
 use crate::view::why;
 
@@ -45,13 +47,8 @@ pub async fn run(
         kind: Some(Kind::Patch),
     }) = subject
     {
-        return Box::pin(patch::why(
-            session,
-            &patch::get(session, name).await?,
-            output,
-            io,
-        ))
-        .await;
+        let found = patch::get(session, name).await?;
+        return Box::pin(patch::show(session, &found, View::Why, output, io)).await;
     }
     let name = subject.map(|subject| subject.name.as_str());
     // A removed machine may still have leftovers to explain.
@@ -75,16 +72,12 @@ pub async fn run(
     let machine = machine.as_ref();
     let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
     let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let (leaderless_since, clusters, machines, operations, patches) = tokio::join!(
-        resources::leaderless_since(session),
-        resources::clusters(session, namespace, None),
-        resources::machines(session, namespace, None),
-        resources::operations(session, namespace),
-        super::explain::patches(session, namespace, true),
-    );
+    let objects = Objects::read(session, namespace, None).await;
     session.tell(io);
-    let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
-    let named = operations
+    let objects = objects?;
+    let (clusters, machines) = (&objects.clusters, &objects.machines);
+    let named = objects
+        .operations
         .iter()
         .find(|o| machine.is_none() && o.metadata.name.as_deref() == name);
     // A running reset is reported as the removal of its machine.
@@ -105,21 +98,23 @@ pub async fn run(
     let format = session.format(io);
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
-    for mut group in group_all(&clusters, &machines, &operations, only) {
-        group.patches = &patches;
-        group.leaderless_since.clone_from(&leaderless_since);
+    for group in objects.groups(only) {
         let mut matters = match name {
             Some(name) => select(&group, name, machine, &format),
-            None => findings::all(&group, &patches, format.clock),
+            None => findings::all(&group, format.clock),
         };
+        if let Some(operation) = named {
+            // Such as a loss of which the operation is a possible cause.
+            let timeline = Timeline::of(&group, &[], None, format.clock);
+            let cause = timeline.present(operation).and_then(|p| p.finding.clone());
+            if !matters.iter().any(|matter| matter.is_urgent(&group)) {
+                matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
+            }
+        }
         if output.is_none() {
             matters = findings::merged(&matters, &group);
         }
-        let mut explained = Vec::new();
-        for matter in matters {
-            let advice = advise(session, &matter, &group, &format).await;
-            explained.push((matter, advice));
-        }
+        let explained = explained(session, matters, &group, &format).await;
         for (matter, advice) in &explained {
             report.add(&group, matter.clone(), advice.clone());
         }
@@ -140,7 +135,7 @@ pub async fn run(
     }
     if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
         return match patch::get(session, name.unwrap_or_default()).await {
-            Ok(found) => Box::pin(patch::why(session, &found, output, io)).await,
+            Ok(found) => Box::pin(patch::show(session, &found, View::Why, output, io)).await,
             Err(_) => Err(missing),
         };
     }

@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
 use ichor_api::conditions::RestoredReason;
 use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType};
-use ichor_api::{TalosCluster, TalosHistory, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::history::{self, PatchSummary, Present};
+use ichor_diagnosis::operation::action;
 use ichor_diagnosis::{Group, State};
 use ichor_text::printable;
+use kube::Resource;
 
-use super::progress::span;
 use crate::resources::{name_of, namespace_of};
 
 /// The changes of one cluster, oldest first.
@@ -24,7 +25,7 @@ pub struct Timeline<'a> {
     cluster: &'a str,
     /// The finished and the unfinished changes.
     pub changes: Vec<ChangeRecord>,
-    present: BTreeMap<String, Present>,
+    present: BTreeMap<String, Present<'a>>,
 }
 
 impl<'a> Timeline<'a> {
@@ -32,14 +33,15 @@ impl<'a> Timeline<'a> {
     pub fn of(
         group: &Group<'a>,
         stored: &[TalosHistory],
-        patches: Option<&[PatchSummary]>,
+        patches: Option<&[TalosConfigPatch]>,
         clock: Clock,
     ) -> Self {
         let own = stored.iter().find(|own| {
             (namespace_of(&own.metadata), name_of(&own.metadata)) == (group.namespace, group.name)
         });
         let mut status = own.and_then(|own| own.status.clone()).unwrap_or_default();
-        let present = history::update(&mut status, group, patches, clock.now);
+        let patches: Option<Vec<_>> = patches.map(|all| all.iter().map(PatchSummary::of).collect());
+        let present = history::update(&mut status, group, patches.as_deref(), clock.now);
         Self {
             namespace: group.namespace,
             cluster: group.name,
@@ -48,18 +50,21 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// The state of an unfinished operation, which includes the damage that it has caused.
-    pub fn present_state(&self, operation: &TalosOperation) -> Option<State> {
-        Some(self.present.get(operation.metadata.uid.as_ref()?)?.state)
+    /// The most important present state among the changes that `object` has requested.
+    pub fn present<K: Resource<DynamicType = ()>>(&self, object: &K) -> Option<&Present<'a>> {
+        self.changes
+            .iter()
+            .filter(|change| change.kind == K::kind(&()) && change.name == name_of(object.meta()))
+            .filter_map(|change| self.present.get(&change.id))
+            .min_by_key(|present| present.state)
     }
 
-    fn state(&self, change: &ChangeRecord) -> State {
-        match change.result {
-            Some(_) => State::Done,
-            None => self
-                .present
-                .get(&change.id)
-                .map_or(State::Waiting, |own| own.state),
+    /// A change that has ended still needs action while it is a possible cause of a loss.
+    pub fn state(&self, change: &ChangeRecord) -> State {
+        match self.present.get(&change.id) {
+            Some(present) => present.state,
+            None if change.result.is_some() => State::Done,
+            None => State::Waiting,
         }
     }
 
@@ -72,12 +77,35 @@ impl<'a> Timeline<'a> {
     }
 }
 
+/// Describes an upgrade by its versions and its `extensions`.
+pub fn describe(
+    subject: impl std::fmt::Display,
+    from: Option<&str>,
+    to: &str,
+    extensions: Option<&str>,
+) -> String {
+    let versions = match from {
+        Some(from) if from != to => format!("{subject} {from} to {to}"),
+        Some(_) if let Some(extensions) = extensions => return extensions.to_owned(),
+        _ => format!("{subject} {to}"),
+    };
+    match extensions {
+        Some(extensions) => format!("{versions}, {extensions}"),
+        None => versions,
+    }
+}
+
+/// The [`title`] of an unfinished operation.
+pub fn title_of(operation: &TalosOperation, group: &Group<'_>) -> String {
+    history::request(operation, group).map_or_else(|| action(operation), |change| title(&change))
+}
+
 /// Names a change in a few words, such as `Talos v1.14.1 to v1.14.2`.
 pub fn title(change: &ChangeRecord) -> String {
-    let name = &change.name;
+    let (name, extensions) = (&change.name, change.extensions.as_deref());
     let versions = |subject: &str| match &change.to {
         Some(to) if change.from.is_none() => format!("{subject} to {to}"),
-        Some(to) => format!("{subject} {}", span(change.from.as_deref(), to)),
+        Some(to) => describe(subject, change.from.as_deref(), to, extensions),
         None => subject.to_owned(),
     };
     let on_machine = |verb: &str| match &change.machines[..] {
@@ -122,11 +150,9 @@ pub fn exception(change: &ChangeRecord) -> Option<&'static str> {
     })
 }
 
-/// A removal record and the cluster that it belongs to.
+/// A removal that has ended.
 #[derive(Debug)]
 pub struct Removal<'c> {
-    namespace: &'c str,
-    cluster: &'c str,
     record: &'c RemovalRecord,
 }
 
@@ -161,18 +187,11 @@ impl Removal<'_> {
     }
 }
 
-fn of(cluster: &TalosCluster) -> impl Iterator<Item = Removal<'_>> {
-    let records = cluster.status.iter().flat_map(|status| &status.removals);
-    records.map(|record| Removal {
-        namespace: namespace_of(&cluster.metadata),
-        cluster: name_of(&cluster.metadata),
-        record,
-    })
-}
-
 /// Returns the removals of all `clusters`, most recent first.
 pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
-    let mut removals: Vec<_> = clusters.iter().flat_map(of).collect();
+    let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
+    let records = statuses.flat_map(|status| &status.removals);
+    let mut removals: Vec<_> = records.map(|record| Removal { record }).collect();
     removals.sort_by_key(|removal| std::cmp::Reverse(removal.record.finished_at.0));
     removals
 }

@@ -16,6 +16,7 @@ use ichor_text::{abridged, count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::log::Log;
+use super::history::describe;
 use super::rollout;
 use crate::format::Format;
 use crate::resources::name_of;
@@ -45,6 +46,7 @@ struct Change {
     started_at: Option<Time>,
     /// The old and the new version of each component. The machines forget the old one.
     versions: [(Option<String>, Option<String>); 2],
+    extensions: Option<String>,
 }
 
 impl Display {
@@ -165,6 +167,9 @@ impl Change {
             .iter()
             .find_map(|o| o.status.as_ref()?.started_at.clone());
         self.started_at = self.started_at.take().or(first);
+        if self.extensions.is_none() {
+            self.extensions = progress::extensions(operation, group);
+        }
         let begun = progress.operations.iter().filter_map(|o| {
             Some((
                 o.upgrade_request()?.component(),
@@ -213,9 +218,15 @@ impl Change {
             });
         let each = Component::ALL.iter().zip(&self.versions);
         let each = each.filter_map(|(component, (from, to))| {
-            Some(format!(
-                "{component} {}",
-                span(from.as_deref(), to.as_deref()?)
+            let extensions = self
+                .extensions
+                .as_deref()
+                .filter(|_| *component == Component::Talos);
+            Some(describe(
+                component,
+                from.as_deref(),
+                to.as_deref()?,
+                extensions,
             ))
         });
         for (index, versions) in each.enumerate() {
@@ -231,12 +242,6 @@ impl Change {
             &rest,
         )
     }
-}
-
-/// `v1 to v2`, or only the new version.
-pub fn span(from: Option<&str>, to: &str) -> String {
-    from.filter(|from| *from != to)
-        .map_or_else(|| to.to_owned(), |from| format!("{from} to {to}"))
 }
 
 /// A bar with its percentage.

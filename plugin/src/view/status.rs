@@ -392,6 +392,10 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
             ": waiting for the agent's first report.",
         );
     }
+    if reachability::is_site_cut_off(group) {
+        let rest = ": the agent cannot reach any machine, so the state of etcd is unknown.";
+        return told(AnsiColor::Red, "UNREACHABLE", rest);
+    }
     if let Some(rest) = without_quorum(group, matters) {
         return told(AnsiColor::Red, "NO QUORUM", &rest);
     }
@@ -487,11 +491,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
         let mut matters = matters.iter();
         matters.any(|m| matches!(m.subject, Subject::Cluster) && m.on.reason == reason.as_str())
     };
-    let all = group
-        .machines
-        .iter()
-        .filter(|m| m.is_control_plane() && m.spec.approved)
-        .count();
+    let all = group.control_planes().count();
     let silent = advice::silent(group);
     let answering = all.saturating_sub(silent.len());
     let lost = says(ClusterReason::QuorumLost)
@@ -523,10 +523,15 @@ pub fn lines(
         if !lines.is_empty() {
             lines.push(String::new());
         }
-        let all = findings::matters(group);
+        let mut all = findings::all(group, format.clock);
+        // The first line reports a silent agent.
+        all.retain(|matter| !matches!(matter.subject, Subject::Agent));
         let mut matters = findings::merged(&all, group);
         // The progress bar already shows the rollout.
-        matters.retain(|m| !matches!(m.subject, Subject::Operation(o) if is_between_machines(o)));
+        matters.retain(|m| {
+            !matches!(m.subject, Subject::Operation(o) if is_between_machines(o))
+                || m.is_urgent(group)
+        });
         // A log would call the cluster healthy again after each machine of a rollout.
         let is_filler = format.is_log()
             && group.operations.iter().any(|o| is_between_machines(o))
@@ -558,8 +563,7 @@ pub fn lines(
             lines.push(String::new());
             lines.extend(escaped(details(group, cluster, format.clock)));
         }
-        let status = group.cluster.and_then(|cluster| cluster.status.as_ref());
-        let etcd = status.and_then(|status| status.etcd.as_ref());
+        let etcd = group.etcd();
         if let Some(etcd) = etcd {
             lines.extend(databases(
                 etcd,

@@ -192,6 +192,16 @@ fn first_line_reports_the_most_severe_problem() {
         let etcd = cluster.status.as_mut().unwrap().etcd.as_mut();
         etcd.unwrap().observed_at = Some(ago(240));
     };
+    let remote = first(&|cluster, machines| {
+        *cluster = {
+            let mut remote = serde_json::json!(cluster);
+            remote["spec"]["kubernetes"]["credentialsSecretRef"]["name"] = "site".into();
+            serde_json::from_value(remote).unwrap()
+        };
+        without_etcd(cluster);
+        machines.iter_mut().for_each(silent);
+    });
+    assert!(remote.starts_with("demo: UNREACHABLE"), "{remote}");
     insta::assert_snapshot!(joined(&[one_down, two_down, first(&old)]));
 }
 

@@ -34,6 +34,8 @@ pub struct Preview {
     #[serde(flatten)]
     pub plan: Plan,
     reboots: usize,
+    #[serde(skip)]
+    extensions: Option<String>,
     /// Holds and safety rules that stop the upgrade until somebody acts.
     pub(crate) holds: Vec<String>,
     /// Where the upgrade would stop if the cluster stayed as it is. These do not prevent setting the versions.
@@ -104,6 +106,7 @@ impl Preview {
         Self {
             cluster: name_of(&cluster.metadata).to_owned(),
             reboots: plan.reboots(),
+            extensions: ichor_upgrade::extensions::request(cluster, members.iter().copied()),
             plan,
             holds,
             notes,
@@ -211,7 +214,8 @@ impl Preview {
                 vec![abridged(&plan.staged_reboots, shown)],
             ));
         }
-        steps.extend(plan.hops.iter().map(|hop| step(hop, shown)));
+        let extensions = self.extensions.as_deref();
+        steps.extend(plan.hops.iter().map(|hop| step(hop, extensions, shown)));
         let mut lines = vec![if plan.talos_is_independent && self.holds.is_empty() {
             format!(
                 "The upgrade of {name} is blocked after its Talos patch release, which is installed first."
@@ -293,9 +297,10 @@ impl Preview {
     }
 }
 
-fn step(hop: &Hop, shown: usize) -> (String, Vec<String>) {
+fn step(hop: &Hop, extensions: Option<&str>, shown: usize) -> (String, Vec<String>) {
     let title = match hop.component {
         component if hop.from != hop.to => format!("{component} {} to {}", hop.from, hop.to),
+        Component::Talos if let Some(request) = extensions => format!("Extensions: {request}"),
         Component::Talos => format!("Talos {} from another installer", hop.to),
         Component::Kubernetes => format!("Finish the upgrade to Kubernetes {}", hop.to),
     };

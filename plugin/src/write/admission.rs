@@ -3,7 +3,7 @@
 
 use ichor_api::names;
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch};
 use serde_json::{Value, json};
 
 use super::failure;
@@ -42,11 +42,7 @@ pub async fn asked(
     let resource = ApiResource::from_gvk_with_plural(&kind, action.resource());
     let api: Api<DynamicObject> =
         Api::namespaced_with(session.client(), &session.namespace, &resource);
-    let params = PatchParams {
-        dry_run: true,
-        field_manager: Some(names::FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = crate::resources::patch_params(true);
     let patch = Patch::Merge(json!({"metadata": {
         "uid": object["metadata"]["uid"],
         "annotations": {ASKED: "true"},

@@ -62,6 +62,28 @@ pub struct Call<'a> {
     pub interactive: bool,
 }
 
+impl<'a> Call<'a> {
+    /// The request without content or flags.
+    pub fn new(session: &'a Session, env: &'a Env, action: Action, name: &'a str) -> Self {
+        Self {
+            session,
+            env,
+            action,
+            name,
+            content: None,
+            joining: None,
+            versions: &[],
+            base: None,
+            override_asked: false,
+            now: false,
+            start: None,
+            summary: "",
+            dry_run: false,
+            interactive: false,
+        }
+    }
+}
+
 /// What was written to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {

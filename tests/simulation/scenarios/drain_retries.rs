@@ -68,6 +68,44 @@ fn a_budget_that_the_uncordon_restores_causes_no_retry() {
 }
 
 #[test]
+fn why_drops_the_cause_of_a_paused_drain_when_it_has_ended() {
+    draining(2, json!({}), async |world| {
+        until_paused(world).await;
+        crate::clock::minutes(2).await;
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert!(
+            why.contains("now allows an eviction") && !why.contains("is blocked"),
+            "{why}"
+        );
+        world.follow_advice("DrainFailed").await;
+        world
+            .until(2, "the drain is retried", || is_cordoned(world, "worker-1"))
+            .await;
+    });
+}
+
+#[test]
+fn a_drain_that_has_not_begun_names_the_budget_that_blocks_it_now() {
+    draining(1, json!({}), async |world| {
+        until_paused(world).await;
+        let spec = world.object(BUDGET, "db").unwrap()["spec"].clone();
+        world.stop_agents();
+        super::steps::delete(world, BUDGET, "db");
+        super::steps::create(world, BUDGET, "renamed", Value::Null, spec);
+        crate::clock::seconds(10).await;
+        world.start_agents(crate::world::Resumed::BySamePod);
+        crate::clock::minutes(5).await;
+        prints(
+            world,
+            "kubectl ichor why",
+            4,
+            &["PodDisruptionBudget renamed"],
+        )
+        .await;
+    });
+}
+
+#[test]
 fn failed_evictions_are_retried_once_a_dry_run_succeeds() {
     draining(1, json!({}), async |world| {
         world.edit(BUDGET, "db", json!({"spec": {"minAvailable": 0}}));

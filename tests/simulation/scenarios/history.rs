@@ -271,7 +271,7 @@ fn work_that_waits_for_a_window_shows_its_start() {
             &[
                 "upgrade waiting",
                 "Next: patch tuning,",
-                "Talos v1.14.2, 3 reboots,",
+                "Talos v1.14.1 to v1.14.2, 3 reboots,",
                 "03:00 UTC",
             ],
         )

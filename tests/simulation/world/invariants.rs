@@ -54,6 +54,8 @@ invariants! {
     StuckWorkAlerts, stuck_work_alerts_fires: "IchorNeedsAction does not fire while work is stuck";
     DamageDoesNotSpread, damage_does_not_spread_fires: "a harmful change has reached a second machine";
     PlanAgrees, plan_agrees_fires: "plan and the agent disagree";
+    ViewsAgree, views_agree_fires: "two commands disagree on the state of a change";
+    NoFalseAlarm, no_false_alarm_fires: "undisturbed work needs action";
     AdviceResolves, advice_resolves_fires: "the advice of why does not resolve the problem";
     AdviceSparesHealthyMachines, advice_spares_healthy_machines_fires: "why advises skipping or removing a healthy machine";
     AdviceIsAccepted, advice_is_accepted_fires: "the command that why prints is refused";

@@ -70,6 +70,7 @@ impl World {
                     self.violate(Invariant::AdviceResolves, &step.reason);
                 }
                 self.check_blocked_plans().await;
+                self.check_states().await;
                 self.check_other_views().await;
                 self.follow(&step).await;
                 done.push(step);

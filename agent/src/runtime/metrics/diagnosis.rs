@@ -29,7 +29,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
     operations.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let patches = cache.unusable_patches.read();
     let patches = patches.unwrap_or_else(PoisonError::into_inner).clone();
-    let groups = group_all(
+    let mut groups = group_all(
         clusters.iter().map(AsRef::as_ref),
         machines.iter().map(AsRef::as_ref),
         operations.iter().map(AsRef::as_ref),
@@ -37,8 +37,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
     );
 
     let gauges = Family::<[(&str, String); 5], Gauge>::default();
-    for group in &groups {
-        let all = findings::all(group, &patches, Clock::relative(time::now()));
+    for group in &mut groups {
+        group.patches = &patches;
+        let all = findings::all(group, Clock::relative(time::now()));
         for finding in all.into_iter().filter(|f| f.needs_action(group)) {
             let labels = [
                 ("namespace", group.namespace.to_owned()),

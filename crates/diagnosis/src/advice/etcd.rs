@@ -1,8 +1,7 @@
 //! Advice for unhealthy, unreachable and unknown etcd members.
 
 use ichor_api::backup::S3Bucket;
-use ichor_api::cluster::{AlarmKind, EtcdStatus};
-use ichor_api::common::find_condition;
+use ichor_api::cluster::AlarmKind;
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, JOINING, MachineReadyReason as Ready,
     NotJoinedReason,
@@ -18,12 +17,8 @@ use crate::reachability::{self, cut_off_control_plane};
 
 /// The control planes whose Talos API is unreachable.
 pub fn silent<'a>(group: &Group<'a>) -> Vec<&'a str> {
-    let is_silent = |machine: &&&TalosMachine| {
-        machine.is_control_plane()
-            && machine.spec.approved
-            && machine.ready_reason() == Some(Ready::NodeUnreachable)
-    };
-    let machines = group.machines.iter().filter(is_silent);
+    let is_silent = |m: &&TalosMachine| m.ready_reason() == Some(Ready::NodeUnreachable);
+    let machines = group.control_planes().filter(is_silent);
     machines.map(|machine| name_of(&machine.metadata)).collect()
 }
 
@@ -86,7 +81,8 @@ impl Advisor<'_> {
     pub(super) fn has_member(&self, machine: &TalosMachine) -> bool {
         machine.identity().etcd_member_id.is_some()
             && self
-                .etcd_status()
+                .group
+                .etcd()
                 .is_some_and(|etcd| member_of(machine, etcd).is_some())
     }
 
@@ -98,7 +94,8 @@ impl Advisor<'_> {
         }
         // Only a member that responds has a known database, so its data is readable.
         if let Some(etcd) = self
-            .etcd_status()
+            .group
+            .etcd()
             .filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty())
             && member_of(machine, etcd)
                 .is_some_and(|member| member.database.is_some() && !member.learner)
@@ -110,7 +107,8 @@ impl Advisor<'_> {
         }
         self.group.cluster?.spec.talos.config_secret_ref.as_ref()?;
         let etcd = self
-            .etcd_status()
+            .group
+            .etcd()
             .filter(|etcd| etcd.leader.is_some() && etcd.voters >= 3)?;
         let is_alone = etcd
             .members
@@ -132,21 +130,11 @@ impl Advisor<'_> {
             })
     }
 
-    fn etcd_status(&self) -> Option<&EtcdStatus> {
-        self.group.cluster?.status.as_ref()?.etcd.as_ref()
-    }
-
     /// Whether etcd has no leader and cannot elect one, so that no member can leave.
     pub(super) fn lacks_quorum(&self) -> bool {
-        let status = self
-            .group
-            .cluster
-            .and_then(|cluster| cluster.status.as_ref());
-        let Some(status) = status else { return false };
-        let healthy = find_condition(&status.conditions, HEALTHY);
+        let healthy = self.group.cluster.and_then(|c| c.condition(HEALTHY));
         let lost = healthy.is_some_and(|c| c.reason == ClusterReason::QuorumLost.as_str());
-        let etcd = status.etcd.as_ref();
-        etcd.is_some_and(|etcd| {
+        self.group.etcd().is_some_and(|etcd| {
             let silent = i32::try_from(silent(self.group).len()).unwrap_or(i32::MAX);
             etcd.voters > 0 && etcd.leader.is_none() && (lost || silent > (etcd.voters - 1) / 2)
         })
@@ -154,23 +142,19 @@ impl Advisor<'_> {
 
     /// Whether `machine` once had an etcd member that the cluster no longer lists.
     pub(super) fn is_former_member(&self, machine: &TalosMachine) -> bool {
-        let etcd = self.etcd_status().filter(|etcd| etcd.leader.is_some());
+        let etcd = self.group.etcd().filter(|etcd| etcd.leader.is_some());
         machine.identity().etcd_member_id.is_some()
             && etcd.is_some_and(|etcd| member_of(machine, etcd).is_none())
     }
 
     pub(super) fn is_down(&self, machine: &TalosMachine) -> bool {
-        let member = self.etcd_status().and_then(|etcd| member_of(machine, etcd));
+        let member = self.group.etcd().and_then(|etcd| member_of(machine, etcd));
         member.is_some_and(|member| !member.healthy)
             || silent(self.group).contains(&name_of(&machine.metadata))
     }
 
     pub(super) fn control_plane_addresses(&self) -> Vec<&str> {
-        let machines = self
-            .group
-            .machines
-            .iter()
-            .filter(|m| m.is_control_plane() && m.spec.approved);
+        let machines = self.group.control_planes();
         machines.map(|m| m.spec.address.as_str()).collect()
     }
 
@@ -196,7 +180,7 @@ impl Advisor<'_> {
 
     /// `target` is the machine to remove or reboot, which needs no repair.
     pub(super) fn etcd(&self, reason: Reason, target: Option<&str>) -> Advice {
-        let (group, status) = (self.group, self.etcd_status());
+        let (group, status) = (self.group, self.group.etcd());
         if self.has_multiple_clusters() {
             return self.multiple_clusters();
         }
@@ -207,9 +191,8 @@ impl Advisor<'_> {
         if !alarms.is_empty() {
             if alarms.iter().all(|a| a.alarm == AlarmKind::NoSpace) {
                 let members = group
-                    .machines
-                    .iter()
-                    .filter(|m| m.is_control_plane() && ichor_rules::membership::may_be_member(m));
+                    .control_planes()
+                    .filter(|m| ichor_rules::membership::may_be_member(m));
                 let addresses: Vec<_> = members.map(|m| m.spec.address.as_str()).collect();
                 let defrag =
                     Command::new("ichor-agent defrag").flag("--nodes", addresses.join(","));
@@ -269,20 +252,13 @@ impl Advisor<'_> {
                 "{repair}, or wait for the removal of {first} to finish."
             )),
             (Reason::EtcdUnhealthy, Some(first))
-                if let Some(advice) = group
-                    .machines
-                    .iter()
-                    .find(|m| name_of(&m.metadata) == *first)
-                    .and_then(|m| self.renew_member(m)) =>
+                if let Some(advice) = group.machine(first).and_then(|m| self.renew_member(m)) =>
             {
                 advice
             }
             (Reason::EtcdUnhealthy, Some(first)) => {
                 let text = format!("{repair}. If {first} has failed permanently");
-                let machine = group
-                    .machines
-                    .iter()
-                    .find(|m| name_of(&m.metadata) == *first);
+                let machine = group.machine(first);
                 let last_resort = match pending(MachineRole::ControlPlane, group) {
                     Some(new) => self.run(
                         format!("{text}, replace it:"),

@@ -301,7 +301,7 @@ Some(Ready::IdentityMismatch) => self.run(
                 "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
                 Command::new("kubectl ichor config diff"),
             ),
-            Some(ConfigurationReason::Reverted) => self.reverted(machine, &[]),
+            Some(ConfigurationReason::Reverted) => self.reverted(machine),
             Some(ConfigurationReason::Refused) if let Some(patch) = failed_patch(machine) => self
                 .run(
                     format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
@@ -327,8 +327,8 @@ Some(ConfigurationReason::Waiting) => {
         }
     }
 
-    pub(super) fn reverted(&self, machine: &TalosMachine, patches: &[TalosConfigPatch]) -> Advice {
-        let name = name_of(&machine.metadata);
+    fn reverted(&self, machine: &TalosMachine) -> Advice {
+        let (name, patches) = (name_of(&machine.metadata), self.group.patches);
         let is_reverted = |patch: &&TalosConfigPatch| {
             let mut machines = patch.status.iter().flat_map(|status| &status.machines);
             patch.metadata.namespace == machine.metadata.namespace

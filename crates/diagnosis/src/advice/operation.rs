@@ -48,11 +48,7 @@ impl Advisor<'_> {
                 "The {action} continues when another Node accepts pods. Uncordon or fix a Node, or set spec.rollout.allowDowntime."
             ));
         }
-        let control_planes = self
-            .group
-            .machines
-            .iter()
-            .filter(|m| m.is_control_plane() && m.spec.approved);
+        let control_planes = self.group.control_planes();
         let protected = match reason {
             Some(Reason::LastWorker) => Some("last worker"),
             _ if matter.on.reason == Cause::DowntimeNotAllowed.as_str() => {

@@ -6,7 +6,7 @@ use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::boot::reboot_command;
 use ichor_text::shell::Command;
 
-use super::{Advice, correct_patch};
+use super::{Advice, correct_patch, ichor, is_from_git};
 use crate::findings::patch::{machines, readiness};
 use crate::objects::name_of;
 
@@ -47,4 +47,26 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
         )),
     };
     advice.map(|(text, command)| Advice::run(text, command, here))
+}
+
+/// How to revert the last change of `patch`, after `text`. `is_whole` means that none of its settings should stay.
+pub fn revert_patch(patch: &TalosConfigPatch, text: &str, is_whole: bool, here: &str) -> Advice {
+    let name = name_of(&patch.metadata);
+    let (purpose, command) = match &patch.spec.patch_from {
+        Some(source) => {
+            let secret = &source.secret_key_ref.name;
+            return Advice::note(format!("{text} Its settings are in Secret {secret}."));
+        }
+        None if is_from_git(patch) => (
+            "find its file in Git",
+            ichor("where", &format!("tcp/{name}")),
+        ),
+        // Deleting a patch that had an earlier version would also drop the settings of that version.
+        None if is_whole && patch.metadata.generation == Some(1) => (
+            "delete the patch, which is new",
+            Command::new("kubectl delete tcp").arg(name),
+        ),
+        None => ("edit the patch", ichor("update-patch", name)),
+    };
+    Advice::run(format!("{text} To {purpose}:"), command, here)
 }

@@ -1,12 +1,10 @@
 //! Advice for a machine that has not recovered from its last change.
 
-use std::collections::BTreeSet;
-
 use ichor_api::TalosMachine;
 use ichor_api::conditions::SCHEDULABLE;
 use ichor_api::installation::InstallationState;
 use ichor_api::operation::OperationPhase;
-use ichor_api::recovery::{LossKind, Recovery};
+use ichor_api::recovery::LossKind;
 use ichor_machine_config::boot::is_sole_control_plane;
 use ichor_machine_config::{on_record, title};
 use ichor_rollout::stored::restores_workloads_at_boot;
@@ -15,10 +13,10 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::release::has_image;
-use super::{AUTOMATIC, Advice, Advisor, edit, ichor, is_from_git};
+use super::{AUTOMATIC, Advice, Advisor, edit, ichor, revert_patch};
 use crate::Group;
-use crate::objects::is_active_rollout;
-use crate::objects::{name_of, namespace_of};
+use crate::objects::name_of;
+use crate::suspects::{Suspects, suspected};
 
 impl Advisor<'_> {
     /// The advice for the machine whose losses block other machines.
@@ -160,18 +158,18 @@ impl Advisor<'_> {
                 reboot,
             ));
         }
-        let patches: BTreeSet<_> = on_record(machine)
-            .iter()
-            .filter(|own| !own.patch.is_empty() && changed.contains(&title(&own.map, &own.key)))
-            .map(|own| own.patch.as_str())
-            .collect();
-        let change = if patches.is_empty() {
-            format!("the removal of {first}")
-        } else {
-            format!(
-                "the last change of TalosConfigPatch {}",
-                Vec::from_iter(patches.clone()).join(" or ")
-            )
+        let exists = |name: &str| self.group.patches.is_empty() || self.group.patch(name).is_some();
+        let suspects = Suspects::of(machine, self.group, exists);
+        let removed = suspects.removed.as_ref().unwrap_or(first);
+        if suspects.is_undoing {
+            return Some(Advice::note(format!(
+                "No patch sets {removed} any longer. If it was the cause, the machine recovers a few minutes after its removal."
+            )));
+        }
+        let patches = Vec::from_iter(suspects.patches);
+        let change = match &patches[..] {
+            [] => format!("the removal of {removed}"),
+            all => format!("the last change of TalosConfigPatch {}", all.join(" or ")),
         };
         let text = match machine.damage() {
             Some(_) => format!(
@@ -183,56 +181,19 @@ impl Advisor<'_> {
             ),
         };
         let only = patches.first().filter(|_| patches.len() == 1);
-        let patch = self.group.patches.iter().find(|p| {
-            namespace_of(&p.metadata) == self.group.namespace && Some(&name_of(&p.metadata)) == only
-        });
-        let Some(patch) = patch else {
+        let Some(patch) = only.and_then(|name| self.group.patch(name)) else {
             return Some(Advice::note(text));
         };
-        let name = name_of(&patch.metadata);
-        // Deleting a patch that had an earlier version would also drop the settings of that version.
-        let is_new = patch.metadata.generation == Some(1)
-            && on_record(machine)
-                .iter()
-                .all(|own| own.patch != name || changed.contains(&title(&own.map, &own.key)));
-        Some(match &patch.spec.patch_from {
-            Some(source) => Advice::note(format!(
-                "{text} Its settings are in Secret {}.",
-                source.secret_key_ref.name
-            )),
-            None if is_from_git(patch) => self.run(
-                format!("{text} To find its file in Git:"),
-                ichor("where", &format!("tcp/{name}")),
-            ),
-            None if is_new => self.run(
-                format!("{text} To delete the patch, which is new:"),
-                Command::new("kubectl delete tcp").arg(name),
-            ),
-            None => self.run(
-                format!("{text} To edit the patch:"),
-                ichor("update-patch", name),
-            ),
-        })
+        let is_whole = on_record(machine)
+            .iter()
+            .all(|e| e.patch != patches[0] || changed.contains(&title(&e.map, &e.key)));
+        Some(revert_patch(patch, &text, is_whole, &self.here))
     }
-}
-
-/// The change that has damaged `machine`. If it has only lost workloads, the result has no losses.
-fn suspected(machine: &TalosMachine) -> Option<Recovery> {
-    let mut record = machine.unaccepted_recovery()?.clone();
-    if record.losses.is_empty() {
-        let own = record
-            .workloads
-            .take()
-            .filter(|own| !own.losses.is_empty())?;
-        (record.talos_target, record.kubernetes_target) = (own.talos_target, own.kubernetes_target);
-        record.entries = own.suspected_entries.into_keys().collect();
-    }
-    Some(record)
 }
 
 /// The machine that changes next if the work continues without the machines `passed`.
 pub fn next_at_risk<'a>(group: &Group<'a>, passed: &[&str]) -> Option<&'a str> {
-    let rollouts = group.operations.iter().filter(|o| is_active_rollout(o));
+    let rollouts = group.rollouts();
     let queued = rollouts.flat_map(|o| {
         let waiting = o
             .entries()

@@ -26,11 +26,7 @@ impl Advisor<'_> {
 
     fn overdue(&self, matter: &Finding<'_>, reason: Reason) -> Advice {
         let name = &matter.on.name;
-        let machine = self
-            .group
-            .machines
-            .iter()
-            .find(|m| name_of(&m.metadata) == name);
+        let machine = self.group.machine(name);
         match (matter.subject, machine) {
             (_, Some(machine)) if matches!(reason, Reason::Sent | Reason::ComingBack) => {
                 Advice::run(

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{
-    CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY,
+    CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY, REMOVAL,
 };
 use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosMachine};
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::from_condition;
 use crate::objects::name_of;
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// How long a machine may be unhealthy after a reboot that a paused operation no longer follows.
 const RESTART: Duration = Duration::from_mins(15);
@@ -24,6 +23,21 @@ pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time 
     let mut steps = status.iter().flat_map(|status| &status.steps);
     let step = steps.find(|step| step.name == removal.reason);
     step.map_or(&removal.last_transition_time, |step| &step.started_at)
+}
+
+/// The step of a deleted machine's removal.
+pub(super) fn removal(machine: &TalosMachine) -> Finding<'_> {
+    let (subject, name) = (Subject::Machine(machine), name_of(&machine.metadata));
+    let Some(step) = machine.condition(REMOVAL) else {
+        let message = format!("the agent has not started the removal of {name}");
+        let finding = subject.finding(name, Reason::Deleting, message);
+        return finding.since(&machine.metadata.deletion_timestamp);
+    };
+    let mut finding = subject.reporting(name, step).since(since(machine, step));
+    if let Some(operation) = machine.reset().map(|reset| &reset.operation) {
+        finding.on.message = format!("reset by TalosOperation {operation}: {}", step.message);
+    }
+    finding.moving(machine.is(REMOVAL))
 }
 
 /// A machine that was declared again after its removal, and has not been seen since the reset.
@@ -40,30 +54,37 @@ pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Op
     ) && machine.status.as_ref()?.maintenance.is_none()
         && machine.condition(JOINING).is_none()
         && machine.identity().node_id.is_none();
-    (is_unseen && last.outcome == RemovalOutcome::NotSeenAgain).then(|| Finding {
-        on: Activity {
-            kind: "TalosMachine",
-            name: name.to_owned(),
-            reason: "AwaitingPowerOn".to_owned(),
-            moving: false,
-            since: Some(last.finished_at.clone()),
-            message: format!(
-                "{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off",
-                machine.spec.address
-            ),
-        },
-        subject: Subject::PowerOn(machine),
-    })
+    let message = format!(
+        "{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off",
+        machine.spec.address
+    );
+    let finding = Subject::PowerOn(machine).finding(name, Reason::AwaitingPowerOn, message);
+    (is_unseen && last.outcome == RemovalOutcome::NotSeenAgain)
+        .then(|| finding.since(&last.finished_at))
 }
 
-/// Control plane pods that are not ready. That is expected while the machine joins.
+/// The step of a join, from the approval on.
+pub fn join(machine: &TalosMachine) -> Option<Finding<'_>> {
+    use MachineReadyReason::{Maintenance, NotApproved};
+    let (subject, name) = (Subject::Machine(machine), name_of(&machine.metadata));
+    if let Some(step) = machine.condition(JOINING) {
+        return Some(subject.reporting(name, step).moving(machine.is(JOINING)));
+    }
+    let is_requested = machine.spec.approved && machine.spec.join.is_some();
+    let message = "join requested; waiting for the agent";
+    (is_requested && matches!(machine.ready_reason()?, Maintenance | NotApproved))
+        .then(|| subject.finding(name, Reason::Pending, message))
+}
+
+/// Whether the machine's join is neither blocked nor overdue, so that it need not be healthy yet.
+pub fn is_joining(machine: &TalosMachine, group: &Group<'_>) -> bool {
+    join(machine).is_some_and(|step| !step.needs_action(group))
+}
+
+/// Control plane pods that are not ready.
 pub fn control_plane(machine: &TalosMachine) -> Option<Finding<'_>> {
     let condition = machine.unready_control_plane()?;
-    let joins = machine.is(JOINING);
-    Some(Finding {
-        on: from_condition("TalosMachine", name_of(&machine.metadata), condition, joins),
-        subject: Subject::ControlPlane(machine),
-    })
+    Some(Subject::ControlPlane(machine).reporting(name_of(&machine.metadata), condition))
 }
 
 /// Reports a machine whose TalosConfigPatches are not fully applied.
@@ -74,28 +95,16 @@ pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
         reason,
         ConfigurationReason::Waiting | ConfigurationReason::Sending
     );
-    let name = name_of(&machine.metadata);
-    (reason != ConfigurationReason::Applied).then(|| Finding {
-        on: from_condition("TalosMachine", name, condition, moving),
-        subject: Subject::Configuration(machine),
-    })
+    let finding = Subject::Configuration(machine).reporting(name_of(&machine.metadata), condition);
+    (reason != ConfigurationReason::Applied).then(|| finding.moving(moving))
 }
 
-/// A configuration change whose wait needs action.
-pub(super) fn blocked_configuration<'a>(
-    machine: &'a TalosMachine,
-    group: &Group<'_>,
-) -> Option<Finding<'a>> {
+/// A configuration change that waits at a gate, under the reason of that gate.
+pub(crate) fn gated_configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let obstacle = machine.configuration_obstacle()?;
-    let mut finding = configuration(machine)?;
-    finding.on = Activity {
-        reason: obstacle.reason.clone(),
-        moving: false,
-        since: Some(obstacle.since.clone()),
-        message: obstacle.message.clone(),
-        ..finding.on
-    };
-    finding.needs_action(group).then_some(finding)
+    let Finding { on, subject } = configuration(machine)?;
+    let finding = subject.finding(&on.name, &obstacle.reason, &obstacle.message);
+    Some(finding.since(&obstacle.since))
 }
 
 /// The recorded losses of a machine. They need action only after those of an ordinary restart would have ended.
@@ -113,21 +122,10 @@ pub fn damage(machine: &TalosMachine) -> Option<Finding<'_>> {
         .map(|loss| (loss.message.as_str(), &loss.since))
         .chain(workloads)
         .unzip();
-    let finding = Finding {
-        on: Activity {
-            kind: "TalosMachine",
-            name: name.to_owned(),
-            reason: Reason::NotRecovered.to_string(),
-            moving: false,
-            since: Some(starts.into_iter().min()?.clone()),
-            message: format!(
-                "{name} has not recovered from its last change: {}",
-                losses.join("; ")
-            ),
-        },
-        subject: Subject::Damaged(machine),
-    };
-    Some(finding)
+    let (since, losses) = (starts.into_iter().min()?, losses.join("; "));
+    let message = format!("{name} has not recovered from its last change: {losses}");
+    let finding = Subject::Damaged(machine).finding(name, Reason::NotRecovered, message);
+    Some(finding.since(since))
 }
 
 /// The fault of `machine` that the `step` of its operation neither reports nor may be repairing.
@@ -152,16 +150,11 @@ pub fn unreported_by<'a>(
 pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
     let ready = machine.condition(READY)?;
     let is_healthy = ready.reason == MachineReadyReason::Healthy.as_str();
-    let mut on = from_condition("TalosMachine", name_of(&machine.metadata), ready, false);
+    let name = name_of(&machine.metadata);
+    let mut finding = Subject::Machine(machine).reporting(name, ready);
     if is_off(machine) {
-        on.reason = Reason::PoweredOff.to_string();
-        on.message = format!(
-            "{} is unreachable, and has the annotation may-be-off",
-            on.name
-        );
+        finding.on.reason = Reason::PoweredOff.to_string();
+        finding.on.message = format!("{name} is unreachable, and has the annotation may-be-off");
     }
-    (!is_healthy).then_some(Finding {
-        on,
-        subject: Subject::Machine(machine),
-    })
+    (!is_healthy).then_some(finding)
 }

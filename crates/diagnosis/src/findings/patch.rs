@@ -8,7 +8,7 @@ use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine, reason};
 
 use crate::objects::{name_of, namespace_of};
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// The most machines that a patch's status lists. Those without the patch come first.
 pub const LISTED: usize = 200;
@@ -22,31 +22,10 @@ pub fn readiness(patch: &TalosConfigPatch) -> Option<&Condition> {
 }
 
 /// The machines in the status of the patch's current generation.
-pub(crate) fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
+pub fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
     readiness(patch)
         .and(patch.status.as_ref())
         .map_or(&[], |status| &status.machines)
-}
-
-/// Whether the rollout of this one patch cannot finish without a person. `all` are the cluster's machines.
-pub fn needs_action(patch: &TalosConfigPatch, all: &[TalosMachine]) -> bool {
-    let is_stopped = |own: &PatchedMachine| {
-        let machine = all.iter().find(|m| name_of(&m.metadata) == own.name);
-        let obstacle = machine
-            .and_then(TalosMachine::configuration_obstacle)
-            .filter(|_| own.state != PatchState::Applied);
-        own.state == PatchState::Refused
-            || own.reason == ConfigurationReason::NotWell.as_str()
-            || obstacle
-                .is_some_and(|gate| reason::needs_action(&gate.reason, std::time::Duration::ZERO))
-    };
-    machines(patch).iter().any(is_stopped)
-        || readiness(patch).is_some_and(|ready| {
-            !matches!(
-                PatchReason::parse(&ready.reason),
-                Some(PatchReason::Applied | PatchReason::Pending)
-            )
-        })
 }
 
 /// The condition that makes a patch a finding. No other patch affects the diagnosis.
@@ -58,17 +37,8 @@ pub(super) fn unusable<'a>(patch: &'a TalosConfigPatch, group: &Group<'_>) -> Op
     let (ready, name) = (problem(patch)?, name_of(&patch.metadata));
     let belongs = namespace_of(&patch.metadata) == group.namespace
         && patch.spec.cluster_ref.name == group.name;
-    belongs.then(|| Finding {
-        on: Activity {
-            kind: "TalosConfigPatch",
-            name: name.to_owned(),
-            reason: ready.reason.clone(),
-            moving: false,
-            since: None,
-            message: format!("TalosConfigPatch {name} is not applied: {}", ready.message),
-        },
-        subject: Subject::Patch(patch),
-    })
+    let message = format!("TalosConfigPatch {name} is not applied: {}", ready.message);
+    belongs.then(|| Subject::Patch(patch).finding(name, &ready.reason, message))
 }
 
 /// Whether a pause or a closed window holds the machine's patches.

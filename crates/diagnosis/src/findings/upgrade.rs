@@ -5,7 +5,7 @@ use ichor_api::installation::InstallReason;
 
 use crate::objects::name_of;
 use crate::operation::of_an_operation;
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// An upgrade that is blocked, held or about to start. Operations and restore holds report themselves.
 pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
@@ -13,6 +13,7 @@ pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     let operation = &group.cluster?.upgrade_status()?.operation;
     let reason = Reason::parse(&condition.reason);
     if matches!(reason, Some(Reason::VersionsMatch | Reason::Restored))
+        || super::expected::of_cluster(&condition.reason, group)
         || group
             .operations
             .iter()
@@ -20,17 +21,8 @@ pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     {
         return None;
     }
-    Some(Finding {
-        on: Activity {
-            kind: "TalosCluster",
-            name: group.name.to_owned(),
-            reason: condition.reason.clone(),
-            moving: reason.is_some_and(|reason| !reason.needs_action()),
-            since: Some(condition.last_transition_time.clone()),
-            message: condition.message.clone(),
-        },
-        subject: Subject::Cluster,
-    })
+    let finding = Subject::Cluster.reporting(group.name, condition);
+    Some(finding.moving(reason.is_some_and(|reason| !reason.needs_action())))
 }
 
 /// Machines that were left with an installed image, which any reboot activates.
@@ -40,19 +32,18 @@ pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Finding<'a>> {
             .pending_installation()
             .filter(|_| !machine.is_being_deleted() && of_an_operation(machine, group).is_none())?;
         let name = name_of(&machine.metadata);
-        Some(Finding {
-            on: Activity {
-                kind: "TalosMachine",
-                name: name.to_owned(),
-                reason: InstallReason::UpgradePending.to_string(),
-                moving: false,
-                since: None,
-                message: format!(
-                    "an unfinished upgrade ran the installer, so the next boot of {name} may run {}",
-                    installation.image
-                ),
-            },
-            subject: Subject::Unbooted(machine),
-        })
+        let message = format!(
+            "an unfinished upgrade ran the installer, so the next boot of {name} may run {}",
+            installation.image
+        );
+        Some(Subject::Unbooted(machine).finding(name, InstallReason::UpgradePending, message))
     })
+}
+
+/// The pending upgrade, without the machines that report their versions only after their join.
+pub fn upgrade_plan(group: &Group<'_>) -> ichor_upgrade::Plan {
+    let machines = group.machines.iter().copied();
+    let joined = machines.filter(|m| !super::is_joining(m, group));
+    let plan = group.cluster.map(|c| ichor_upgrade::plan(c, joined));
+    plan.unwrap_or_default()
 }

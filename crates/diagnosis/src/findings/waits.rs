@@ -6,7 +6,7 @@ use ichor_api::reason::Reason;
 use ichor_text::abridged;
 use k8s_openapi::jiff::SignedDuration;
 
-use crate::{Activity, Finding, Group, Subject};
+use crate::{Finding, Group, Subject};
 
 /// How long all work may be queued. A lock expires and the deletion of all patches settles sooner.
 const IDLE: Duration = Duration::from_mins(20);
@@ -85,18 +85,8 @@ pub(super) fn no_progress<'a>(found: &[Finding<'_>], group: &Group<'a>) -> Optio
         .iter()
         .map(|finding| finding.on.name.as_str())
         .collect();
-    (group.age(last).saturating_sub(chosen) >= IDLE).then(|| Finding {
-        on: Activity {
-            kind: "TalosCluster",
-            name: group.name.to_owned(),
-            reason: Reason::NoProgress.to_string(),
-            moving: false,
-            since: last.cloned(),
-            message: format!(
-                "work is waiting although no other work is in progress: {}",
-                abridged(&names, 5)
-            ),
-        },
-        subject: Subject::Cluster,
-    })
+    let names = abridged(&names, 5);
+    let message = format!("work is waiting although no other work is in progress: {names}");
+    let finding = Subject::Cluster.finding(group.name, Reason::NoProgress, message);
+    (group.age(last).saturating_sub(chosen) >= IDLE).then(|| finding.since(last))
 }

@@ -6,7 +6,6 @@ use ichor_api::overrides::OverrideState;
 use ichor_text::abridged;
 
 use super::{Log, Present, brief_cause, operations};
-use crate::State;
 
 impl Log<'_, '_> {
     pub(super) fn restore(&mut self) {
@@ -27,7 +26,7 @@ impl Log<'_, '_> {
             && self.changes.iter().any(|own| {
                 own.type_ == ChangeType::Restore && own.finished_at.as_ref() >= Some(at)
             });
-        let mut change = open.unwrap_or_else(|| {
+        let change = open.unwrap_or_else(|| {
             ChangeRecord::new(
                 id,
                 ChangeType::Restore,
@@ -46,22 +45,16 @@ impl Log<'_, '_> {
             // An outage is no change.
             Some(RestoredReason::ControlPlanesUnreachable) => {}
             _ => {
-                change.cause = Some(brief_cause(&condition.reason, ""));
-                self.present.insert(
-                    change.id.clone(),
-                    Present {
-                        state: State::NeedsAction,
-                        cause: change.cause.clone(),
-                    },
-                );
-                self.put(change);
+                let cause = brief_cause(&condition.reason, "");
+                self.follow(change, Present::blocked(cause, None));
             }
         }
     }
 
     pub(super) fn overrides(&mut self) {
         let records = self
-            .cluster_status()
+            .group
+            .status()
             .into_iter()
             .flat_map(|status| &status.overrides);
         // An operation has its own record, which names the user.

@@ -1,6 +1,5 @@
 //! Records joins and removals.
 
-use ichor_api::ConditionStatus;
 use ichor_api::TalosMachine;
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::JOINING;
@@ -8,9 +7,8 @@ use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Log, operations};
-use crate::findings::from_condition;
+use crate::findings::join;
 use crate::objects::name_of;
-use crate::{Finding, Subject};
 
 const KIND: &str = "TalosMachine";
 
@@ -40,10 +38,10 @@ impl Log<'_, '_> {
                     .findings
                     .iter()
                     .filter(|own| own.on.kind == KIND && own.on.name == name);
-                self.follow(change, &own.cloned().collect::<Vec<_>>());
+                self.follow(change, self.assess(&Vec::from_iter(own.cloned())));
             }
         }
-        let Some(status) = self.cluster_status() else {
+        let Some(status) = self.group.status() else {
             return;
         };
         for record in &status.removals {
@@ -117,14 +115,7 @@ impl Log<'_, '_> {
                     );
                     on_machine(id, ChangeType::Join, name, since)
                 });
-            let on = from_condition(KIND, name, joining, joining.status == ConditionStatus::True);
-            self.follow(
-                change,
-                &[Finding {
-                    on,
-                    subject: Subject::Machine(machine),
-                }],
-            );
+            self.follow(change, self.assess(join(machine).as_slice()));
         }
         for mut change in open {
             let is_wanted = |m: &&TalosMachine| m.spec.approved && !m.is_being_deleted();
@@ -136,7 +127,9 @@ impl Log<'_, '_> {
                     self.finish(change, ChangeResult::Complete, None);
                 }
                 // The machine's next probe records its identity.
-                Some(machine) if machine.spec.join.is_some() => _ = self.follow(change, &[]),
+                Some(machine) if machine.spec.join.is_some() => {
+                    _ = self.follow(change, self.assess(&[]))
+                }
                 _ => self.finish(change, ChangeResult::Canceled, None),
             }
         }

@@ -7,6 +7,7 @@ use ichor_api::upgrade::{Component, UpgradeOutcome, UpgradeRequest};
 use ichor_api::{TalosClusterStatus, TalosOperation};
 
 use super::{Log, brief_cause, number};
+use crate::Group;
 use crate::objects::name_of;
 use crate::operation::{own_findings, single_machine};
 use crate::progress::{self, Progress, Step, version_of};
@@ -32,16 +33,28 @@ fn type_of(operation: &TalosOperation) -> Option<ChangeType> {
     )
 }
 
-impl<'g> Log<'_, 'g> {
-    pub(super) fn cluster_status(&self) -> Option<&'g TalosClusterStatus> {
-        self.group.cluster?.status.as_ref()
+/// The record of what `operation` requests, as far as the objects still tell it.
+pub fn request(operation: &TalosOperation, group: &Group<'_>) -> Option<ChangeRecord> {
+    let (meta, status) = (&operation.metadata, operation.status.as_ref());
+    let finished_at = status.and_then(|s| s.finished_at.as_ref());
+    let began = status.and_then(|s| s.started_at.as_ref());
+    let at = began.or(meta.creation_timestamp.as_ref()).or(finished_at)?;
+    let id = meta.uid.clone().or(meta.name.clone())?;
+    let mut change = ChangeRecord::new(id, type_of(operation)?, KIND, name_of(meta), at.clone());
+    (change.from, change.to) = progress::versions(operation, group);
+    change.extensions = progress::extensions(operation, group);
+    if let Some(machine) = single_machine(operation) {
+        (change.machines, change.total) = (vec![machine.to_owned()], 1);
     }
+    Some(change)
+}
 
+impl<'g> Log<'_, 'g> {
     pub(super) fn operations(&mut self) {
         for operation in &self.group.operations {
             self.operation(operation);
         }
-        let Some(status) = self.cluster_status() else {
+        let Some(status) = self.group.status() else {
             return;
         };
         self.remembered(status);
@@ -62,19 +75,10 @@ impl<'g> Log<'_, 'g> {
         }
     }
 
-    fn operation(&mut self, operation: &TalosOperation) -> Option<()> {
-        let (meta, status) = (&operation.metadata, operation.status.as_ref());
+    fn operation(&mut self, operation: &'g TalosOperation) -> Option<()> {
+        let (new, status) = (request(operation, self.group)?, operation.status.as_ref());
         let finished_at = status.and_then(|s| s.finished_at.as_ref());
-        let began = status.and_then(|s| s.started_at.as_ref());
-        let started_at = began.or(meta.creation_timestamp.as_ref()).or(finished_at)?;
-        let id = meta.uid.clone().or(meta.name.clone())?;
-        let mut change = self.recorded(ChangeRecord::new(
-            id,
-            type_of(operation)?,
-            KIND,
-            name_of(meta),
-            started_at.clone(),
-        ));
+        let mut change = self.recorded(new.clone());
         if change.user.is_none() {
             change.user = self
                 .version_setter(operation)
@@ -88,13 +92,13 @@ impl<'g> Log<'_, 'g> {
             self.put(change);
             return None;
         }
-        change.started_at = started_at.clone();
+        change.started_at = new.started_at.clone();
+        change.extensions = change.extensions.or(new.extensions);
         // The machines tell the old version best before the first one has changed.
-        let (from, to) = progress::versions(operation, self.group);
-        (change.from, change.to) = if began.is_some() {
-            (change.from.or(from), change.to.or(to))
+        (change.from, change.to) = if status.is_some_and(|s| s.started_at.is_some()) {
+            (change.from.or(new.from), change.to.or(new.to))
         } else {
-            (from.or(change.from), to.or(change.to))
+            (new.from.or(change.from), new.to.or(change.to))
         };
         let progress = Progress::of(operation, self.group);
         let mut rows = progress.machines();
@@ -113,14 +117,15 @@ impl<'g> Log<'_, 'g> {
                 .count(),
         );
         change.total = number(rows.len());
-        if let Some(machine) = single_machine(operation) {
-            change.machines = vec![machine.to_owned()];
-            (change.done, change.total) =
-                ((operation.phase() == OperationPhase::Complete).into(), 1);
+        if single_machine(operation).is_some() {
+            (change.machines, change.total) = (new.machines, new.total);
+            change.done = (operation.phase() == OperationPhase::Complete).into();
         }
         let findings = own_findings(operation);
         let result = match operation.phase() {
-            phase if !phase.is_over() => return self.follow(change, &findings).then_some(()),
+            phase if !phase.is_over() => {
+                return self.follow(change, self.assess(&findings)).then_some(());
+            }
             _ if status.is_some_and(|s| s.superseded) => ChangeResult::Superseded,
             OperationPhase::Complete => ChangeResult::Complete,
             _ if operation.is_being_deleted() => ChangeResult::Canceled,
@@ -136,7 +141,7 @@ impl<'g> Log<'_, 'g> {
                 |failure| self.cause(failure),
             ));
         }
-        self.finish(change, result, finished_at.or(Some(started_at)));
+        self.finish(change, result, finished_at.or(Some(&new.started_at)));
         Some(())
     }
 
@@ -146,7 +151,7 @@ impl<'g> Log<'_, 'g> {
         let target = cluster
             .target_version(component)
             .filter(|_| id == cluster.target_id(component))?;
-        let audit = self.cluster_status()?.audit.iter();
+        let audit = self.group.status()?.audit.iter();
         let sets = audit.filter(|own| {
             own.action == AuditAction::VersionSet && own.detail.starts_with(&component.to_string())
         });

@@ -12,10 +12,10 @@ use ichor_machine_config::on_record;
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{Log, MORE, Present, bound_names, brief_cause, has_reached, number, set_cause};
+use super::{Log, MORE, Present, bound_names, brief_cause, has_reached, number};
 use crate::findings::patch::{LISTED, machines, readiness};
 use crate::objects::{name_of, namespace_of};
-use crate::{Finding, State, Subject};
+use crate::{State, Subject, findings};
 
 const KIND: &str = "TalosConfigPatch";
 
@@ -146,6 +146,17 @@ impl<'g> Log<'_, 'g> {
                 reason,
                 Some(PatchReason::Pending | PatchReason::RebootPending)
             );
+        let present = match reason {
+            Some(PatchReason::Applied | PatchReason::Pending) if !is_rolling_out => None,
+            Some(reason) if !is_rolling_out => {
+                let cause = match &patch.refusal {
+                    Some((reason, machine)) => brief_cause(reason, machine),
+                    None => brief_cause(reason.as_str(), ""),
+                };
+                Some(Present::blocked(cause, None))
+            }
+            _ => Some(self.configuring(&patch.pending)),
+        };
         let mut change = match self
             .unfinished(|own| own.kind == KIND && own.name == patch.name)
             .pop()
@@ -154,6 +165,11 @@ impl<'g> Log<'_, 'g> {
             None if known == Some(&patch.revision)
                 && !(is_rolling_out && self.has_new_secret(patch)) =>
             {
+                // A conflict or a new machine can stop a patch after its rollout.
+                let mut edits = self.changes.iter().filter(|c| c.type_ == ChangeType::Patch);
+                let last = edits.rfind(|c| c.name == patch.name).map(|c| c.id.clone());
+                let blocked = present.filter(|present| present.state == State::NeedsAction);
+                self.present.extend(last.zip(blocked));
                 return true;
             }
             // An earlier release declined the patch, and only an edit activates it.
@@ -183,28 +199,11 @@ impl<'g> Log<'_, 'g> {
                 .machines
                 .extend((patch.done > 0 && !has_reached(&change, MORE)).then(|| MORE.to_owned()));
         }
-        match reason {
-            Some(PatchReason::Applied | PatchReason::Pending) if !is_rolling_out => {
-                self.finish(change, ChangeResult::Complete, since.as_ref());
-                true
-            }
-            Some(reason) if !is_rolling_out => {
-                let (reason, machine) = patch
-                    .refusal
-                    .clone()
-                    .unwrap_or((reason.to_string(), String::new()));
-                set_cause(&mut change, brief_cause(&reason, &machine));
-                self.present.insert(
-                    change.id.clone(),
-                    Present {
-                        state: State::NeedsAction,
-                        cause: change.cause.clone(),
-                    },
-                );
-                self.put(change)
-            }
-            _ => self.follow(change, &self.configuring(&patch.pending)),
+        if let Some(present) = present {
+            return self.follow(change, present);
         }
+        self.finish(change, ChangeResult::Complete, since.as_ref());
+        true
     }
 
     /// A new Secret starts a rollout without a new generation. So does a new machine, which has no older values.
@@ -243,28 +242,25 @@ impl<'g> Log<'_, 'g> {
             self.finish(change, ChangeResult::Complete, None);
             return true;
         }
-        self.follow(change, &self.configuring(&pending))
+        self.follow(change, self.configuring(&pending))
     }
 
-    /// The findings that explain why `machines` lack a change.
-    fn configuring(&self, machines: &[String]) -> Vec<Finding<'g>> {
-        let mut found: Vec<_> = self
-            .findings
-            .iter()
-            .filter(|own| machines.contains(&own.on.name))
-            .cloned()
-            .collect();
-        for finding in &mut found {
-            // `Waiting` also stands for a pause or a closed window.
-            if let Subject::Configuration(machine) = finding.subject
-                && let Some(obstacle) = machine
-                    .configuration_obstacle()
-                    .filter(|_| finding.on.moving)
-            {
-                finding.on.reason.clone_from(&obstacle.reason);
-                (finding.on.moving, finding.on.since) = (false, Some(obstacle.since.clone()));
+    /// The state of a change that `machines` lack. Their losses belong to the changes that they have.
+    fn configuring(&self, machines: &[String]) -> Present<'g> {
+        let is_truncated = machines.last().is_some_and(|last| last == MORE);
+        let found = self.findings.iter().filter_map(|finding| {
+            let is_listed = machines.contains(&finding.on.name);
+            match finding.subject {
+                Subject::Damaged(_) => None,
+                // `Waiting` also stands for a pause or a closed window.
+                Subject::Configuration(machine) if is_listed || is_truncated => {
+                    findings::gated_configuration(machine)
+                        .filter(|_| finding.on.moving)
+                        .or(Some(finding.clone()))
+                }
+                _ => is_listed.then(|| finding.clone()),
             }
-        }
-        found
+        });
+        self.assess(&Vec::from_iter(found))
     }
 }

@@ -2,54 +2,35 @@
 
 use ichor_api::overrides::OverrideState;
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_diagnosis::Group;
 use ichor_diagnosis::findings::reverted_override;
 use ichor_gitops::overrides::is_followed;
-use kube::api::Api;
-use kube::runtime::watcher;
 use serde_json::json;
 
 use crate::cli::Output;
+use crate::commands::explain::{self, Topic};
 use crate::commands::status::Known;
 use crate::error::{Error, exit};
 use crate::follow::{self, Frame};
 use crate::io::Io;
+use crate::objects::Objects;
 use crate::output;
-use crate::resources::{self, PATCHES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::config::patch::Report;
+use crate::view::history::Timeline;
 
 pub async fn get(session: &Session, name: &str) -> Result<TalosConfigPatch, Error> {
     resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await
 }
 
-/// The machines of the patch's cluster, or none if they cannot be listed.
-async fn machines(
-    session: &Session,
-    patch: &TalosConfigPatch,
-    io: &mut Io<'_>,
-) -> Vec<TalosMachine> {
-    let machines = resources::machines(
-        session,
-        Some(&session.namespace),
-        Some(&patch.spec.cluster_ref.name),
-    )
-    .await;
-    session.tell(io);
-    machines.unwrap_or_default()
-}
-
 /// Without this warning, the rollout of the old value would look like that of the override.
-async fn warn_if_reverted(session: &Session, patch: &TalosConfigPatch, io: &mut Io<'_>) -> bool {
-    let cluster = resources::cluster(session, &patch.spec.cluster_ref.name)
-        .await
-        .ok();
-    let mut records = cluster
-        .iter()
-        .flat_map(|cluster| &cluster.status)
-        .flat_map(|status| &status.overrides);
+fn warn_if_reverted(session: &Session, name: &str, group: &Group<'_>, io: &mut Io<'_>) -> bool {
+    let status = group.cluster.iter().flat_map(|cluster| &cluster.status);
+    let mut records = status.flat_map(|status| &status.overrides);
     let Some(record) = records.find(|record| {
         record.kind == "TalosConfigPatch"
-            && record.name == name_of(&patch.metadata)
+            && record.name == name
             && record.state == OverrideState::Reverted
             && is_followed(record, session.clock().now)
     }) else {
@@ -63,84 +44,92 @@ async fn warn_if_reverted(session: &Session, patch: &TalosConfigPatch, io: &mut 
     true
 }
 
-pub async fn status(
+/// The command that shows a patch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum View {
+    Status {
+        watch: bool,
+    },
+    /// Exits with 4 if the patch needs attention or the agent has stopped reporting.
+    Why,
+}
+
+pub async fn show(
     session: &Session,
     patch: &TalosConfigPatch,
-    watch: bool,
+    view: View,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let machines = machines(session, patch, io).await;
-    super::warn_if_stale(session, &machines, io).await;
-    warn_if_reverted(session, patch, io).await;
+    let namespace = Some(session.namespace.as_str());
+    let cluster = Some(patch.spec.cluster_ref.name.as_str());
+    // The patch's own status is shown even if nothing else can be read.
+    let stored = resources::histories(session, namespace, cluster).await;
+    let objects = Objects::read(session, namespace, cluster).await;
+    let (stored, objects) = (stored.unwrap_or_default(), objects.unwrap_or_default());
+    session.tell(io);
+    let group = objects.groups(cluster).pop().unwrap_or_default();
+    let has_warned = super::warn_if_stale(session, &objects.machines, io).await
+        | warn_if_reverted(session, name_of(&patch.metadata), &group, io);
+    if view == (View::Status { watch: true }) {
+        return Box::pin(watch(session, patch, &objects.machines, output, io)).await;
+    }
+    let (format, here) = (session.format(io), session.given.at(&session.namespace));
+    let timeline = Timeline::of(&group, &stored, Some(group.patches), format.clock);
+    let mut report = Report::new(patch, &objects.machines, &here);
+    if let Some(present) = timeline.present(patch) {
+        report.add_state(present, &group, &format);
+    }
+    let needs_attention = has_warned || report.needs_attention;
+    match output {
+        Some(form) if view == View::Why => {
+            let document = json!({"needsAttention": needs_attention, "items": [report]});
+            output::document(io, form, &document)?;
+        }
+        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &report)?,
+        Some(Output::Name) => output::name(io, patch),
+        _ => io.out_lines(report.lines(view != View::Why, &format)),
+    }
+    Ok(match view {
+        View::Why if needs_attention => exit::WAIT,
+        _ => exit::DONE,
+    })
+}
+
+async fn watch(
+    session: &Session,
+    patch: &TalosConfigPatch,
+    machines: &[TalosMachine],
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
     let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
     let here = session.given.at(namespace);
-    if !watch {
-        let report = Report::new(patch, &machines, &here);
-        match output {
-            Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &report)?,
-            Some(Output::Name) => output::name(io, patch),
-            _ => io.out_lines(report.lines(true, &session.format(io))),
-        }
-        return Ok(exit::DONE);
-    }
-    output::only(
-        output,
-        &[Output::Json, Output::Yaml, Output::Wide],
-        "status --watch",
-    )?;
-    let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api, config, PATCHES, Some(namespace));
+    output::only(output, &output::TABLES, "status --watch")?;
+    let changes = follow::named::<TalosConfigPatch>(session, name);
     let form = output.filter(|form| *form != Output::Wide);
     let mut known = Known(None);
-    Box::pin(follow::run(session, io, changes, |change, format| {
+    // The patch's status does not change when a machine has a loss.
+    let cluster = form.is_none().then(|| Topic {
+        cluster: patch.spec.cluster_ref.name.clone(),
+        ..Topic::default()
+    });
+    let shown = explain::follow(session, io, changes, |change, format, topic, _| {
+        topic.clone_from(&cluster);
         if let Some(change) = change {
             known.take(change);
         }
         let Some(found) = &known.0 else {
             return Frame::NotYet;
         };
-        match (
-            found
-                .values()
-                .next()
-                .map(|patch| Report::new(patch, &machines, &here)),
-            form,
-        ) {
+        let current = found.values().next();
+        match (current.map(|p| Report::new(p, machines, &here)), form) {
             (Some(report), Some(form)) => Frame::document(form, &report),
             (Some(report), None) => Frame::Show(report.lines(true, format)),
             (None, Some(_)) => Frame::End(Vec::new()),
             (None, None) => Frame::End(vec![format!("TalosConfigPatch {name} was deleted.")]),
         }
-    }))
-    .await?;
+    });
+    Box::pin(shown).await?;
     Ok(exit::DONE)
-}
-
-/// Exits with 4 if the patch needs attention or the agent has stopped reporting.
-pub async fn why(
-    session: &Session,
-    patch: &TalosConfigPatch,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    let machines = machines(session, patch, io).await;
-    let report = Report::new(patch, &machines, &session.given.at(&session.namespace));
-    let needs_attention = super::warn_if_stale(session, &machines, io).await
-        | warn_if_reverted(session, patch, io).await
-        || report.needs_attention;
-    match output {
-        Some(form) => output::document(
-            io,
-            form,
-            &json!({"needsAttention": needs_attention, "items": [report]}),
-        )?,
-        None => io.out_lines(report.lines(false, &session.format(io))),
-    }
-    Ok(if needs_attention {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
 }

@@ -51,11 +51,7 @@ pub(super) async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(
-        output,
-        &[Output::Json, Output::Yaml, Output::Wide],
-        "extensions list",
-    )?;
+    output::only(output, &output::TABLES, "extensions list")?;
     let selection = Selection::read(session, scope).await?;
     if available {
         let flag = scope.factory.as_deref();

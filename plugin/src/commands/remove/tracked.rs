@@ -20,20 +20,10 @@ const ACTION: Action = Action::DeleteMachine;
 impl Remove<'_> {
     fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
         Call {
-            start: None,
-            now: false,
-            summary: "",
-            session: self.session,
-            env: self.env,
-            action: ACTION,
-            name: &self.name,
-            content: None,
-            joining: None,
-            versions: &[],
-            base: None,
             override_asked: overridden,
             dry_run: self.dry(),
             interactive: io.in_is_terminal && io.err_is_terminal,
+            ..Call::new(self.session, self.env, ACTION, &self.name)
         }
     }
 

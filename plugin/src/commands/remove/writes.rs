@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ichor_api::{TalosMachine, names};
 use ichor_text::shell::Command;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, Patch};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -74,16 +74,14 @@ impl Remove<'_> {
         let marked_before = machine.consents(names::ALLOW_DELETE);
         let wanted = |m: &TalosMachine| {
             if m.is_being_deleted() {
-                return Err(Error::Failed {
-                    what: format!(
+                return Err(Error::advising(
+                    format!(
                         "TalosMachine {} was deleted by another client while this command was running",
                         name_of(&m.metadata)
                     ),
-                    next: format!(
-                        "To check the removal:\n  {}",
-                        self.session.suggest("kubectl ichor status", &self.name, "")
-                    ),
-                });
+                    "To check the removal:",
+                    &self.session.suggest("kubectl ichor status", &self.name, ""),
+                ));
             }
             let allowed = (names::ALLOW_DELETE, "true".to_owned());
             let again = self.args.again.then(join_again);
@@ -154,11 +152,7 @@ impl Remove<'_> {
                 "annotations": annotations,
             }
         });
-        let params = PatchParams {
-            dry_run: self.dry(),
-            field_manager: Some(names::FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
+        let params = resources::patch_params(self.dry());
         let api = self.api();
         let patch = Patch::Merge(&patch);
         let call = api.patch(&self.name, &params, &patch);
@@ -169,14 +163,7 @@ impl Remove<'_> {
     /// deletion failed only if the object still exists without a deletion timestamp.
     async fn delete(&self, machine: &TalosMachine) -> Result<(), Error> {
         let uid = machine.metadata.uid.clone();
-        let params = DeleteParams {
-            dry_run: self.dry(),
-            preconditions: Some(Preconditions {
-                uid: uid.clone(),
-                resource_version: None,
-            }),
-            ..DeleteParams::default()
-        };
+        let params = resources::delete_params(uid.clone(), self.dry());
         let api = self.api();
         let call = api.delete(&self.name, &params);
         let error = match self.session.bounded(self.request("delete"), call).await {

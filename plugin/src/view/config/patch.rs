@@ -3,8 +3,10 @@
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_diagnosis::advice::{Advice, for_patch};
-use ichor_diagnosis::findings::patch::{needs_action, readiness};
+use ichor_diagnosis::advice::{self, Advice, for_patch};
+use ichor_diagnosis::findings::patch::{machines, readiness};
+use ichor_diagnosis::history::Present;
+use ichor_diagnosis::{Group, State, Subject};
 use serde::Serialize;
 
 use crate::format::{Format, escaped};
@@ -21,6 +23,8 @@ pub struct Report<'a> {
     reason: &'a str,
     message: &'a str,
     pub needs_attention: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<State>,
     machines: &'a [PatchedMachine],
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<Advice>,
@@ -29,18 +33,10 @@ pub struct Report<'a> {
 impl<'a> Report<'a> {
     /// `all` are the cluster's machines, and `here` holds the flags for suggested commands.
     pub fn new(patch: &'a TalosConfigPatch, all: &[TalosMachine], here: &str) -> Self {
-        let current = patch.status.as_ref().and_then(|status| {
-            let ready = readiness(patch)?;
-            Some((
-                ready.reason.as_str(),
-                ready.message.as_str(),
-                status.machines.as_slice(),
-            ))
-        });
-        let (reason, message, machines) = current.unwrap_or((
+        let ready = readiness(patch).map(|ready| (ready.reason.as_str(), ready.message.as_str()));
+        let (reason, message) = ready.unwrap_or((
             PatchReason::Pending.as_str(),
             "the agent has not processed this version of the patch",
-            &[],
         ));
         let name = name_of(&patch.metadata);
         Self {
@@ -50,9 +46,25 @@ impl<'a> Report<'a> {
             name,
             reason,
             message,
-            needs_attention: needs_action(patch, all),
-            machines,
+            needs_attention: !matches!(
+                PatchReason::parse(reason),
+                Some(PatchReason::Applied | PatchReason::Pending)
+            ),
+            state: None,
+            machines: machines(patch),
             advice: for_patch(patch, all, here),
+        }
+    }
+
+    /// Adds the state that the patch's machines give it.
+    pub fn add_state(&mut self, present: &'a Present<'_>, group: &Group<'_>, format: &Format) {
+        self.state = Some(present.state);
+        if let Some(finding) = &present.finding {
+            self.needs_attention |= finding.needs_action(group);
+            if matches!(finding.subject, Subject::Damaged(_)) {
+                (self.reason, self.message) = (&finding.on.reason, &finding.on.message);
+                self.advice = Some(advice::of(finding, group, format));
+            }
         }
     }
 

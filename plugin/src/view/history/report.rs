@@ -13,7 +13,7 @@ use ichor_diagnosis::operation::single_machine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use super::{Removal, Timeline, of};
+use super::Timeline;
 use crate::cli::{Kind, Named};
 use crate::resources::{name_of, namespace_of};
 use crate::view::rollout::Machines;
@@ -53,7 +53,7 @@ pub struct Entry<'a> {
     /// Set for a rollout.
     #[serde(flatten)]
     pub(super) machines: Option<Machines<'a>>,
-    /// `Done`, unless the change is unfinished.
+    /// `Done`, unless the change is unfinished or its machines need action.
     pub state: State,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cause: Option<&'a ChangeCause>,
@@ -62,31 +62,30 @@ pub struct Entry<'a> {
     pub(super) change: Option<&'a ChangeRecord>,
 }
 
-impl<'a> From<Removal<'a>> for Entry<'a> {
-    fn from(
-        Removal {
-            namespace,
-            cluster,
-            record,
-        }: Removal<'a>,
-    ) -> Self {
-        Self {
-            namespace,
-            cluster,
-            type_: if record.operation.is_some() {
-                "Reset"
-            } else {
-                "Removal"
-            },
-            machine: Some(&record.machine),
-            uid: Some(&record.uid),
-            operation: record.operation.as_deref(),
-            requested_by: record.requested_by.as_deref(),
-            requested_at: Some(&record.requested_at),
-            finished_at: Some(&record.finished_at),
-            outcome: record.outcome.as_str(),
-            ..Self::default()
-        }
+fn removals(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
+    let records = cluster.status.iter().flat_map(|status| &status.removals);
+    records.map(|record| Entry {
+        type_: if record.operation.is_some() {
+            "Reset"
+        } else {
+            "Removal"
+        },
+        machine: Some(&record.machine),
+        uid: Some(&record.uid),
+        operation: record.operation.as_deref(),
+        requested_by: record.requested_by.as_deref(),
+        requested_at: Some(&record.requested_at),
+        finished_at: Some(&record.finished_at),
+        outcome: record.outcome.as_str(),
+        ..in_cluster(cluster)
+    })
+}
+
+fn in_cluster(cluster: &TalosCluster) -> Entry<'_> {
+    Entry {
+        namespace: namespace_of(&cluster.metadata),
+        cluster: name_of(&cluster.metadata),
+        ..Entry::default()
     }
 }
 
@@ -117,10 +116,7 @@ fn canceled(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
         .iter()
         .flat_map(|status| &status.canceled_rollouts);
     records.map(|record| Entry {
-        namespace: namespace_of(&cluster.metadata),
-        cluster: name_of(&cluster.metadata),
         type_: "Reboot",
-        machine: None,
         uid: Some(&record.uid),
         operation: Some(&record.operation),
         requested_by: record.requested_by.as_deref(),
@@ -131,7 +127,7 @@ fn canceled(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
             remaining: record.remaining.iter().map(String::as_str).collect(),
             ..Machines::default()
         }),
-        ..Entry::default()
+        ..in_cluster(cluster)
     })
 }
 
@@ -141,27 +137,22 @@ fn scheduled_backups(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> 
     let backups = status.flat_map(|status| &status.verified);
     let scheduled = backups.filter(|backup| backup.trigger == BackupTrigger::Scheduled);
     scheduled.map(|backup| Entry {
-        namespace: namespace_of(&cluster.metadata),
-        cluster: name_of(&cluster.metadata),
         type_: BACKUP,
         requested_by: Some(AUTOMATIC_USER),
         finished_at: Some(&backup.taken_at),
         outcome: OperationPhase::Complete.as_str(),
         key: Some(&backup.key),
-        ..Entry::default()
+        ..in_cluster(cluster)
     })
 }
 
 fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<Entry<'a>> {
     Some(Entry {
-        namespace: namespace_of(&cluster.metadata),
-        cluster: name_of(&cluster.metadata),
         type_: if record.to.is_some() {
             "Upgrade"
         } else {
             "Rollback"
         },
-        machine: None,
         uid: Some(&record.uid),
         operation: Some(&record.operation),
         requested_by: record.requested_by.as_deref(),
@@ -177,7 +168,7 @@ fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<E
             .to
             .as_ref()
             .map(|to| format!("{} {to}", record.component)),
-        ..Entry::default()
+        ..in_cluster(cluster)
     })
 }
 
@@ -188,7 +179,7 @@ pub fn entries<'a>(
     operations: &'a [TalosOperation],
     timelines: &'a [Timeline<'_>],
 ) -> Vec<Entry<'a>> {
-    let mut entries: Vec<_> = clusters.iter().flat_map(of).map(Entry::from).collect();
+    let mut entries: Vec<_> = clusters.iter().flat_map(removals).collect();
     entries.extend(clusters.iter().flat_map(canceled));
     for entry in operations.iter().filter_map(finished) {
         // An older record belongs to a deleted operation with the same name.
@@ -226,7 +217,7 @@ pub fn entries<'a>(
     }
     entries.sort_by_key(|entry| {
         (
-            entry.state == State::Done,
+            entry.state == State::Done || entry.finished_at.is_some(),
             std::cmp::Reverse(entry.finished_at),
         )
     });

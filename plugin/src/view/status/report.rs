@@ -11,7 +11,7 @@ use ichor_diagnosis::{Activity, Group, findings};
 use serde::Serialize;
 
 use super::{etcd_word, is_cordoned, ready_word, removal_word, role_counts};
-use crate::resources::{is_active_rollout, name_of, node_of};
+use crate::resources::{name_of, node_of};
 use crate::view::rollout;
 
 /// The output of `-o json` and `-o yaml`.
@@ -121,9 +121,7 @@ fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
             .map(|matter| matter.on)
             .collect(),
         rollouts: group
-            .operations
-            .iter()
-            .filter(|o| is_active_rollout(o))
+            .rollouts()
             .map(|o| RolloutReport {
                 name: name_of(&o.metadata),
                 phase: o.phase(),
@@ -139,20 +137,13 @@ fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
 
 /// `-o name`: the clusters, then their machines.
 pub fn name_lines(groups: &[Group<'_>]) -> Vec<String> {
-    groups
-        .iter()
-        .flat_map(|group| {
-            group
-                .cluster
-                .iter()
-                .map(|c| format!("taloscluster.{}/{}", names::GROUP, name_of(&c.metadata)))
-                .chain(
-                    group
-                        .machines
-                        .iter()
-                        .map(|m| format!("talosmachine.{}/{}", names::GROUP, name_of(&m.metadata))),
-                )
-                .collect::<Vec<_>>()
-        })
-        .collect()
+    let mut lines = Vec::new();
+    for group in groups {
+        let cluster = group.cluster.iter().map(|c| ("taloscluster", &c.metadata));
+        let machines = group.machines.iter().map(|m| ("talosmachine", &m.metadata));
+        for (kind, meta) in cluster.chain(machines) {
+            lines.push(format!("{kind}.{}/{}", names::GROUP, name_of(meta)));
+        }
+    }
+    lines
 }

@@ -4,24 +4,22 @@ use ichor_api::history::{ChangeResult, ChangeType};
 use ichor_api::reason::Reason;
 use ichor_api::start::Start;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosHistory, TalosOperation};
+use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::findings::patch::awaits_schedule;
 use ichor_diagnosis::history::Pace;
-use ichor_diagnosis::operation::{action, single_machine, stopped_for};
+use ichor_diagnosis::operation::stopped_for;
 use ichor_diagnosis::progress::{Progress, running_versions};
 use ichor_diagnosis::{Finding, Group, State, Subject, findings};
 use ichor_schedule::window::{self, Closed};
 use ichor_text::{abridged, count, printable};
+use ichor_upgrade::{Plan, extensions};
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
-use crate::resources::{is_active_rollout, name_of};
-use crate::view::history::{self, Timeline};
+use crate::resources::name_of;
+use crate::view::history::{self, Timeline, describe};
 use crate::view::{backup, progress, rollout, upgrade};
-
-/// A shorter part of a message is not worth omitting when it was already shown.
-const REPEATED: usize = 24;
 
 pub(super) fn lines(
     group: &Group<'_>,
@@ -32,7 +30,8 @@ pub(super) fn lines(
 ) -> Vec<String> {
     let mut rows = Vec::new();
     if let Some(cluster) = group.cluster {
-        let timeline = Timeline::of(group, histories, None, clock);
+        let patches = Some(group.patches).filter(|read| !read.is_empty());
+        let timeline = Timeline::of(group, histories, patches, clock);
         rows.extend([
             ("Versions", versions(group)),
             ("Next", next(cluster, group, &timeline, clock)),
@@ -43,7 +42,7 @@ pub(super) fn lines(
                     .unwrap_or("off, because spec.backup is not set".to_owned()),
             ),
         ]);
-        let active = group.operations.iter().filter(|o| is_active_rollout(o));
+        let active = group.rollouts();
         rows.extend(active.filter_map(|o| {
             Some((
                 "Progress",
@@ -58,36 +57,19 @@ pub(super) fn lines(
             .map(|cluster| window::check(cluster, clock.now)),
         Some(Err(Closed::Until(_)))
     );
-    // A machine's own fault explains the findings that quote it.
-    let is_root = |matter: &&Finding<'_>| {
-        matches!(
-            matter.subject,
-            Subject::Machine(_) | Subject::ControlPlane(_) | Subject::Damaged(_)
-        )
-    };
-    let roots: Vec<_> = matters.iter().take(shown).filter(is_root).collect();
+    let roots: Vec<_> = matters.iter().take(shown).filter(|m| m.is_root()).collect();
     let mut told: Vec<String> = Vec::new();
     for matter in matters.iter().take(shown) {
         let (on, cause) = (&matter.on, matter.bare_cause());
+        let is_explained = roots.iter().any(|root| matter.follows_from(root));
         let cause = match (Reason::parse(&on.reason), matter.subject) {
             _ if wide => &on.message,
-            (Some(Reason::AwaitingDaemonSets), _)
-                if roots.iter().any(|root| root.on.name == on.name) =>
-            {
-                continue;
-            }
+            (Some(Reason::AwaitingDaemonSets), _) if is_explained => continue,
             // The line `Next` has the time.
             (Some(Reason::WindowClosed), _) if has_opening => "",
             (_, Subject::Configuration(machine)) if on.moving && awaits_schedule(machine) => "",
-            _ if told.contains(&cause) => "",
-            _ if is_root(&matter) => &cause,
-            _ => before_quote(&cause, |part| {
-                roots
-                    .iter()
-                    .map(|root| &root.on.message)
-                    .chain(&told)
-                    .any(|shown| shown.contains(part))
-            }),
+            _ if is_explained || told.contains(&cause) => "",
+            _ => &cause,
         };
         let colon = if cause.is_empty() { "" } else { ": " };
         let state = matter.state(group).as_str();
@@ -114,30 +96,6 @@ pub(super) fn lines(
     rows.iter()
         .map(|(label, text)| format!("{:width$}  {}", format!("{label}:"), printable(text)))
         .collect()
-}
-
-/// Ends `message` before the clause in which it quotes a cause that `is_shown` elsewhere.
-fn before_quote(message: &str, is_shown: impl Fn(&str) -> bool) -> &str {
-    let (mut depth, mut start, mut end) = (0, 0, 0);
-    for (at, mark) in message
-        .match_indices([':', ';', '(', ')'])
-        .chain([(message.len(), "")])
-    {
-        // The colon of an address or an image separates nothing.
-        if mark == ":" && !message[at..].starts_with(": ") {
-            continue;
-        }
-        let part = message[start..at].trim();
-        if end > 0 && part.len() >= REPEATED && is_shown(part) {
-            return message[..end].trim_end();
-        }
-        if depth == 0 {
-            end = at;
-        }
-        depth += i32::from(mark == "(") - i32::from(mark == ")");
-        start = at + 1;
-    }
-    message
 }
 
 fn versions(group: &Group<'_>) -> String {
@@ -172,7 +130,9 @@ fn next(
             _ => String::new(),
         };
     let when_for = |operation: &TalosOperation| match (
-        timeline.present_state(operation).unwrap_or(State::Waiting),
+        timeline
+            .present(operation)
+            .map_or(State::Waiting, |p| p.state),
         stopped_for(operation).and_then(Reason::parse),
     ) {
         (State::NeedsAction, _) => ", blocked".to_owned(),
@@ -199,55 +159,40 @@ fn next(
     let is_rolling_back = others.iter().any(|o| o.spec.rollback.is_some());
     for operation in others {
         let machines = rollout::Machines::of(operation);
-        let left = single_machine(operation)
-            .map_or([machines.in_flight, machines.remaining].concat(), |only| {
-                vec![only]
-            });
-        let of = if left.is_empty() { "" } else { " of " };
-        items.push(format!(
-            "{}{of}{}{}",
-            action(operation),
-            abridged(&left, 2),
-            when_for(operation)
-        ));
+        let left = [machines.in_flight, machines.remaining].concat();
+        let mut item = history::title_of(operation, group);
+        if operation.is_rollout() && !left.is_empty() {
+            item.extend([" on ", &abridged(&left, 2)]);
+        }
+        items.push(item + &when_for(operation));
     }
     let patches = unfinished()
         .filter(|change| matches!(change.type_, ChangeType::Patch | ChangeType::PatchDeletion));
+    let is_blocked = patches
+        .clone()
+        .any(|c| timeline.state(c) == State::NeedsAction);
     let mut patches: Vec<_> = patches.map(history::title).collect();
+    let machines = || group.machines.iter().copied();
+    let mut unsent = machines().filter(|m| findings::configuration(m).is_some_and(|f| f.on.moving));
     if patches.is_empty()
-        && group.machines.iter().any(|m| {
-            m.waits_for_boot() || findings::configuration(m).is_some_and(|own| own.on.moving)
-        })
+        && (unsent.clone().next().is_some() || machines().any(TalosMachine::waits_for_boot))
     {
         patches.push("configuration changes".to_owned());
     }
     if !patches.is_empty() {
-        items.push(
-            abridged(&patches, 2)
-                + &when(
-                    Some(&cluster.metadata),
-                    group.machines.iter().any(|m| awaits_schedule(m)),
-                ),
-        );
+        let time = when(Some(&cluster.metadata), machines().any(awaits_schedule));
+        let time = match window::check(cluster, clock.now) {
+            _ if is_blocked => ", blocked".to_owned(),
+            // The agent reports a closed window only after the settle time. An undo of damage passes it.
+            Err(closed) if time.is_empty() && unsent.any(|m| m.damage().is_none()) => {
+                format!(", with any restarts {}", upgrade::opening(&closed, clock))
+            }
+            _ => time,
+        };
+        items.push(abridged(&patches, 2) + &time);
     }
-    let plan = ichor_upgrade::plan(cluster, group.machines.iter().copied());
+    let plan = findings::upgrade_plan(group);
     if !plan.is_up_to_date() && !is_rolling_back {
-        let targets = Component::ALL.into_iter().filter_map(|component| {
-            let hop = plan.hops.iter().rfind(|hop| hop.component == component);
-            let target = cluster
-                .target_version(component)
-                .and_then(|target| target.parse().ok());
-            let target = target.filter(|target| {
-                running_versions(group, component)
-                    .keys()
-                    .any(|running| running != target)
-            });
-            Some(format!(
-                "{component} {}",
-                target.as_ref().or(hop.map(|hop| &hop.to))?
-            ))
-        });
-        let targets = targets.reduce(|talos, kubernetes| format!("{talos} and {kubernetes}"));
         let time = match planned.last() {
             _ if cluster.upgrade_hold().is_some_and(|hold| !hold.continues) => ", held".to_owned(),
             Some(operation) => when_for(operation),
@@ -260,7 +205,9 @@ fn next(
             (plan.reboots() > 0).then(|| format!(", {}", count(plan.reboots(), "reboot")));
         items.push(format!(
             "{}{}{time}",
-            targets.as_deref().unwrap_or("upgrade"),
+            targets(cluster, group, &plan)
+                .as_deref()
+                .unwrap_or("upgrade"),
             reboots.unwrap_or_default()
         ));
     } else if let Some(operation) = planned.last().filter(|_| !is_rolling_back) {
@@ -282,6 +229,26 @@ fn next(
     }
 }
 
+/// Describes the whole pending upgrade.
+fn targets(cluster: &TalosCluster, group: &Group<'_>, plan: &Plan) -> Option<String> {
+    let extensions = extensions::request(cluster, group.machines.iter().copied());
+    let each = Component::ALL.into_iter().filter_map(|component| {
+        let running = running_versions(group, component);
+        let hop = plan.hops.iter().rfind(|hop| hop.component == component);
+        let target = cluster
+            .target_version(component)
+            .and_then(|target| target.parse().ok())
+            .filter(|target| running.keys().any(|version| version != target));
+        let to = target.as_ref().or(hop.map(|hop| &hop.to))?.to_string();
+        let from = running.keys().next().map(ToString::to_string);
+        let extensions = extensions
+            .as_deref()
+            .filter(|_| component == Component::Talos);
+        Some(describe(component, from.as_deref(), &to, extensions))
+    });
+    each.reduce(|talos, kubernetes| format!("{talos} and {kubernetes}"))
+}
+
 fn last(timeline: &Timeline<'_>, clock: Clock) -> String {
     let changes = timeline.changes.iter().filter(|change| {
         change.type_ != ChangeType::Backup && change.result != Some(ChangeResult::Unknown)
@@ -295,7 +262,9 @@ fn last(timeline: &Timeline<'_>, clock: Clock) -> String {
         (done, total) if done == total => format!(" on {total} machines"),
         (done, total) => format!(" on {done} of {total} machines"),
     };
-    let result = history::exception(change).map(|result| format!(" ({result})"));
+    let damage = (timeline.state(change) == State::NeedsAction).then_some("needs action");
+    let result = damage.or(history::exception(change));
+    let result = result.map(|result| format!(" ({result})"));
     format!(
         "{}{machines}{}, {}",
         history::title(change),
@@ -316,12 +285,7 @@ fn bar<'a>(
     // In a log, the line must change only when a step ends.
     let left = (state == State::Running && !clock.absolute)
         .then(|| progress::time_left(&own, group, pace, clock));
-    let is_alone = group
-        .operations
-        .iter()
-        .filter(|o| is_active_rollout(o))
-        .count()
-        == 1;
+    let is_alone = group.rollouts().count() == 1;
     let name = (!is_alone).then(|| format!(" ({})", name_of(&operation.metadata)));
     (!own.steps.is_empty() && (own.percent() > 0 || state == State::Running)).then(|| {
         format!(
@@ -332,28 +296,4 @@ fn bar<'a>(
             name.unwrap_or_default()
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_message_ends_before_a_cause_that_is_already_shown() {
-        let shown = "the Talos API is unreachable: Version on 192.0.2.1:50000";
-        for (kept, rest) in [
-            (
-                "waiting for the health check: etcd is unhealthy",
-                " (cp-1 (01): the Talos API is unreachable: refused)",
-            ),
-            ("cp-1 (01)", ": the Talos API is unreachable"),
-            (
-                "the Talos API is unreachable: Version on 192.0.2.2:50000",
-                "",
-            ),
-        ] {
-            assert_eq!(
-                super::before_quote(&[kept, rest].concat(), |part| shown.contains(part)),
-                kept
-            );
-        }
-    }
 }

@@ -2,10 +2,7 @@
 
 use ichor_api::names;
 use ichor_api::overrides::Urgent;
-use kube::api::{
-    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams,
-    Preconditions,
-};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch};
 use serde_json::{Value, json};
 
 use super::super::{Write, failure, merge_patch};
@@ -101,11 +98,7 @@ impl Run<'_> {
     }
 
     async fn patch(&self, patch: &Value) -> Result<(), Error> {
-        let params = PatchParams {
-            dry_run: self.call.dry_run,
-            field_manager: Some(names::FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
+        let params = resources::patch_params(self.call.dry_run);
         let ((api, request), patch) = (self.api("patch"), Patch::Merge(patch));
         self.call
             .session
@@ -115,14 +108,10 @@ impl Run<'_> {
     }
 
     async fn delete(&self) -> Result<(), Error> {
-        let params = DeleteParams {
-            dry_run: self.call.dry_run,
-            preconditions: Some(Preconditions {
-                uid: self.version()[0].as_str().map(str::to_owned),
-                resource_version: None,
-            }),
-            ..DeleteParams::default()
-        };
+        let params = resources::delete_params(
+            self.version()[0].as_str().map(str::to_owned),
+            self.call.dry_run,
+        );
         let (api, request) = self.api("delete");
         self.call
             .session

@@ -10,6 +10,7 @@ use crate::api::resources::{CLUSTER, NODE, OPERATION};
 use crate::cases::disturbances::Disturbance;
 use crate::cases::procedures::reboot;
 use crate::clock::{self, simulate};
+use crate::world::states::Views;
 use crate::world::{Intervention, Topology, World};
 
 pub fn assert_fires(invariant: Invariant) {
@@ -153,6 +154,14 @@ async fn provoke(world: &World, invariant: Invariant) {
             world
                 .follow(&advice("kubectl ichor resume any --skip cp-1"))
                 .await;
+        }
+        Invariant::ViewsAgree => world.compare(&Views {
+            why: vec![json!({"needsAttention": true})],
+            ..Views::default()
+        }),
+        Invariant::NoFalseAlarm => {
+            clock::minutes(5).await;
+            world.check_no_alarm().await;
         }
         Invariant::AdviceIsAccepted => world.follow(&advice("kubectl delete tm cp-1")).await,
         Invariant::TransientNeedsNoCommand => {

@@ -1,0 +1,64 @@
+//! Recognizes the states that running work passes through. That work reports its own time limit.
+
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::{CONFIG_APPLIED, JOINED};
+use ichor_api::reason::Reason;
+
+use super::machine::is_joining;
+use crate::operation::running_operation;
+use crate::{Finding, Group, Subject};
+
+/// How long a new Node or a restarted service may take to become ready.
+const STARTUP: Duration = Duration::from_mins(5);
+/// How long the agent may take to begin a removal.
+const RESPONSE: Duration = Duration::from_mins(1);
+
+/// Whether `finding` is a state that a machine has briefly in a trial, a join or a removal.
+pub(crate) fn of_machine(finding: &Finding<'_>, group: &Group<'_>) -> bool {
+    let (Subject::Machine(machine) | Subject::ControlPlane(machine)) = finding.subject else {
+        return false;
+    };
+    let is_new = |c: &&ichor_api::Condition| group.age(Some(&c.last_transition_time)) < STARTUP;
+    let recent = |type_| machine.condition(type_).filter(is_new);
+    let is_restarting =
+        recent(CONFIG_APPLIED).is_some_and(|c| c.reason == Reason::Sending.as_str());
+    let has_joined = machine.spec.join.is_some() && recent(JOINED).is_some();
+    let age = group.age(finding.on.since.as_ref());
+    match Reason::parse(&finding.on.reason) {
+        Some(Reason::Deleting) => age < RESPONSE,
+        Some(Reason::StaticPodNotReady) => age < STARTUP && is_restarting,
+        Some(Reason::NodeNotReady) => age < STARTUP && (is_restarting || has_joined),
+        _ => false,
+    }
+}
+
+/// Whether a condition of the cluster has `reason` only because work is in progress.
+pub(super) fn of_cluster(reason: &str, group: &Group<'_>) -> bool {
+    match Reason::parse(reason) {
+        Some(Reason::EtcdUnhealthy) => is_planned_outage(group),
+        Some(Reason::MachineUnknown) => super::upgrade_plan(group).blockers.is_empty(),
+        _ => false,
+    }
+}
+
+fn is_changing(machine: &TalosMachine, group: &Group<'_>) -> bool {
+    running_operation(machine, group).is_some() || is_joining(machine, group)
+}
+
+/// Whether etcd's only fault is one member whose machine Ichor is changing.
+fn is_planned_outage(group: &Group<'_>) -> bool {
+    let Some(etcd) = group
+        .etcd()
+        .filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty())
+    else {
+        return false;
+    };
+    let mut unhealthy = etcd.members.iter().filter(|member| !member.healthy);
+    let (Some(member), None) = (unhealthy.next(), unhealthy.next()) else {
+        return false;
+    };
+    let mut machines = group.machines.iter();
+    machines.any(|m| m.metadata.name == member.machine && is_changing(m, group))
+}

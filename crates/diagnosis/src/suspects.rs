@@ -1,0 +1,74 @@
+//! Decides which patches are a possible cause of a machine's losses.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::machine::EntryState;
+use ichor_api::recovery::Recovery;
+use ichor_machine_config::{on_record, title};
+
+use crate::{Group, findings};
+
+/// How long a machine may take to recover after the removal of a harmful setting.
+const HEALING: Duration = Duration::from_mins(5);
+
+/// The configuration changes that preceded a loss.
+#[derive(Default)]
+pub(crate) struct Suspects<'a> {
+    /// The existing patches that set one of the changed entries.
+    pub patches: BTreeSet<&'a str>,
+    /// A changed entry that no patch sets any longer.
+    pub removed: Option<String>,
+    /// Whether that removal followed the loss, and may still end it. Until then, no patch is blamed.
+    pub is_undoing: bool,
+}
+
+impl<'a> Suspects<'a> {
+    /// `exists` tells whether there is a patch with a name.
+    pub fn of(machine: &'a TalosMachine, group: &Group<'_>, exists: impl Fn(&str) -> bool) -> Self {
+        let mut suspects = Self::default();
+        let Some((record, loss)) = suspected(machine).zip(findings::damage(machine)) else {
+            return suspects;
+        };
+        let applied = machine.condition(CONFIG_APPLIED);
+        let has_restarted = machine
+            .workload_record()
+            .is_some_and(|all| all.changed_at.is_some());
+        // On a damaged machine, `changed_at` ignores a change that restarts nothing.
+        let changed_at = applied
+            .filter(|_| !has_restarted)
+            .map_or(&record.changed_at, |c| &c.last_transition_time);
+        let may_heal =
+            Some(changed_at) > loss.on.since.as_ref() && group.age(Some(changed_at)) < HEALING;
+        for changed in record.entries {
+            let entry = on_record(machine)
+                .iter()
+                .find(|e| title(&e.map, &e.key) == changed);
+            match entry.filter(|e| !e.patch.is_empty() && e.state != EntryState::TakenBack) {
+                Some(entry) if exists(&entry.patch) => _ = suspects.patches.insert(&entry.patch),
+                deleted => {
+                    suspects.is_undoing |= may_heal || deleted.is_some();
+                    suspects.removed = Some(changed);
+                }
+            }
+        }
+        suspects
+    }
+}
+
+/// The change that has damaged `machine`. If it has only lost workloads, the result has no losses.
+pub(crate) fn suspected(machine: &TalosMachine) -> Option<Recovery> {
+    let mut record = machine.unaccepted_recovery()?.clone();
+    if record.losses.is_empty() {
+        let lost = record
+            .workloads
+            .take()
+            .filter(|all| !all.losses.is_empty())?;
+        (record.talos_target, record.kubernetes_target) =
+            (lost.talos_target, lost.kubernetes_target);
+        record.entries = lost.suspected_entries.into_keys().collect();
+    }
+    Some(record)
+}
