@@ -5,6 +5,7 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rollout::Hold;
 use ichor_rules::availability::Symptoms;
+use ichor_rules::legacy::Capability;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::pull::Pull;
@@ -33,9 +34,7 @@ impl Subject<'_> {
             .zip(self.machine)
             .map(|(c, m)| c.drain_options(m));
         self.operation.is_automatic()
-            && self
-                .operation
-                .has_rules(ichor_api::rules_version::CORRECTIONS)
+            && Capability::DrainLimit.applies_to(self.operation)
             && options.is_some_and(|options| options.timeout.is_none())
     }
 }

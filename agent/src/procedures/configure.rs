@@ -26,7 +26,8 @@ use self::execute::{Configure, keeps_lock};
 pub use self::queue::ahead;
 pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks, outstanding};
 pub use self::report::{
-    held_reason, refusal, report, reported_reason, reports_held_change, reverted, titles, waits_for,
+    held_reason, refusal, report, reported_reason, reports_held_change, reports_setting, reverted,
+    titles, waits_for,
 };
 pub use self::state::State;
 use crate::engine::procedure::drive;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, IntentStep, JOINING, JoiningReason};
+use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, IntentStep, JOINING, JoiningReason};
 use ichor_api::machine::TalosMachineStatus;
 
 use self::assess::was_configured;
@@ -112,5 +112,7 @@ pub fn clear_record(status: &mut TalosMachineStatus) {
     status.recovery = None;
     status.configuration_obstacle = None;
     status.overwritten_configuration = None;
-    status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
+    status
+        .conditions
+        .retain(|c| c.type_ != CONFIG_APPLIED && c.type_ != CONFIG_BLOCKED);
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, READY};
+use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason, READY};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
@@ -136,7 +136,9 @@ pub async fn run(
         }
         Due::Unpatched => {
             write(&ctx.client, machine, |status| {
-                status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
+                status
+                    .conditions
+                    .retain(|c| c.type_ != CONFIG_APPLIED && c.type_ != CONFIG_BLOCKED);
                 status.configuration_obstacle = None;
             })
             .await?;

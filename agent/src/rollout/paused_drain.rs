@@ -4,9 +4,9 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::operation::OperationPhase::{Failed, Paused};
-use ichor_api::rules_version::UNDO;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rollout::Machine;
+use ichor_rules::legacy::Capability;
 use jiff::SignedDuration;
 use sha2::{Digest as _, Sha256};
 
@@ -108,7 +108,8 @@ async fn is_released(
                 .is_none_or(|now| cause(&now) != cause(pod)),
         );
     }
-    let released = drain::is_released(&managed, &node, pod, operation.has_rules(UNDO));
+    let retries = Capability::DrainRetry.applies_to(operation);
+    let released = drain::is_released(&managed, &node, pod, retries);
     Box::pin(released).await.ok()
 }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 use ichor_api::conditions::{PROGRESSING, RolloutReason};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
-use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
+use ichor_rules::legacy::Capability;
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -33,7 +34,7 @@ pub fn is_active(entry: &OperationMachine) -> bool {
 
 /// Whether the rollout continues without a user when the cause of its pause is gone.
 pub fn resumes_itself(operation: &TalosOperation) -> bool {
-    operation.is_automatic() && operation.has_rules(AUTOMATIC_RESUME)
+    operation.is_automatic() && Capability::AutomaticResume.applies_to(operation)
 }
 
 /// Whether the machine has paused an automatic Kubernetes upgrade because it was not ready.
@@ -90,7 +91,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         && phase == Pending
         && machine.phase == Pending
         && machine.reason == reason.as_str()
-        && machine.message.starts_with(new.message)
+        && machine.message == new.message
         && (machine.blocked_since.is_some() || is_at_gate)
     {
         // Repeating a wait must not replace the gate in the operation's message.

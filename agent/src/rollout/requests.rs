@@ -7,7 +7,8 @@ use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_lock::Operation;
 use ichor_machine_config::boot;
 use ichor_rollout::Gate;
-use ichor_rollout::{Change, Hold, Kind, Rules};
+use ichor_rollout::{Change, Hold, Kind};
+use ichor_rules::legacy::Capability;
 
 use crate::runtime::time;
 use crate::runtime::waiters::Priority;
@@ -27,7 +28,7 @@ pub fn change(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Cha
         },
         automatic: obeys_schedule(operation),
         named: !operation.is_automatic() && target(operation).is_some_and(|t| t.machines.is_some()),
-        rules: Rules::of(operation.status.as_ref().and_then(|s| s.rules_version)),
+        predates_undo: !Capability::Undo.applies_to(operation),
         start: cluster
             .and_then(|c| Start::of(&operation.metadata, c, time::now()))
             .map(Into::into),

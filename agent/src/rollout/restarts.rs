@@ -6,7 +6,8 @@ use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::{is_restarting, precedes_boot};
 use ichor_machine_config::{Change, due, on_record};
-use ichor_rollout::{Fleet, Gate, Health, Kind, Rules, State, Work};
+use ichor_rollout::{Fleet, Gate, Health, Kind, State, Work};
+use ichor_rules::legacy::Capability;
 use kube::ResourceExt as _;
 
 use super::admission::{Admission, refusal};
@@ -101,7 +102,7 @@ fn fleet(
     entries: &[String],
 ) -> Fleet {
     let mut change = ichor_rollout::Change::new(Kind::Patch, true);
-    change.rules = Rules::of(cluster.upgrade_status().and_then(|s| s.rules_version));
+    change.predates_undo = !Capability::Undo.applies_to_patches(cluster);
     let others = all
         .iter()
         .filter(|m| m.metadata.name != machine.metadata.name && !m.is_being_deleted());

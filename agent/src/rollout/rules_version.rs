@@ -1,7 +1,8 @@
 //! Records the version of the rules that apply to a rollout.
 
-use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT, MANUAL_RESUME};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_rules::legacy::Capability;
 use kube::ResourceExt as _;
 
 use super::requests;
@@ -21,9 +22,9 @@ pub async fn record(
     let version = if status.is_none_or(|s| s.phase.is_none()) {
         CURRENT
     } else if requests::hold(operation).is_none() || names_its_user(ctx, operation).await? {
-        AUTOMATIC_RESUME
+        Capability::Supersede.withheld()
     } else {
-        MANUAL_RESUME
+        Capability::AutomaticResume.withheld()
     };
     let stored = write(&ctx.client, operation, |s| s.rules_version = Some(version)).await?;
     Ok(Some(Box::new(stored)))

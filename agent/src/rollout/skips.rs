@@ -7,6 +7,7 @@ use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Ru
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::availability::is_off;
+use ichor_rules::legacy::Capability;
 
 use super::requests::{applies_configuration, is_pause_requested, is_resumed};
 use super::{progress, supersede};
@@ -15,7 +16,7 @@ use crate::procedures::reboot::has_work;
 use crate::runtime::time::deadline;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
-use ichor_api::rules_version::{CORRECTIONS, CURRENT};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::Component;
 
 pub fn skipped_by_user(machine: &str) -> String {
@@ -124,7 +125,7 @@ fn is_committed(
         record.rollback && Some(&record.operation_uid) != operation.metadata.uid.as_ref()
     });
     // The machine's own record keeps its losses for the next operation.
-    let is_damaged = operation.has_rules(CORRECTIONS)
+    let is_damaged = Capability::Supersede.applies_to(operation)
         && entry.reason == Reason::DaemonSetNotReady.as_str()
         && machine.is_damaged_by_installation();
     (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back && !is_damaged)

@@ -53,6 +53,8 @@ pub const JOINED: &str = "Joined";
 pub const JOINING: &str = "Joining";
 /// `ConfigApplied` on a TalosMachine: the machine runs with all of its TalosConfigPatches.
 pub const CONFIG_APPLIED: &str = "ConfigApplied";
+/// Whether the reason `Refused` or `Conflict` of [`CONFIG_APPLIED`] stops all patches of a TalosMachine.
+pub const CONFIG_BLOCKED: &str = "ConfigBlocked";
 /// `NodeReady` on a TalosMachine: its Node is Ready, whether or not its Talos API is reachable.
 pub const NODE_READY: &str = "NodeReady";
 /// `ControlPlaneReady` on a reachable control plane: its API server, controller manager and scheduler are ready.

@@ -500,7 +500,7 @@ pub struct MaintenanceStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosMachineStatus {
-    /// The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`, `Joined`, `Joining`, `ConfigApplied` and `Removal`.
+    /// The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`, `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked` and `Removal`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

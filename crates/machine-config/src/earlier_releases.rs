@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use ichor_api::common::{Condition, find_condition};
 use ichor_api::conditions::{LEGACY_RULES, PatchReason, READY};
 use ichor_api::{ConditionStatus, TalosConfigPatch};
+use ichor_rules::legacy;
 use serde_json::Value;
 
 use crate::entry::moved_into;
@@ -35,34 +36,13 @@ const CREATED_WITHOUT_FIELDS: [&str; 10] = [
     "ZswapConfig",
 ];
 
-/// Ends the message of a patch that stays [`PatchError::RejectedEarlier`]. It is stored, and must not change.
-pub const REJECTED_EARLIER: &str = "[held since upgrade]";
-
-/// The releases that accepted only a list of settings ended the message of an unusable patch in one
-/// of the first two ways. Nothing else in the status tells which release wrote it.
-const REJECTION_ENDINGS: [&str; 3] = [
-    "Machines keep what it set before, and their documents as they are",
-    "Until the patch is fixed, machines keep the values that it set earlier",
-    REJECTED_EARLIER,
-];
-
-/// Part of the message with which 2a6af6d refused to delete a component's section or document.
-const REFUSED_DELETION: &str = "because it can contain settings that no patch may change";
-
 /// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
 /// must not activate such a patch.
 pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
     let ready = current_condition(patch, READY)?;
     match PatchReason::parse(&ready.reason)? {
         PatchReason::NotActedOn => Some(PatchError::Dormant),
-        PatchReason::Unusable
-            if REJECTION_ENDINGS
-                .iter()
-                .any(|end| ready.message.ends_with(end))
-                || ready.message.contains(REFUSED_DELETION) =>
-        {
-            Some(PatchError::RejectedEarlier)
-        }
+        PatchReason::Unusable if legacy::rejected_patch(ready) => Some(PatchError::RejectedEarlier),
         _ => None,
     }
 }

@@ -34,8 +34,7 @@ pub mod yaml;
 
 pub use self::decode::validate;
 pub use self::earlier_releases::{
-    DocumentRules, REJECTED_EARLIER, depends_on_status, document_rules, dormancy, parse,
-    preview_secret,
+    DocumentRules, depends_on_status, document_rules, dormancy, parse, preview_secret,
 };
 pub use self::entries::{
     Edit, Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot,

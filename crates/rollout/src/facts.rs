@@ -34,7 +34,8 @@ pub struct Change {
     pub automatic: bool,
     /// A user chose the machines and their order.
     pub named: bool,
-    pub rules: Rules,
+    /// An earlier release began the change, so the change can block its undo.
+    pub predates_undo: bool,
     /// Set if a user has run `kubectl ichor start`. The change keeps its purpose.
     pub start: Option<Started>,
 }
@@ -58,14 +59,6 @@ pub enum Kind {
     /// An upgrade to this version.
     Kubernetes(String),
     Rollback,
-}
-
-/// An upgrade of Ichor starts nothing, so looser rules apply only to new or resumed work.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Rules {
-    Earlier,
-    #[default]
-    Current,
 }
 
 /// Why the whole rollout has stopped.

@@ -16,7 +16,7 @@ pub mod standing;
 pub mod stored;
 pub mod workloads;
 
-pub use facts::{Change, Fleet, Hold, Kind, Machine, Rules, Started, State, Storage, Work};
+pub use facts::{Change, Fleet, Hold, Kind, Machine, Started, State, Storage, Work};
 pub use gates::{Gate, Purpose};
 pub use ichor_rules::availability::Health;
 pub use schedule::Wait;

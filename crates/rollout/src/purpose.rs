@@ -3,7 +3,7 @@
 use crate::gates::Rule;
 use crate::gates::Waiver;
 use crate::standing::{is_lasting, is_undone_by};
-use crate::{Change, Fleet, Gate, Health, Kind, Machine, Purpose, Rules, State, Work};
+use crate::{Change, Fleet, Gate, Health, Kind, Machine, Purpose, State, Work};
 
 impl Change {
     /// Whether the change does nothing to `machine` but take back the change that has damaged it.
@@ -54,7 +54,7 @@ impl Fleet {
         let change = &self.change;
         match gate.rule(self.purpose(at)) {
             _ if change.is_waived(gate) => false,
-            _ if gate == Gate::Pods && change.rules == Rules::Earlier => true,
+            _ if gate == Gate::Pods && change.predates_undo => true,
             Rule::Waits | Rule::UnlessFixed => true,
             Rule::Passes => false,
             Rule::IfAutomatic | Rule::IfAutomaticUnlessFix => change.automatic,
@@ -91,7 +91,7 @@ impl Fleet {
             (Kind::Kubernetes(new), _, Some(old)) => {
                 new != old && minor(new).eq(minor(old)) && damaged.state != State::Skipped
             }
-            (Kind::Rollback, Some(_), _) if change.rules == Rules::Current => {
+            (Kind::Rollback, Some(_), _) if !change.predates_undo => {
                 if damaged.is_rolled_back {
                     // Any later loss may be the rollback's own.
                     record.losses.iter().all(|l| l.since <= record.changed_at)

@@ -7,7 +7,6 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::OperationPhase::{Paused, Running};
 use ichor_api::reason::Reason;
 use ichor_api::recovery::{Recovery, WorkloadRecord};
-use ichor_api::rules_version::UNDO;
 use ichor_api::start::Start;
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::availability::{is_off, reported_node_ready};
@@ -16,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Started;
 use crate::standing::is_undone_by;
-use crate::{Change, Health, Kind, Machine, Rules, Work};
+use crate::{Change, Health, Kind, Machine, Work};
 
 impl Change {
     /// A new change whose machines Ichor orders.
@@ -33,15 +32,6 @@ impl From<Start> for Started {
     fn from(marker: Start) -> Self {
         Self {
             ignored_checks: marker.ignored_checks,
-        }
-    }
-}
-
-impl Rules {
-    pub fn of(version: Option<i32>) -> Self {
-        match version {
-            Some(UNDO..) => Self::Current,
-            _ => Self::Earlier,
         }
     }
 }

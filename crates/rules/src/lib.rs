@@ -13,6 +13,7 @@ pub mod drain;
 pub mod etcd;
 pub mod evacuation;
 mod evaluate;
+pub mod legacy;
 pub mod membership;
 pub mod mode;
 pub mod nodes;

@@ -1,8 +1,8 @@
 //! Applies the annotations that let a rollout continue although storage has not recovered.
 
 use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
-use ichor_api::rules_version::{CORRECTIONS, UNDO};
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_rules::legacy::Capability;
 
 use crate::Recovery;
 
@@ -21,28 +21,16 @@ impl Recovery {
             .flat_map(|list| list.split(','))
             .map(str::trim)
             .collect();
-        // Earlier releases waited for harmless problems too, and an upgrade of Ichor starts nothing.
-        let removals = cluster.status.iter().flat_map(|status| &status.removals);
-        let passes = |rules| match operation {
-            Some(operation) => {
-                operation.has_rules(rules)
-                    || (!operation.is_rollout()
-                        && (rules == CORRECTIONS || operation.entries().is_empty()))
-            }
-            None if cluster.upgrade_status().and_then(|s| s.rules_version) >= Some(UNDO) => true,
-            None => {
-                rules == CORRECTIONS
-                    && removals
-                        .clone()
-                        .any(|removal| removal.rules_version >= Some(rules))
-            }
+        let passes = |capability: Capability| match operation {
+            Some(operation) => capability.applies_to(operation),
+            None => capability.applies_to_patches(cluster),
         };
         self.problems.retain(|problem| {
             let is_named = problem
                 .object
                 .as_deref()
                 .is_some_and(|name| ignored.contains(&name));
-            !(is_waived || is_named || problem.harmless_since.is_some_and(passes))
+            !(is_waived || is_named || problem.harmless_with.is_some_and(passes))
         });
     }
 }

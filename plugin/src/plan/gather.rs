@@ -7,7 +7,6 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
-use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
@@ -17,6 +16,7 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::{DrainPolicy, Operator};
 use ichor_rules::drain::{budgets_of, controller, workloads::outline};
+use ichor_rules::legacy::Capability;
 use ichor_rules::membership::is_member;
 use ichor_rules::nodes::{NodeSummary, foreign_worker};
 use ichor_rules::peers::{Concern, is_peer};
@@ -134,7 +134,9 @@ pub async fn plan_in(
         kept(&reader, machine, node.as_deref().filter(|_| !reboot)),
     );
     let (mut seen, mut unseen) = seen?;
-    seen.is_dead = !reboot && judge::is_dead(machine) && machine.drain_has_rules(CORRECTIONS);
+    seen.is_dead = !reboot
+        && judge::is_dead(machine)
+        && Capability::LeaveUnreadyPods.applies_to_drain(machine);
     let mut kept = kept?;
     let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);

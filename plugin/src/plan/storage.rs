@@ -54,7 +54,7 @@ pub async fn warning(session: &Session, machine: &TalosMachine) -> Option<String
     };
     let recovery = tokio::time::timeout(TIMEOUT, Box::pin(read)).await.ok()??;
     let mut problems = recovery.beyond(node_of(machine).as_deref());
-    problems.retain(|problem| problem.harmless_since.is_none());
+    problems.retain(|problem| problem.harmless_with.is_none());
     (!problems.is_empty()).then(|| {
         format!("Warning: volumes may go offline, because {}. A reboot or shutdown of one machine waits for storage only with --wait-for-storage.", Problem::list(&problems))
     })
@@ -76,7 +76,7 @@ pub async fn for_rollout(
     // A new operation gets the current rules.
     recovery
         .problems
-        .retain(|problem| problem.harmless_since.is_none() || operation.is_some());
+        .retain(|problem| problem.harmless_with.is_none() || operation.is_some());
     Ok(recovery)
 }
 

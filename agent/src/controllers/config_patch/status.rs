@@ -14,17 +14,18 @@ use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::findings::patch::LISTED;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    DocumentRules, Entries, Entry, ParsedPatch, REJECTED_EARLIER, RecordIndex, Wanted, boot,
-    document_rules, on_record, retries, risk,
+    DocumentRules, Entries, Entry, ParsedPatch, RecordIndex, Wanted, boot, document_rules,
+    on_record, retries, risk,
 };
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
+use ichor_rules::legacy::REJECTED_EARLIER;
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text as text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
-use crate::procedures::configure::{held_reason, refusal, reports_held_change, reverted};
+use crate::procedures::configure::{held_reason, refusal, reports_setting, reverted};
 use crate::runtime::time;
 
 /// The facts about a machine that all its patches share.
@@ -43,10 +44,7 @@ impl<'m> MachineView<'m> {
     pub fn new(wanted: Arc<Wanted>, machine: &'m TalosMachine) -> Self {
         let recorded = on_record(machine);
         let condition = machine.condition(CONFIG_APPLIED).filter(|condition| {
-            let mut refusals = recorded.iter().filter_map(refusal);
-            !refusals.any(|(_, message)| message == condition.message)
-                && !reports_held_change(machine)
-                && condition.reason != ConfigurationReason::Reverted.as_str()
+            !reports_setting(machine) && condition.reason != ConfigurationReason::Reverted.as_str()
         });
         Self {
             machine,

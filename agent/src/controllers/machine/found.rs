@@ -8,8 +8,9 @@ use ichor_api::conditions::{
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::recovery::{BootWait, Recovery};
-use ichor_api::rules_version::{AUTOMATIC_RESUME, CURRENT};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_rules::legacy::Capability;
 use ichor_rules::unique::Same;
 
 use crate::probe::control_plane;
@@ -195,7 +196,7 @@ fn boot_wait(status: &TalosMachineStatus) -> BootWait {
                 .is_some_and(|c| c.reason == ConfigurationReason::Waiting.as_str());
         let mut wait = BootWait::default();
         wait.rules_version = if is_inherited {
-            AUTOMATIC_RESUME
+            Capability::PatchDuringBoot.withheld()
         } else {
             CURRENT
         };

@@ -13,7 +13,7 @@ use super::decide::{Step, next};
 use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
-use super::report::{OUTDATED_CRD, report, reported_reason, set_applied, verdict};
+use super::report::{OUTDATED_CRD, Scope, report, reported_reason, set_applied, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
 use crate::engine::procedure::{Pass, Procedure};
@@ -88,6 +88,7 @@ impl Procedure for Configure<'_> {
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
         let (key, machine) = (self.0, &observed.machine);
+        let generation = machine.metadata.generation;
         let restarts =
             step == Step::Send && !run.state.has_limited_lock && observed.restarts_api_server();
         let step = match Box::pin(virtual_ip::advance(ctx, run, machine, restarts)).await? {
@@ -133,7 +134,10 @@ impl Procedure for Configure<'_> {
                 }
                 let (reason, message) =
                     verdict(&observed.snapshot.recorded, machine, &observed.withheld);
-                report(ctx, machine, reason, &message).await?;
+                write(&ctx.client, machine, |status| {
+                    set_applied(status, generation, Scope::Setting, reason, &message);
+                })
+                .await?;
                 ctx.wake_queue(&key.namespace, &key.cluster);
                 let waits = reason != Reason::Applied;
                 Ok(if waits {
@@ -153,7 +157,7 @@ impl Procedure for Configure<'_> {
                     });
                     status.configuration = entries;
                     volumes::invalidate(machine, status);
-                    set_applied(status, machine.metadata.generation, reason, &message);
+                    set_applied(status, generation, Scope::Setting, reason, &message);
                 })
                 .await?;
                 if written.wiped_volumes().is_none() {
@@ -256,7 +260,7 @@ impl Procedure for Configure<'_> {
                     .take()
                     .filter(|_| reason == Reason::Waiting);
                 let status = write(&ctx.client, machine, |status| {
-                    set_applied(status, machine.metadata.generation, reason, &message);
+                    set_applied(status, generation, Scope::Machine, reason, &message);
                     status.configuration_obstacle = obstacle;
                 });
                 let retry = run.block(ctx, status).await?;

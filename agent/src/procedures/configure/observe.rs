@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase;
-use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
@@ -14,6 +13,7 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::{only_boot_changes, only_undo};
 use ichor_machine_config::{ParsedPatch, Wanted, on_record};
 use ichor_rollout::stored::undoes_at_boot;
+use ichor_rules::legacy::Capability;
 use ichor_rules::taken_back::with_taken_back;
 
 use super::admit::Start;
@@ -271,19 +271,17 @@ pub(super) async fn observe(
 /// Whether the rules of the machine's wait, or of a user's operation on it, allow patches during a boot.
 fn may_unblock_boot(ctx: &Context, machine: &TalosMachine) -> bool {
     let wait = machine.status.as_ref().and_then(|s| s.boot_wait.as_ref());
-    let operations = ctx.operations_around(machine);
+    let (operations, capability) = (ctx.operations_around(machine), Capability::PatchDuringBoot);
     let is_resumed = operations
         .iter()
-        .filter(|o| {
-            o.phase() == OperationPhase::Running && (o.has_rules(CORRECTIONS) || !o.is_rollout())
-        })
+        .filter(|o| o.phase() == OperationPhase::Running && capability.applies_to(o))
         .flat_map(|o| o.entries())
         .any(|entry| entry.name == machine.name_any() && entry.boot_id.is_some());
     // Services also wait for a moment in an ordinary boot, which must not let a change pass its gates.
     let is_stuck = machine.condition(READY).is_some_and(|ready| {
         elapsed(&ready.last_transition_time) >= ctx.settings.configuration_watch
     });
-    wait.is_some_and(|wait| (wait.rules_version >= CORRECTIONS && is_stuck) || is_resumed)
+    wait.is_some_and(|wait| (capability.is_in(Some(wait.rules_version)) && is_stuck) || is_resumed)
 }
 
 /// `machine` and `others`, sorted by name.

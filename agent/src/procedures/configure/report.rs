@@ -1,18 +1,19 @@
 //! Builds the reason and message of a TalosMachine's `ConfigApplied` condition.
 
-use ichor_api::common::{MESSAGE, find_condition, one_line, set_condition};
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason};
+use ichor_api::common::{find_condition, set_condition};
+use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason as Reason};
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
-use ichor_machine_config::{Entry, title};
+use ichor_machine_config::{Entry, on_record, title};
 use ichor_rules::deletion::list;
+use ichor_rules::legacy;
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;
 use crate::runtime::time;
-use crate::status::write;
+use crate::status::{Conditions, write};
 
 /// Why a machine does not receive some of its patches' values.
 pub(super) struct Withheld {
@@ -145,13 +146,26 @@ pub fn held_reason(change: &HeldChange) -> Reason {
     }
 }
 
-/// Whether the `ConfigApplied` condition describes a held change, not the machine as a whole.
+/// Whether the `ConfigApplied` condition describes one setting, not the machine as a whole.
+pub fn reports_setting(machine: &TalosMachine) -> bool {
+    let Some(applied) = machine.condition(CONFIG_APPLIED) else {
+        return false;
+    };
+    match (
+        Reason::parse(&applied.reason),
+        machine.condition(CONFIG_BLOCKED),
+    ) {
+        (Some(Reason::NeedsUpgrade | Reason::NeedsFile), _) => true,
+        (_, Some(blocked)) if blocked.reason == applied.reason => !machine.is(CONFIG_BLOCKED),
+        _ => legacy::describes_setting(applied, machine.held_changes()),
+    }
+}
+
+/// Whether that setting is a held change. A failed or conflicting entry is reported before one.
 pub fn reports_held_change(machine: &TalosMachine) -> bool {
-    let reported = machine.condition(CONFIG_APPLIED).map(|c| &c.message);
-    machine
-        .held_changes()
-        .iter()
-        .any(|change| reported == Some(&one_line(&change.message, MESSAGE)))
+    let mut states = on_record(machine).iter().map(|entry| entry.state);
+    reports_setting(machine)
+        && !states.any(|state| matches!(state, EntryState::Failed | EntryState::Conflict))
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
@@ -196,15 +210,23 @@ pub async fn report(
 ) -> kube::Result<()> {
     let generation = machine.metadata.generation;
     write(&ctx.client, machine, |status| {
-        set_applied(status, generation, reason, message);
+        set_applied(status, generation, Scope::Machine, reason, message);
     })
     .await?;
     Ok(())
 }
 
+/// The subject of the reasons `Refused` and `Conflict`.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    Machine,
+    Setting,
+}
+
 pub(super) fn set_applied(
     status: &mut TalosMachineStatus,
     generation: Option<i64>,
+    scope: Scope,
     reason: Reason,
     message: &str,
 ) {
@@ -229,6 +251,20 @@ pub(super) fn set_applied(
         generation,
         since,
     );
+    if matches!(reason, Reason::Refused | Reason::Conflict) {
+        let (is_blocked, message) = match scope {
+            Scope::Machine => (true, "no patch can be applied to the machine"),
+            Scope::Setting => (false, "only some settings cannot be applied"),
+        };
+        Conditions(all, generation).set(
+            CONFIG_BLOCKED,
+            is_blocked.into(),
+            reason.as_str(),
+            message,
+        );
+    } else {
+        all.retain(|condition| condition.type_ != CONFIG_BLOCKED);
+    }
 }
 
 /// The reason of the `ConfigApplied` condition.

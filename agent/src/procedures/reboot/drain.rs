@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::Running;
-use ichor_api::rules_version::CORRECTIONS;
+use ichor_rules::legacy::Capability;
 use ichor_text::count;
 
 use super::observe::Observed;
@@ -57,7 +57,7 @@ pub(super) async fn forecast(
     if run.state.drain.started.is_some()
         || !(observed.operation.is_automatic()
             && observed.operation.is_rollout()
-            && observed.operation.has_rules(CORRECTIONS))
+            && Capability::DrainLimit.applies_to(&observed.operation))
         || machine.pending_installation().is_some()
     {
         return Ok(None);

@@ -7,12 +7,12 @@ use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
-use ichor_api::rules_version::UNDO;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rollout::Hold;
 use ichor_rules::Check;
 use ichor_rules::availability::{Repair, Symptoms};
+use ichor_rules::legacy::Capability;
 use ichor_rules::owners::member_id_of;
 use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
@@ -412,7 +412,6 @@ async fn probe(
         ) {
             peers.concerns.extend(maintenance(client, found).await);
         }
-        let is_new = operation.status.as_ref().is_none_or(|s| s.phase.is_none());
         let may_be_last = found.consents(names::ALLOW_LAST_WORKER);
         let safeguards = Safeguards {
             cluster: of,
@@ -423,7 +422,8 @@ async fn probe(
             peers: Some(&peers),
             symptoms,
             allows_downtime: request.is_override() || (may_be_last && !found.is_control_plane()),
-            counts_foreign_nodes: !snapshot.shutdown && (is_new || operation.has_rules(UNDO)),
+            counts_foreign_nodes: !snapshot.shutdown
+                && Capability::ForeignWorkers.applies_to(operation),
             waits_for_others: !operation.is_rollout(),
             requester: &run.operation.uid,
             lists_clusters: false,

@@ -5,7 +5,7 @@ use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosMachine, names};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
-use ichor_rules::Check;
+use ichor_rules::{Check, legacy};
 use ichor_storage::{Seen, cannot_tell, local_data, read};
 use ichor_talos::TalosClient;
 use kube::Client;
@@ -80,14 +80,13 @@ pub(super) fn defers_hold(machine: &TalosMachine, checks: &[Check]) -> bool {
 }
 
 /// Whether a release that did not read Longhorn's shards has blocked the removal. Upgrading Ichor must
-/// not start that removal. Those releases stored no rules version, but only they wrote this advice.
+/// not start that removal.
 pub(super) fn predates_shards(machine: &TalosMachine, seen: &Seen) -> bool {
-    const ADVICE: &str = "kubectl ichor remove";
     seen.has_shards
         && is_blocked(machine)
         && machine
             .condition(REMOVAL)
-            .is_some_and(|c| c.message.contains(ADVICE))
+            .is_some_and(legacy::predates_shards)
 }
 
 fn accepted(machine: &TalosMachine) -> &str {

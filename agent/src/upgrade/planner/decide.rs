@@ -6,13 +6,14 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
 use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
-use ichor_api::rules_version::{CORRECTIONS, CURRENT, PATCH_RELEASES, UNDO};
+use ichor_api::rules_version::CURRENT;
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rollout::stored::is_slow_start;
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
+use ichor_rules::legacy::Capability;
 use ichor_text::count;
 use ichor_upgrade::{Hop, Minor, Plan, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -175,16 +176,16 @@ impl Facts<'_> {
         // A patch that an earlier release left waiting keeps that release's rules.
         let mut applied = self.members().filter_map(|m| m.condition(CONFIG_APPLIED));
         let is_inherited = self.cluster.status.is_some()
-            && status.rules_version < Some(UNDO)
+            && !Capability::Undo.is_in(status.rules_version)
             && applied.any(|c| c.reason == ConfigurationReason::Waiting.as_str());
         let version = if is_inherited {
-            CORRECTIONS
+            Capability::Undo.withheld()
         } else if self.inherited_reason(status).is_some()
             && !ichor_upgrade::plan(self.cluster, self.machines)
                 .blockers
                 .is_empty()
         {
-            UNDO
+            Capability::PatchReleases.withheld()
         } else {
             CURRENT
         };
@@ -213,7 +214,8 @@ impl Facts<'_> {
     fn inherited_reason(&self, status: &UpgradeStatus) -> Option<&str> {
         let reported = self.cluster.condition(ichor_api::conditions::UP_TO_DATE)?;
         let is_unchanged = reported.observed_generation == self.cluster.metadata.generation;
-        (is_unchanged && status.rules_version < Some(PATCH_RELEASES)).then_some(&reported.reason)
+        (is_unchanged && !Capability::PatchReleases.is_in(status.rules_version))
+            .then_some(&reported.reason)
     }
 
     /// An operation whose finalizer was removed could not record its cancellation.

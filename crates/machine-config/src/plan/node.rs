@@ -9,6 +9,7 @@ use ichor_api::TalosMachine;
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::machine::EntryState::{Sending, TakenBack};
+use ichor_rules::legacy;
 use serde_json::Value;
 
 use super::holds::Held;
@@ -240,28 +241,16 @@ pub(super) fn check_earlier_hold(planner: &Planner<'_>, entry: &Entry) -> Result
     let generation = patch
         .and_then(|said| said.patch.metadata.generation)
         .unwrap_or_default();
-    if is_earlier(held) && held.generation.is_none_or(|held| held == generation) {
+    if legacy::held_node_change(held) && held.generation.is_none_or(|held| held == generation) {
         return Err(Held::SinceUpgrade(generation));
     }
     Ok(())
 }
 
-/// An outdated CRD drops `generation`, so the message decides.
-fn is_earlier(held: &HeldChange) -> bool {
-    let current = Held::SinceUpgrade(0).to_string();
-    let endings = [
-        "Use kubectl label node",
-        "Use kubectl taint node",
-        "Exclude the machine from spec.target",
-        &current,
-    ];
-    endings.iter().any(|end| held.message.ends_with(end))
-}
-
 /// Adds the holds of 2a6af6d whose patch cannot be read now, so that they outlast that.
 pub(super) fn keep_earlier_holds(store: &Store<'_>, held: &mut Vec<HeldChange>) {
     let reported = store.context.machine.held_changes();
-    for old in reported.iter().filter(|old| is_earlier(old)) {
+    for old in reported.iter().filter(|old| legacy::held_node_change(old)) {
         let is_unreadable = store
             .patch(&old.patch)
             .is_some_and(|said| said.entries.is_err());

@@ -7,9 +7,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::RolloutReason;
-use ichor_api::rules_version::{CORRECTIONS, UNDO};
 use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::workloads::is_serving;
+use ichor_rules::legacy::Capability;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -60,8 +60,8 @@ pub struct Problem {
     pub object: Option<String>,
     /// Names the object and its state.
     pub cause: String,
-    /// Set if no copy is missing that waiting could restore. Earlier rules versions than this still wait.
-    pub harmless_since: Option<i32>,
+    /// Set if no copy is missing that waiting could restore. Work without this capability still waits.
+    pub harmless_with: Option<Capability>,
     /// The Node that has all failed copies, and no working one.
     confined_to: Option<String>,
 }
@@ -72,7 +72,7 @@ impl Problem {
             state,
             object: object.map(str::to_owned),
             cause,
-            harmless_since: None,
+            harmless_with: None,
             confined_to: None,
         }
     }
@@ -210,9 +210,9 @@ impl Recovery {
                     .collect();
                 if let Some(wanted) = wanted.get(handle).filter(|_| !healthy.is_empty()) {
                     // Longhorn's `Scheduled` condition cannot decide this, because a drain sets it too.
-                    problem.harmless_since =
-                        (*wanted > hosts.len() && healthy == hosts).then_some(UNDO);
-                    if problem.harmless_since.is_some() && healthy.len() == 1 {
+                    problem.harmless_with = (*wanted > hosts.len() && healthy == hosts)
+                        .then_some(Capability::PassHarmlessStorage);
+                    if problem.harmless_with.is_some() && healthy.len() == 1 {
                         self.warnings.insert(Warning::SingleLonghornNode);
                     }
                     let lacking = hosts
@@ -276,7 +276,7 @@ impl Recovery {
             ))
         } else if let Some(check) = errors.first() {
             Problem {
-                harmless_since: Some(UNDO),
+                harmless_with: Some(Capability::PassHarmlessStorage),
                 ..recovering(format!("CephCluster {name} reports {check}"))
             }
         } else if let Some(pod) = orphans.first() {
@@ -285,7 +285,7 @@ impl Recovery {
                 pod.name_any()
             );
             Problem {
-                harmless_since: Some(CORRECTIONS),
+                harmless_with: Some(Capability::PassOrphanedOsd),
                 ..recovering(cause)
             }
         } else {

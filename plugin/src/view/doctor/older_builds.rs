@@ -3,8 +3,9 @@
 use ichor_api::common::find_condition;
 use ichor_api::conditions::LEGACY_RULES;
 use ichor_api::operation::OperationPhase;
-use ichor_api::{ConditionStatus, TalosConfigPatch, TalosOperation, rules_version};
+use ichor_api::{ConditionStatus, TalosConfigPatch, TalosOperation};
 use ichor_machine_config::dormancy;
+use ichor_rules::legacy::Capability;
 use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -52,7 +53,7 @@ fn patch(found: &Found, patch: &TalosConfigPatch) -> Option<Check> {
 
 fn operation(found: &Found, operation: &TalosOperation) -> Option<Check> {
     let is_paused = operation.is_rollout() && operation.phase() == OperationPhase::Paused;
-    (is_paused && !operation.has_rules(rules_version::AUTOMATIC_RESUME)).then(|| {
+    (is_paused && !Capability::AutomaticResume.applies_to(operation)).then(|| {
         let message = "stays paused even if its machine recovers, because an earlier release of Ichor started it";
         let why = Command::new("kubectl ichor why").arg(format!("top/{}", name_of(&operation.metadata)));
         warning(found, "operation", &operation.metadata, message, why)
@@ -93,7 +94,7 @@ mod tests {
                 "Ready",
                 "False",
                 "Unusable",
-                ichor_machine_config::REJECTED_EARLIER,
+                ichor_rules::legacy::REJECTED_EARLIER,
             ),
             ("invalid", "Ready", "False", "Unusable", "not YAML"),
             ("legacy", LEGACY_RULES, "True", "UnchangedSinceUpgrade", ""),
@@ -106,7 +107,7 @@ mod tests {
         }
         for (name, phase, rules) in [
             ("old", "Paused", None),
-            ("new", "Paused", Some(rules_version::CURRENT)),
+            ("new", "Paused", Some(ichor_api::rules_version::CURRENT)),
             ("done", "Complete", None),
         ] {
             let spec =

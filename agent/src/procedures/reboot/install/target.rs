@@ -2,9 +2,9 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
-use ichor_api::rules_version::CORRECTIONS;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::legacy::Capability;
 use ichor_upgrade::rollback::running_image;
 use ichor_upgrade::{
     Blocker, Installer, Version, installer, needs_install, predates_last_upgrade, running,
@@ -23,9 +23,10 @@ pub fn resolve(
 ) -> Result<Option<Installer>, Blocked> {
     // A pending image would replace the running one at the next boot.
     let is_stable = machine.pending_installation().is_none();
-    // Earlier releases blocked the rollback after a failed installation.
     let last = machine.installation().filter(|last| {
-        last.rollback || last.state == InstallationState::Booted || operation.has_rules(CORRECTIONS)
+        last.rollback
+            || last.state == InstallationState::Booted
+            || Capability::RollbackAfterFailure.applies_to(operation)
     });
     let image = match operation.upgrade_request() {
         Some(UpgradeRequest::Talos(version)) => {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Recovery, UNDO, Unrecovered};
+use super::{Capability, Recovery, Unrecovered};
 
 fn verdict(add: impl FnOnce(&mut Recovery)) -> &'static str {
     let mut recovery = Recovery::default();
@@ -147,8 +147,8 @@ fn a_degraded_longhorn_volume_passes_only_if_no_node_could_take_another_replica(
             &['a', 'b', 'c'].map(host),
         );
         assert_eq!(
-            recovery.problems[0].harmless_since,
-            passes.then_some(UNDO),
+            recovery.problems[0].harmless_with,
+            passes.then_some(Capability::PassHarmlessStorage),
             "{wanted} {disks} {healthy}"
         );
         assert_eq!(recovery.warnings.len(), usize::from(disks == "a"));
@@ -185,7 +185,7 @@ fn an_error_of_ceph_passes_only_if_no_check_concerns_data() {
                 .cause
                 .rsplit(' ')
                 .next()
-                .filter(|_| problem.harmless_since.is_none()),
+                .filter(|_| problem.harmless_with.is_none()),
             blocker
         );
     }
