@@ -13,7 +13,6 @@ mod paused_drain;
 mod preferences;
 pub mod progress;
 pub mod recovery;
-pub mod requests;
 pub mod restarts;
 mod rules_version;
 mod runner;

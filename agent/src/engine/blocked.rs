@@ -2,6 +2,7 @@
 
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
+use ichor_rollout::Wait;
 
 use crate::runtime::time::stamp;
 
@@ -10,8 +11,8 @@ use crate::runtime::time::stamp;
 pub struct Blocked {
     pub reason: Reason,
     pub message: String,
-    /// See [`Obstacle::objects`].
-    pub objects: Vec<String>,
+    /// Set if a gate of the rollout is the cause.
+    pub wait: Option<Box<Wait>>,
 }
 
 impl Blocked {
@@ -19,7 +20,7 @@ impl Blocked {
         Self {
             reason: reason.into(),
             message: message.into(),
-            objects: Vec::new(),
+            wait: None,
         }
     }
 
@@ -29,7 +30,11 @@ impl Blocked {
             self.reason.remedy()?;
         }
         let mut obstacle = Obstacle::after(earlier, self.reason, &self.message, stamp());
-        obstacle.objects.clone_from(&self.objects);
+        if let Some(Wait::Storage(problem)) = self.wait.as_deref() {
+            obstacle.objects.clone_from(&problem.objects);
+        } else if let Some(Wait::Unavailable(workers)) = self.wait.as_deref() {
+            obstacle.machines.clone_from(workers);
+        }
         Some(Box::new(obstacle))
     }
 
@@ -50,12 +55,12 @@ impl From<crate::probe::components::ComponentError> for Blocked {
     }
 }
 
-impl From<&crate::probe::health::Failed> for Blocked {
-    fn from(check: &crate::probe::health::Failed) -> Self {
-        Self::new(
-            check.reason,
-            format!("waiting for {}", check.stored.message),
-        )
+impl From<&Wait> for Blocked {
+    fn from(wait: &Wait) -> Self {
+        Self {
+            wait: Some(Box::new(wait.clone())),
+            ..Self::new(wait.reason(), wait.to_string())
+        }
     }
 }
 

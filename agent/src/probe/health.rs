@@ -9,11 +9,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use ichor_api::TalosCluster;
 use ichor_api::common::one_line;
-use ichor_api::conditions::RolloutReason::{self, HealthCheckFailed, HealthCheckForbidden};
+use ichor_api::conditions::RolloutReason::{HealthCheckFailed, HealthCheckForbidden};
 use ichor_api::health::HealthCheckFailure;
 use ichor_api::rollout::HealthCheck;
 use ichor_gates::expression::EvaluationError;
 use ichor_gates::health::{Collection, HealthCheckError, compile};
+use ichor_rollout::FailedCheck;
 use ichor_rollout::standing::Check;
 use ichor_text::printable;
 use kube::Client;
@@ -61,15 +62,8 @@ impl From<kube::Error> for Failure {
     }
 }
 
-/// A check that does not pass.
-pub struct Failed {
-    pub reason: RolloutReason,
-    /// The entry of `status.healthChecks`.
-    pub stored: HealthCheckFailure,
-}
-
 /// Runs all checks.
-pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
+pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<FailedCheck> {
     let checks = cluster.rollout().health_checks.iter().enumerate();
     let results = join_all(checks.map(|(index, check)| async move {
         let failure = evaluate(managed, cluster, check).await.err()?;
@@ -89,7 +83,7 @@ pub async fn failures(managed: &Client, cluster: &TalosCluster) -> Vec<Failed> {
             _ => HealthCheckFailed,
         };
         stored.digest = check.digest();
-        Some(Failed { reason, stored })
+        Some(FailedCheck { reason, stored })
     }));
     results.await.into_iter().flatten().collect()
 }

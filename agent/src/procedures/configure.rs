@@ -9,7 +9,6 @@ mod health;
 mod node;
 mod observe;
 mod planning;
-mod queue;
 mod record;
 mod report;
 mod send;
@@ -23,12 +22,8 @@ use tokio::sync::Semaphore;
 
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
-pub use self::queue::ahead;
-pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks, outstanding};
-pub use self::report::{
-    held_reason, refusal, report, reported_reason, reports_held_change, reports_setting, reverted,
-    titles, waits_for,
-};
+pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks};
+pub use self::report::{held_reason, refusal, report, reverted, titles};
 pub use self::state::State;
 use crate::engine::procedure::drive;
 use crate::engine::state::{MachineStates, Slot};

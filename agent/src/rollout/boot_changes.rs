@@ -10,6 +10,10 @@ use ichor_api::operation::{
 };
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_fleet::queue::reported_reason;
+use ichor_fleet::requests::{
+    AUTOMATIC, allows_downtime, applies_configuration, is_for_configuration,
+};
 use ichor_machine_config::boot::{self, Hold, Reboots};
 use ichor_machine_config::on_record;
 use ichor_rollout::{Change, Kind};
@@ -17,13 +21,12 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
-use super::requests::{AUTOMATIC, applies_configuration, is_for_configuration};
 use super::supersede::{self, awaits_undo, is_unreachable};
 use super::{cancel, targets};
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
 use crate::error::PassError;
-use crate::procedures::configure::{lacks, reported_reason, reverted, titles};
+use crate::procedures::configure::{lacks, reverted, titles};
 use crate::runtime::context::Context;
 use crate::runtime::key::lock_of;
 use crate::runtime::time::elapsed;
@@ -35,11 +38,6 @@ use crate::status::write;
 const REVERT: &str = "revert-";
 /// The most machines that one TalosOperation can name.
 const MACHINE_LIMIT: usize = 256;
-
-/// Whether `spec.rollout.allowDowntime` covers the operation.
-pub fn allows_downtime(subject: Subject<'_>) -> bool {
-    subject.operation.is_automatic() && subject.cluster.is_some_and(|c| c.rollout().allow_downtime)
-}
 
 /// Whether `machine` has boot-time changes while a reboot waits for some to be staged.
 pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
@@ -98,7 +96,9 @@ fn await_staging(
     let mut reboots = Reboots::of([operation], false);
     reboots.upgrade_due = operation.upgrade_request().is_some()
         || (subject.cluster.is_some_and(TalosCluster::upgrade_is_due) && !awaits_undo(machine));
-    let has_downtime = allows_downtime(subject) && machine.is_control_plane();
+    let has_downtime = subject.operation.is_automatic()
+        && allows_downtime(subject.operation, subject.cluster)
+        && machine.is_control_plane();
     reboots
         .overridden
         .extend(has_downtime.then(|| machine.name_any()));

@@ -6,13 +6,13 @@ use ichor_api::cluster::{CanceledRollout, RolloutHold};
 use ichor_api::operation::OperationPhase::Complete;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::objects;
+use ichor_fleet::requests::is_for_configuration;
 use ichor_machine_config::{boot, on_record};
 use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
 use super::progress;
-use super::requests::is_for_configuration;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time::hold_token;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason, READY};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_fleet::patch::{is_managed, outstanding};
+use ichor_fleet::queue::{ahead, behind, reported_reason};
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::only_undo;
 use ichor_machine_config::{
@@ -15,13 +17,11 @@ use ichor_rules::mode::unknown_effect;
 use ichor_rules::unique::is_of_one_cluster;
 use tokio::sync::Semaphore;
 
-use super::restarts::{CanaryFirst, is_managed};
+use super::restarts::CanaryFirst;
 use crate::engine::Pool;
 use crate::engine::state::{EngineState, MachineStates, Slot};
 use crate::error::PassError;
-use crate::procedures::configure::{
-    self, ahead, is_in_progress, is_resumed, lacks, outstanding, report, reported_reason, waits_for,
-};
+use crate::procedures::configure::{self, is_in_progress, is_resumed, lacks, report};
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
 use crate::runtime::table::Table;
@@ -200,7 +200,7 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
             ahead(machine, &changes, &patches, &others),
             ctx.locks.live(&lock_of(machine)),
         ) {
-            (Some(first), _) => Due::Later(waits_for(first)),
+            (Some(first), _) => Due::Later(behind(first).to_string()),
             (None, Some(holder)) => Due::Locked(format!(
                 "waiting for the cluster lock, which {} {} holds ({})",
                 holder.kind, holder.name, holder.purpose

@@ -3,11 +3,9 @@
 //! Gates only read, need no lock and keep nothing in memory. One that cannot be evaluated is closed.
 
 mod placement;
-mod storage;
 mod windows;
 mod workloads;
 
-pub use placement::{agent_nodes, zone};
-pub use storage::Storage;
+pub use placement::agent_nodes;
 pub use windows::{next_opening, schedule};
-pub use workloads::{Replacements, WORKLOAD_WAIT, evicted, replacements};
+pub use workloads::{Replacements, evicted, replacements};

@@ -2,6 +2,7 @@
 
 use ichor_api::TalosOperation;
 use ichor_api::operation::TalosOperationStatus;
+use ichor_fleet::requests;
 use kube::{Api, ResourceExt as _};
 
 use super::state::OperationState;
@@ -24,7 +25,7 @@ pub async fn update(
     let is_unchanged = latest.uid() == seen.uid()
         && latest.annotations() == seen.annotations()
         && latest.is_being_deleted() == seen.is_being_deleted()
-        && super::requests::hold(&latest) == super::requests::hold(seen)
+        && requests::hold(&latest) == requests::hold(seen)
         && !latest.phase().is_over();
     if !is_unchanged || !is_valid(&latest) {
         let conflict = kube::core::Status::failure("the operation has changed", "Conflict");

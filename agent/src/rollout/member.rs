@@ -6,14 +6,16 @@ use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
-use ichor_rollout::{Fleet, Health, Hold, Machine, Purpose, State, Storage, Wait};
+use ichor_fleet::requests::is_sending;
+use ichor_fleet::{Request, requests};
+use ichor_rollout::{Fleet, Gate, Health, Hold, Purpose, Wait};
 
-use super::admission::Admission;
+use super::admission::{Admission, priority, read_storage};
 use super::progress;
 use super::state::OperationState;
 use super::survey::Reads;
-use super::survey::{is_sending, unreadable};
-use super::{boot_changes, gates, ledger, paused_drain, requests, skips};
+use super::survey::unreadable;
+use super::{boot_changes, gates, ledger, paused_drain, skips};
 use crate::engine::Blocked;
 use crate::engine::pull::Pull;
 use crate::engine::rollout::Staging;
@@ -51,7 +53,7 @@ impl Rollout for OperationState {
             let is_paused = requests::hold(operation).is_some() && !requests::is_resumed(operation);
             return Some(Orders {
                 request: operation.spec.node.clone()?,
-                priority: requests::priority(operation),
+                priority: priority(operation),
                 in_flight: None,
                 pause: is_paused.then_some(Hold::Failed),
                 skip: None,
@@ -73,20 +75,18 @@ impl Rollout for OperationState {
         let mode = operation.spec.reboot.as_ref().and_then(|r| r.mode);
         Some(Orders {
             request: NodeOperation {
-                // A user needs the verb `override` to create an upgrade or a rollback.
-                override_rules: boot_changes::allows_downtime(subject)
-                    || (operation.upgrade_request().is_some() && !operation.is_automatic()),
+                override_rules: requests::allows_downtime(operation, cluster),
                 ..NodeOperation::new(name, NodeAction::Reboot, mode)
             },
-            priority: requests::priority(operation),
+            priority: priority(operation),
             in_flight: Some(own.phase == Running),
-            pause: requests::pause(operation, cluster),
+            pause: requests::pause(operation, cluster, time::now()),
             skip: skips::skip(subject),
             call_waits: sending.map(|other| Wait::Call(other.name.clone()).to_string()),
             blocked_since: own.blocked_since.clone(),
             is_undo: subject
                 .machine
-                .is_some_and(|m| requests::change(operation, None).undoes(&Machine::reported(m))),
+                .is_some_and(|m| requests::undoes(operation, m)),
             awaits_recovery: progress::awaits_recovery(operation, own),
         })
     }
@@ -127,7 +127,7 @@ impl Rollout for OperationState {
         };
         let checked = async {
             let mut admission =
-                Admission::read(ctx, cluster, Some(operation), Reads::Direct).await?;
+                Admission::read(ctx, cluster, Request::Stored(operation), Reads::Direct).await?;
             let start = admission.check(&*self.stages, operation, at).await?;
             let (target, is_repair) = (self.targets.get(name), start == Purpose::Repair);
             target.is_ungated.store(is_repair, Ordering::Relaxed);
@@ -151,7 +151,10 @@ impl Rollout for OperationState {
             Box::pin(super::recovery::expect(ctx, machine, workloads)).await?;
         }
         let is_valid = |latest: &TalosOperation| {
-            is_unchanged(subject, latest) && admission.fleet(latest).may_start(at).is_ok()
+            let fleet = admission
+                .survey
+                .fleet(Request::Stored(latest), Some(cluster));
+            is_unchanged(subject, latest) && fleet.may_start(at).is_ok()
         };
         ledger::update(ctx, self, operation, is_valid, |status| {
             let new = Progress::new(name, Running, reason, message);
@@ -180,10 +183,12 @@ impl Rollout for OperationState {
         let node = subject
             .machine
             .and_then(|machine| machine.identity().node_name);
-        let storage =
-            gates::Storage::read(managed, cluster, Some(operation), node.as_deref()).await;
-        let is_degraded = storage.state == Storage::Degraded;
-        storage.closed.filter(|_| is_degraded).map_or(Ok(()), Err)
+        match ichor_fleet::storage(read_storage(managed).await, cluster, Some(operation)) {
+            Err(problem) if !problem.is_confined_to(node.as_deref()) => {
+                Err(Blocked::from(&Wait::Storage(problem)))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
@@ -204,18 +209,17 @@ impl Rollout for OperationState {
         {
             return Ok(());
         }
-        let mut admission = Admission::read(ctx, cluster, Some(operation), Reads::Direct).await?;
-        let decision = |fleet: &mut Fleet| {
+        let mut admission =
+            Admission::read(ctx, cluster, Request::Stored(operation), Reads::Direct).await?;
+        admission.survey.live.admitted = Some(subject.name.to_owned());
+        let assess = |fleet: &Fleet| match fleet.assess_health(at) {
             // The drain itself can fail a health check every time.
-            if target.has_given_up_drain.load(Ordering::Relaxed) {
-                fleet.failing_checks.clear();
+            all if target.has_given_up_drain.load(Ordering::Relaxed) => {
+                all.without(Gate::HealthChecks)
             }
-            fleet.check_health(at)
+            all => all,
         };
-        let mut fleet = admission.fleet(operation);
-        // A Node that fails during its drain does not make the reboot a repair.
-        fleet.machines[at].health = Health::Available;
-        let mut verdict = admission.decide(&mut fleet, at, decision).await.map(drop);
+        let mut verdict = admission.decide(at, assess).await.map(drop);
         if verdict.is_ok() {
             verdict = self
                 .stages
@@ -245,34 +249,25 @@ impl Rollout for OperationState {
         } else {
             Reads::Cached
         };
-        let admission =
-            match Admission::read(ctx, subject.cluster?, Some(subject.operation), reads).await {
-                Ok(admission) => admission,
-                Err(refusal) => return Some(refusal.message),
-            };
-        let mut fleet = admission.fleet(subject.operation);
+        let request = Request::Stored(subject.operation);
+        let admission = match Admission::read(ctx, subject.cluster?, request, reads).await {
+            Ok(admission) => admission,
+            Err(refusal) => return Some(refusal.message),
+        };
+        let fleet = admission.fleet();
         if is_ungated && fleet.machines[own].health == Health::Available {
             return Some("the Node is Ready again, so the machine waits for its turn".to_owned());
         }
         let verdict = match at {
-            Checkpoint::Call => {
-                // Any machine in flight may have sent a call that is not recorded yet.
-                for machine in &mut fleet.machines {
-                    if matches!(machine.state, State::Draining | State::Sending) {
-                        machine.state = State::Leaving;
-                    }
-                }
-                fleet.may_send(own)
-            }
-            Checkpoint::BlockedDrain if fleet.check_time(own).is_err() => {
-                let closed = gates::schedule(subject.cluster?, time::now())
-                    .err()?
-                    .message;
+            Checkpoint::Call => fleet.may_send(own),
+            Checkpoint::BlockedDrain if let Err(closed) = fleet.check_time(own) => {
                 return Some(format!("the blocked drain was given up; {closed}"));
             }
             Checkpoint::Drain | Checkpoint::BlockedDrain => fleet.may_drain(own),
         };
-        verdict.err().map(|wait| wait.to_string())
+        // `Orders::call_waits` keeps the machine cordoned during another machine's call.
+        let wait = verdict.err().filter(|wait| !matches!(wait, Wait::Call(_)));
+        wait.map(|wait| wait.to_string())
     }
 
     async fn record(
@@ -338,7 +333,7 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
         .and_then(|cluster| gates::schedule(cluster, time::now()).err());
     if subject
         .cluster
-        .is_some_and(|c| requests::heeds(ichor_rollout::Gate::Window, subject.operation, c))
+        .is_some_and(|c| requests::heeds(Gate::Window, subject.operation, c, time::now()))
         && closed
             .as_ref()
             .is_some_and(|closed| closed.reason == Reason::WindowClosed)

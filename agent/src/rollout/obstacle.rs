@@ -3,6 +3,8 @@
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::{Reason, Remedy};
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_fleet::Request;
+use ichor_rollout::Gate;
 
 use super::admission::Admission;
 use super::survey::Reads;
@@ -53,11 +55,13 @@ async fn recheck(
     operation: &TalosOperation,
     cluster: &TalosCluster,
 ) -> Result<(), Blocked> {
-    let mut admission = Admission::read(ctx, cluster, Some(operation), Reads::Cached).await?;
-    let mut fleet = admission.fleet(operation);
-    fleet.closed = None;
-    match fleet.candidates().last() {
-        Some(&at) => admission.admit(&mut fleet, at).await.map(drop),
+    let mut admission =
+        Admission::read(ctx, cluster, Request::Stored(operation), Reads::Cached).await?;
+    match admission.fleet().candidates().pop() {
+        Some(at) => admission
+            .decide(at, |fleet| fleet.assess(at).without(Gate::Window))
+            .await
+            .map(drop),
         None => Ok(()),
     }
 }

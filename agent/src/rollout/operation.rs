@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_fleet::requests;
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::mode;
 
+use super::admission::lock_operation;
 use super::admission::next_to_boot;
-use super::requests::lock_operation;
 use super::state::OperationState;
-use super::{gates, progress, requests, runner, targets};
+use super::{gates, progress, runner, targets};
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::error::PassError;

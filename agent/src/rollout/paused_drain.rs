@@ -5,13 +5,14 @@ use ichor_api::conditions::PROGRESSING;
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::operation::OperationPhase::{Failed, Paused};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_fleet::requests;
 use ichor_rollout::Machine;
 use ichor_rules::legacy::Capability;
 use jiff::SignedDuration;
 use sha2::{Digest as _, Sha256};
 
+use super::gates;
 use super::survey::Survey;
-use super::{gates, requests};
 use crate::drain::{self, lasting_blocker};
 use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
@@ -98,7 +99,7 @@ async fn is_released(
             &node,
             &options,
             own_namespace(ctx, Some(cluster)),
-            requests::change(operation, None).undoes(&facts),
+            requests::undoes(operation, machine),
             facts.node_ready,
         );
         return Some(

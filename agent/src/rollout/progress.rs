@@ -8,6 +8,7 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
+use ichor_fleet::requests;
 use ichor_rules::deletion::list;
 use ichor_rules::legacy::Capability;
 use ichor_text::{count, printable};
@@ -221,7 +222,7 @@ pub fn summarize(
         .iter()
         .filter(|m| !m.phase.is_over() && !m.reason.is_empty())
         .min_by_key(|m| (m.phase != Running, m.blocked_since.is_none()));
-    let (phase, reason, message) = if super::requests::is_pause_requested(operation) {
+    let (phase, reason, message) = if requests::is_pause_requested(operation) {
         let message = "the rollout was paused by a user".to_owned();
         (Paused, RolloutReason::RolloutPaused.as_str(), message)
     } else if let Some(machine) = current.filter(|_| in_flight > 0 || !is_gated) {

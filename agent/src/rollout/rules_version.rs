@@ -2,10 +2,10 @@
 
 use ichor_api::rules_version::CURRENT;
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_fleet::requests;
 use ichor_rules::legacy::Capability;
 use kube::ResourceExt as _;
 
-use super::requests;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::status::write;

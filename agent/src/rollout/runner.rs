@@ -10,6 +10,7 @@ use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_fleet::{Request, requests};
 use ichor_lock::Operation;
 use ichor_rollout::{Fleet, Gate, Hold, State, gates::Rule};
 use kube::{Client, ResourceExt as _};
@@ -19,8 +20,8 @@ use super::admission::{Admission, check_time, next_to_boot};
 use super::gates::{self, Replacements};
 use super::progress::{self, is_active};
 use super::state::OperationState;
-use super::survey::{Reads, Survey, delay_left};
-use super::{cancel, ledger, obstacle, paused_drain, requests, skips};
+use super::survey::{Reads, Survey};
+use super::{cancel, ledger, obstacle, paused_drain, skips};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
@@ -170,7 +171,7 @@ impl<'c> Runner<'c> {
             }
             Reason::Delay => {
                 let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
-                let left = ages.map(|age| delay_left(age, delay));
+                let left = ages.map(|age| requests::delay_left(age, delay));
                 left.filter(|left| !left.is_zero())
                     .fold(self.poll(), Duration::min)
             }
@@ -222,7 +223,7 @@ impl<'c> Runner<'c> {
             write(&ctx.client, &operation, |s| skips::resume(s, &operation)).await?;
             return Ok(Outcome::Again);
         }
-        let fleet = survey.fleet(&operation, cluster.as_ref());
+        let fleet = survey.fleet(Request::Stored(&operation), cluster.as_ref());
         self.update_lock(&operation, &fleet).await;
 
         let requests = (operation.annotations().clone(), fleet.hold);
@@ -455,7 +456,7 @@ async fn store_requests(
     let Some(cluster) = cluster else {
         return Ok(stored);
     };
-    let is_paused = requests::pause(&stored, None).is_some();
+    let is_paused = requests::pause(&stored, None, time::now()).is_some();
     Ok(super::start::refresh(ctx, &stored, cluster, is_paused)
         .await?
         .unwrap_or(stored))
@@ -500,7 +501,7 @@ async fn propose(
             .preflight(ctx, state, operation, cluster, survey)
             .await?;
         check_time(ctx, operation, cluster, survey)?;
-        Admission::read(ctx, cluster, Some(operation), Reads::Cached).await
+        Admission::read(ctx, cluster, Request::Stored(operation), Reads::Cached).await
     };
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,
@@ -511,7 +512,7 @@ async fn propose(
             };
         }
     };
-    let mut candidates = admission.fleet(operation).candidates();
+    let mut candidates = admission.fleet().candidates();
     candidates.retain(|&at| !cluster.is_observed() || to_boot == Some(all[at].name.as_str()));
     for at in candidates {
         let verdict = match admission.check(&*state.stages, operation, at).await {

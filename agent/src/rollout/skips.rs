@@ -6,10 +6,10 @@ use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_fleet::requests::{applies_configuration, is_pause_requested, is_resumed};
 use ichor_rules::availability::is_off;
 use ichor_rules::legacy::Capability;
 
-use super::requests::{applies_configuration, is_pause_requested, is_resumed};
 use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
 use crate::procedures::reboot::has_work;

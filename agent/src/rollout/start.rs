@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ichor_api::start::{Inputs, Start};
 use ichor_api::{TalosCluster, TalosConfigPatch, names};
 use ichor_diagnosis::objects::is_active_rollout;
+use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Secret;
@@ -32,7 +33,7 @@ pub async fn verified(
             ctx.reader.get(&namespace, upgrade).await?;
         if !upgrade.is_some_and(|o| {
             o.phase() == ichor_api::operation::OperationPhase::Complete
-                || (is_active_rollout(&o) && super::requests::pause(&o, None).is_none())
+                || (is_active_rollout(&o) && requests::pause(&o, None, time::now()).is_none())
         }) {
             return Ok(None);
         }

@@ -4,13 +4,13 @@ use ichor_api::cluster::Reboots;
 use ichor_api::conditions::MachineReadyReason;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_fleet::requests::{self, is_for_configuration};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rollout::stored::{restores_workloads_at_boot, undoes_at_boot};
 use ichor_rules::legacy::Capability;
 use kube::ResourceExt as _;
 
-use super::requests::is_for_configuration;
-use super::{cancel, requests};
+use super::cancel;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::status::write;

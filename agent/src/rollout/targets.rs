@@ -4,6 +4,7 @@ use ichor_api::conditions::RolloutReason::RolloutPaused;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_fleet::requests::{change, is_for_configuration, target};
 use ichor_k8s::DirectReader;
 use ichor_rules::drain::workloads;
 use ichor_rules::membership::{is_member, may_be_member};
@@ -13,7 +14,6 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 
 use super::progress::describe;
-use super::requests::{change, is_for_configuration, target};
 use crate::engine::Outcome;
 use crate::error::PassError;
 use crate::procedures::reboot::has_work;
@@ -87,7 +87,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         selected.retain(|m| may_be_member(m) && has_work(operation, cluster, m));
     }
     let find = |name: &String| all.iter().find(|m| m.metadata.name.as_ref() == Some(name));
-    let mut change = change(operation, upgraded.as_ref());
+    let mut change = change(operation, upgraded.as_ref(), crate::runtime::time::now());
     let (listed, mut pods) = (target.and_then(|t| t.machines.as_ref()), Vec::new());
     if let Some(names) = listed {
         (selected, change.named) = (names.iter().filter_map(find).collect(), true);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_fleet::requests;
 use ichor_rollout::Hold;
 use ichor_rollout::State;
 use kube::ResourceExt as _;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use super::progress;
 use super::state::OperationState;
 use super::survey::Survey;
-use super::{cancel, requests, skips};
+use super::{cancel, skips};
 use crate::engine::Blocked;
 use crate::engine::rollout::Rollout as _;
 use crate::engine::rollout::{Progress, Subject};
@@ -58,7 +59,7 @@ fn token(operation: &TalosOperation) -> String {
 }
 
 fn states(operation: &TalosOperation) -> Vec<State> {
-    let schedule = Survey::default().fleet(operation, None);
+    let schedule = Survey::default().fleet(ichor_fleet::Request::Stored(operation), None);
     schedule.machines.iter().map(|m| m.state).collect()
 }
 

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use ichor_fleet::Nodes;
 use tokio::sync::Mutex;
 
 use super::settings::Settings;
@@ -44,15 +45,6 @@ impl EtcdTimers {
             quorum_lost_after: settings.quorum_lost_after,
         }
     }
-}
-
-pub type Nodes = HashMap<String, ListedNode>;
-
-#[derive(Clone)]
-pub struct ListedNode {
-    pub is_ready: bool,
-    pub accepts_pods: bool,
-    pub zone: Option<String>,
 }
 
 impl ClusterObservations {

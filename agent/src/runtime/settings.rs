@@ -26,7 +26,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
 const BACKUP_SPOOL_MIB: u32 = 5120;
 
 macro_rules! settings {
-    ($($(#[doc = $doc:literal])+ $field:ident: $default:literal,)+) => {
+    ($($(#[doc = $doc:literal])+ $field:ident: $default:expr,)+) => {
         /// How long the agent waits for what.
         #[derive(Clone, Debug, PartialEq, Eq, Args)]
         pub struct Settings {
@@ -145,7 +145,7 @@ settings! {
     /// Replaces --wipe-wait for a machine that powers off after its reset. Also limits how long a removal holds the cluster lock while a reset machine is unreachable.
     power_off_wait: "300s",
     /// Maximum time for a machine to come back after a reboot.
-    return_wait: "900s",
+    return_wait: ichor_fleet::patch::SETTLE_WITHOUT_PATCHES,
     /// Time after which a rollout pauses if a rebooted machine's DaemonSet pod is not Ready.
     daemon_set_wait: "3600s",
     /// Replaces --daemon-set-wait for a pod that is absent, and for the reboot of a single machine. The operation then continues with a warning.
@@ -161,7 +161,7 @@ settings! {
     /// Timeout for the Talos installer.
     install_deadline: "600s",
     /// Time for which patches must be unchanged before they are applied.
-    configuration_settle: "120s",
+    configuration_settle: ichor_fleet::patch::SETTLE,
     /// Time to monitor the first machine that receives a change before the rollout continues.
     configuration_watch: "60s",
     /// Time after which Talos reverts a configuration trial. The agent reverts it earlier if the machine is unhealthy for half of this time.

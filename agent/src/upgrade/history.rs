@@ -6,6 +6,7 @@ use ichor_api::upgrade::{
     Component, UpgradeHold, UpgradeOutcome as Outcome, UpgradeRecord, UpgradeRequest, UpgradeStatus,
 };
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_fleet::requests;
 use ichor_rules::deletion::list;
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -13,7 +14,6 @@ use kube::ResourceExt as _;
 
 use crate::error::PassError;
 use crate::rollout::progress;
-use crate::rollout::requests;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::hold_token;

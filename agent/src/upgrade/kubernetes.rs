@@ -13,6 +13,7 @@ use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::{Membership, may_be_member, membership};
@@ -28,7 +29,7 @@ use crate::engine::steps::next_probe;
 use crate::error::PassError;
 use crate::procedures::kubernetes::components;
 use crate::rollout::progress::{self, describe};
-use crate::rollout::{gates, requests, skips};
+use crate::rollout::{gates, skips};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time;
@@ -219,7 +220,7 @@ impl Upgrade<'_> {
             .filter(|m| may_be_member(m) && !is_off(m))
             .cloned()
             .collect();
-        requests::change(&self.operation, None).sort(&mut self.machines, None, &[]);
+        requests::change(&self.operation, None, time::now()).sort(&mut self.machines, None, &[]);
         self.absent = all
             .iter()
             .filter(|m| m.is_being_deleted() || is_off(m))
@@ -300,7 +301,12 @@ impl Upgrade<'_> {
     }
 
     fn check_schedule(&self) -> Result<(), Blocked> {
-        if requests::heeds(ichor_rollout::Gate::Window, &self.operation, self.cluster) {
+        if requests::heeds(
+            ichor_rollout::Gate::Window,
+            &self.operation,
+            self.cluster,
+            time::now(),
+        ) {
             gates::schedule(self.cluster, time::now())?;
         }
         Ok(())

@@ -4,14 +4,15 @@ use std::collections::HashSet;
 
 use futures::future::join_all;
 use ichor_api::{TalosCluster, TalosOperation};
+use ichor_fleet::requests;
 
 use crate::engine::Blocked;
 use crate::engine::rollout::{Rollout, Subject};
 use crate::procedures::reboot::prepare;
 use crate::rollout::progress::{self};
-use crate::rollout::requests;
 use crate::rollout::survey::Survey;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 use ichor_api::reason::Reason;
 
 /// The most machines that pull at the same time.
@@ -34,7 +35,7 @@ pub async fn check(
     if !operation.installs_talos()
         || is_rollback
         || has_started
-        || requests::pause(operation, Some(cluster)).is_some()
+        || requests::pause(operation, Some(cluster), time::now()).is_some()
     {
         return Ok(());
     }

@@ -25,6 +25,9 @@ pub struct Obstacle {
     /// The claims, CephClusters or DiskPools that cause a wait for storage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<String>,
+    /// The unavailable workers that cause the reason `MaxUnavailable`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<String>,
 }
 
 impl Obstacle {
@@ -36,6 +39,7 @@ impl Obstacle {
             message: crate::common::one_line(message, 2048),
             since: same.map_or(now, |earlier| earlier.since.clone()),
             objects: Vec::new(),
+            machines: Vec::new(),
         }
     }
 }

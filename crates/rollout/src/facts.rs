@@ -1,14 +1,19 @@
 //! The input of every decision.
 
+use ichor_api::conditions::RolloutReason;
+use ichor_api::health::HealthCheckFailure;
 use ichor_api::recovery::{Recovery, WorkloadRecord};
+use ichor_schedule::window::Closed;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::Health;
 use crate::workloads::Census;
-use crate::{Gate, Health};
 
 /// One change, and the cluster that it is to reach. Methods take an index into `machines`.
-#[derive(Clone, Debug, Default)]
+///
+/// `failing_checks`, `storage` and `census` are `None` until they have been read.
+#[derive(Clone, Debug)]
 pub struct Fleet {
     pub change: Change,
     /// The change's machines in their order, then the cluster's other machines.
@@ -18,12 +23,10 @@ pub struct Fleet {
     pub hold: Option<Hold>,
     /// The removal, join or revert that waits for the lock, such as "the removal of worker-3".
     pub rival: Option<String>,
-    /// [`Gate::Pause`] or [`Gate::Window`], if one of them is closed.
-    pub closed: Option<Gate>,
-    /// The digests of the health checks that do not pass.
-    pub failing_checks: Vec<String>,
-    pub storage: Storage,
-    pub census: Census,
+    pub closed: Option<Closed>,
+    pub failing_checks: Option<Vec<FailedCheck>>,
+    pub storage: Option<Storage>,
+    pub census: Option<Census>,
     pub now: Timestamp,
 }
 
@@ -77,14 +80,31 @@ impl Hold {
     }
 }
 
-/// The state of replicated storage, as it concerns the next machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Storage {
-    #[default]
-    Recovered,
-    /// That machine has all failed copies, and no working one.
-    Confined,
-    Degraded,
+/// A health check that does not pass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedCheck {
+    pub reason: RolloutReason,
+    /// The entry of `status.healthChecks`.
+    pub stored: HealthCheckFailure,
+}
+
+/// The state of replicated storage.
+pub type Storage = Result<(), StorageProblem>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StorageProblem {
+    pub reason: RolloutReason,
+    pub cause: String,
+    /// The objects that a waiver has to name.
+    pub objects: Vec<String>,
+    /// The Node that has all failed copies, and no working one.
+    pub confined_to: Option<String>,
+}
+
+impl StorageProblem {
+    pub fn is_confined_to(&self, node: Option<&str>) -> bool {
+        node.is_some() && self.confined_to.as_deref() == node
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -104,8 +124,8 @@ pub struct Machine {
     pub zone: Option<String>,
     /// It holds replicated storage or runs an agent replica.
     pub alone: bool,
-    /// No other Node accepts pods, and the cluster allows no downtime.
-    pub is_last_node: bool,
+    /// No other Node accepts pods, and the cluster allows no downtime. `None` if that is unknown.
+    pub is_last_node: Option<bool>,
     /// See [`crate::standing`].
     pub record: Option<Box<Recovery>>,
     /// See [`crate::workloads`].

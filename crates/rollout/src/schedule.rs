@@ -3,55 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::{Fleet, Gate, Health, Hold, Kind, Machine, Purpose, State, Work};
-
-/// Why a machine may not proceed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Wait {
-    #[error("the rollout is {}", if *.0 == Hold::Canceled { "canceled" } else { "paused" })]
-    Held(Hold),
-    #[error("waiting for {0}, which has priority")]
-    Yielded(String),
-    #[error("waiting for {0}, which goes first")]
-    Turn(String),
-    #[error(
-        "waiting for {0}, because a control plane never restarts together with another machine"
-    )]
-    ControlPlane(String),
-    #[error("waiting for the canary {0} to become healthy")]
-    Canary(String),
-    #[error(
-        "waiting for {0}, because a worker with replicated storage or an agent replica restarts alone"
-    )]
-    Alone(String),
-    #[error("waiting for {0}, which is in a different zone")]
-    Zone(String),
-    #[error("waiting for spec.rollout.delay to pass after {0}")]
-    Delay(String),
-    #[error("no worker can restart, because spec.workers.maxUnavailable is 0")]
-    ZeroLimit,
-    /// The rollout's own machines fill the window.
-    #[error("waiting for a worker to finish, because spec.workers.maxUnavailable allows {0}")]
-    Full(usize),
-    /// Workers that the rollout is not working on fill the window.
-    #[error("spec.workers.maxUnavailable is reached by unavailable workers: {}", .0.join(", "))]
-    Unavailable(Vec<String>),
-    #[error("waiting to learn the outcome of the request to {0}")]
-    Call(String),
-    #[error("waiting for spec.rollout.paused to end, or for a maintenance window")]
-    Closed,
-    #[error("waiting for {machine} to recover from its last change: {loss}")]
-    Loss { machine: String, loss: String },
-    #[error("waiting for the workloads of {machine}: {cause}")]
-    Workload { machine: String, cause: String },
-    /// The index in [`Fleet::failing_checks`].
-    #[error("waiting for a health check")]
-    HealthCheck(usize),
-    #[error("waiting for replicated storage to recover")]
-    Storage,
-    #[error("waiting to drain {0}, because no other Node accepts pods")]
-    LastNode(String),
-}
+use crate::{Fleet, Gate, Health, Kind, Machine, Purpose, State, Wait, Work};
 
 impl Fleet {
     /// The machines that could start next: every repair, then at most one other machine.
@@ -64,37 +16,51 @@ impl Fleet {
 
     /// Whether it is the turn of a waiting machine. Starting one changes the answer for the others.
     pub fn may_start(&self, at: usize) -> Result<Purpose, Wait> {
-        self.check_hold(at)?;
-        if let Some(rival) = &self.rival {
-            return Err(Wait::Yielded(rival.clone()));
-        }
-        if !self.applies(Gate::Pace, at) {
-            self.check_company(at, |_, state| state.is_in_flight())?;
-            return Ok(self.purpose(at));
-        }
-        if let Some(next) = self.next_in_order().filter(|&next| next != at) {
-            return Err(Wait::Turn(self.machines[next].name.clone()));
-        }
-        self.check_company(at, |_, state| state.is_in_flight())?;
-        if let Some(last) = self.machines.iter().rfind(|m| m.state.is_delaying()) {
-            self.check_company(at, |_, state| state.is_in_flight() || state.is_delaying())
+        self.turn_waits(at)
+            .next()
+            .map_or_else(|| Ok(self.purpose(at)), Err)
+    }
+
+    pub(crate) fn turn_waits(&self, at: usize) -> impl Iterator<Item = Wait> {
+        let first = self
+            .next_in_order()
+            .filter(|&next| next != at && self.applies(Gate::Pace, at));
+        let waits = [
+            self.check_hold(at).err(),
+            self.rival.clone().map(Wait::Yielded),
+            first.map(|next| Wait::Turn(self.machines[next].name.clone())),
+            self.check_pace(at, |_| true).err(),
+        ];
+        waits.into_iter().flatten()
+    }
+
+    /// Checks the machine against those in flight, and against the health of the idle ones that `counts` selects.
+    pub fn check_pace(&self, at: usize, counts: fn(&Machine) -> bool) -> Result<(), Wait> {
+        self.check_company(at, counts, |_, state| state.is_in_flight())?;
+        if let Some(last) = self.machines.iter().rfind(|m| m.state.is_delaying())
+            && self.applies(Gate::Pace, at)
+        {
+            let is_recent = |_, state: State| state.is_in_flight() || state.is_delaying();
+            self.check_company(at, counts, is_recent)
                 .map_err(|_| Wait::Delay(last.name.clone()))?;
         }
-        Ok(self.purpose(at))
+        Ok(())
     }
 
     /// Whether a started machine may continue its drain. If not, it is uncordoned and waits again.
     pub fn may_drain(&self, at: usize) -> Result<(), Wait> {
         self.check_hold(at)?;
         // Of two machines that no longer fit together, the later one gives way.
-        self.check_company(at, |other, state| {
-            state.is_sent() || (state == State::Draining && other < at)
-        })
+        let is_earlier =
+            |other, state: State| state.is_sent() || (state == State::Draining && other < at);
+        self.check_company(at, |_| true, is_earlier)
     }
 
     /// Whether a drained machine's call may be sent. After [`Wait::Call`] it stays cordoned.
     pub fn may_send(&self, at: usize) -> Result<(), Wait> {
-        self.may_drain(at)?;
+        self.check_hold(at)?;
+        // Any machine in flight may have sent a call that is not recorded yet.
+        self.check_company(at, |_| true, |_, state| state.is_in_flight())?;
         match self.others(at).find(|(_, m)| m.state == State::Sending) {
             Some((_, other)) => Err(Wait::Call(other.name.clone())),
             None => Ok(()),
@@ -156,6 +122,7 @@ impl Fleet {
     fn check_company(
         &self,
         at: usize,
+        counts: fn(&Machine) -> bool,
         is_active: impl Fn(usize, State) -> bool,
     ) -> Result<(), Wait> {
         let machine = &self.machines[at];
@@ -184,7 +151,7 @@ impl Fleet {
                 .filter(|m| m.state != State::Skipped)
         };
         let health = |other: &Machine| self.health(other, awaits_pods);
-        let disrupted = || idle().filter(|other| health(other) == Health::Disrupted);
+        let disrupted = || idle().filter(|m| counts(m) && health(m) == Health::Disrupted);
         if !self.is_repair(at)
             && let Some(other) = disrupted().find(|m| machine.control_plane || m.control_plane)
         {
@@ -213,7 +180,7 @@ impl Fleet {
         refuse(Wait::Alone, &|m| passes_losses || machine.alone || m.alone)?;
         refuse(Wait::Zone, &|other| machine.zone != other.zone)?;
         let is_down = |m: &Machine| matches!(health(m), Health::Unavailable | Health::Unknown);
-        let unavailable = idle().filter(|m| !m.control_plane && is_down(m));
+        let unavailable = idle().filter(|m| !m.control_plane && counts(m) && is_down(m));
         let unavailable: Vec<_> = unavailable.map(|m| m.name.clone()).collect();
         if unavailable.len() >= self.limit {
             Err(Wait::Unavailable(unavailable))

@@ -126,7 +126,7 @@ pub fn recovery(
     Some(record)
 }
 
-pub(crate) fn name_of(machine: &TalosMachine) -> &str {
+pub fn name_of(machine: &TalosMachine) -> &str {
     machine.metadata.name.as_deref().unwrap_or_default()
 }
 

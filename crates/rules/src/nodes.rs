@@ -15,8 +15,12 @@ pub struct NodeSummary {
     pub kubelet: String,
     /// Whether it has the label of a control plane.
     pub is_control_plane: bool,
-    /// `None` if it is not Ready.
-    pub schedulable: Option<SchedulableReason>,
+    /// Whether it is Ready.
+    pub is_ready: bool,
+    /// Whether it accepts pods while it is Ready.
+    pub schedulable: SchedulableReason,
+    /// Its label `topology.kubernetes.io/zone`.
+    pub zone: Option<String>,
 }
 
 impl NodeSummary {
@@ -32,14 +36,16 @@ impl NodeSummary {
             is_control_plane: node
                 .labels()
                 .contains_key("node-role.kubernetes.io/control-plane"),
-            schedulable: is_ready(&node).then(|| schedulable(&node)),
+            is_ready: is_ready(&node),
+            schedulable: schedulable(&node),
+            zone: node.labels().get("topology.kubernetes.io/zone").cloned(),
             name: node.metadata.name?,
         })
     }
 
     /// Whether the Node is Ready, and neither cordoned, tainted nor under pressure.
     pub fn accepts_pods(&self) -> bool {
-        self.schedulable == Some(SchedulableReason::AcceptsPods)
+        self.is_ready && self.schedulable == SchedulableReason::AcceptsPods
     }
 }
 

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 use crate::schedule::Schedule;
 
 /// Why a window is invalid. Each message starts with the name of the field.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WindowError {
     /// The schedule has too few or too many fields.
     #[error(
@@ -63,7 +63,7 @@ pub fn next_time(
 }
 
 /// Why automatic work may not start now.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Closed {
     /// `spec.rollout.paused` is set on this cluster.
     #[error("automatic rollouts are paused by spec.rollout.paused of TalosCluster {0}")]

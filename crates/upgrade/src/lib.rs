@@ -12,6 +12,7 @@ mod image;
 pub mod kubernetes;
 pub mod overlay;
 mod plan;
+mod request;
 pub mod revert;
 pub mod rollback;
 pub mod running;
@@ -30,4 +31,5 @@ pub use image::{
     predates_last_upgrade,
 };
 pub use plan::{Hop, Plan, PlannedMachine, plan};
+pub use request::predecessor;
 pub use version::{InvalidVersion, Minor, Version};

@@ -1,7 +1,6 @@
 //! The parts of plans that depend on all Nodes, with or without a TalosMachine.
 
 use ichor_api::TalosCluster;
-use ichor_api::conditions::SchedulableReason;
 use ichor_rules::nodes::NodeSummary;
 use ichor_rules::verdict::{Check, Rule};
 use ichor_text::abridged;
@@ -20,12 +19,8 @@ pub async fn read(session: &Session, cluster: Option<&TalosCluster>) -> Option<V
 pub fn last_node(nodes: &[NodeSummary], own: &str) -> Option<Check> {
     let (open, closed): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.accepts_pods());
     let describe = |node: &&NodeSummary| {
-        format!(
-            "{} ({})",
-            node.name,
-            node.schedulable
-                .map_or("NotReady", SchedulableReason::as_str)
-        )
+        let state = node.is_ready.then(|| node.schedulable.as_str());
+        format!("{} ({})", node.name, state.unwrap_or("NotReady"))
     };
     let others: Vec<_> = closed.iter().map(describe).collect();
     (matches!(open[..], [only] if only.name == own) && !others.is_empty()).then(|| {

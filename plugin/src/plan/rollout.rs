@@ -139,19 +139,23 @@ pub fn fleet(
     for machine in machines.iter_mut().take(names.len()) {
         machine.state = State::Waiting;
     }
-    let failed = cluster.failed_health_checks();
+    let now = ichor_clock::now();
     Fleet {
         change,
         machines,
         limit: cluster.max_unavailable(workers(all)),
-        failing_checks: failed.iter().map(|check| check.digest.clone()).collect(),
-        now: ichor_clock::now(),
-        ..Fleet::default()
+        failing_checks: ichor_fleet::Live::reported_checks(cluster, now),
+        now,
+        closed: ichor_schedule::window::check(cluster, now).err(),
+        hold: None,
+        rival: None,
+        storage: None,
+        census: None,
     }
 }
 
 /// Adds to `plan` the gates at which its machine would wait once its turn has come.
-fn add_gates(plan: &mut Plan, mut fleet: Fleet, cluster: &TalosCluster) {
+fn add_gates(plan: &mut Plan, mut fleet: Fleet) {
     let Some(at) = fleet.machines.iter().position(|m| m.name == plan.machine) else {
         return;
     };
@@ -169,7 +173,8 @@ fn add_gates(plan: &mut Plan, mut fleet: Fleet, cluster: &TalosCluster) {
         )
     };
     let fix = "Fix the cause first. The reboot of a single machine does not wait for it.";
-    for verdict in [fleet.may_start(at), fleet.check_health(at)] {
+    let health = fleet.assess_health(at).waits.into_iter().next();
+    for verdict in [fleet.may_start(at).map(drop), health.map_or(Ok(()), Err)] {
         let (rule, message, next) = match verdict {
             Err(Wait::ZeroLimit) => full(0),
             Err(Wait::Unavailable(down)) => full(down.len()),
@@ -178,11 +183,7 @@ fn add_gates(plan: &mut Plan, mut fleet: Fleet, cluster: &TalosCluster) {
                 format!("{machine} has not recovered from its last change: {loss}"),
                 fix,
             ),
-            Err(Wait::HealthCheck(index)) => (
-                "health-checks",
-                cluster.failed_health_checks()[index].message.clone(),
-                fix,
-            ),
+            Err(Wait::HealthCheck(check)) => ("health-checks", check.stored.message, fix),
             // The machine's own plan reports the machines that are restarting.
             _ => continue,
         };
@@ -211,7 +212,7 @@ impl RolloutPlan {
             let names: Vec<_> = selected.iter().map(|m| name_of(&m.metadata)).collect();
             let fleet = fleet(change, &names, cluster, all, &snapshot.operations);
             for plan in &mut machines {
-                add_gates(plan, fleet.clone(), cluster);
+                add_gates(plan, fleet.clone());
             }
         }
         let verdict = machines

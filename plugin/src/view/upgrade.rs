@@ -449,21 +449,11 @@ fn gates(cluster: &TalosCluster, all: &[TalosMachine], hop: &Hop) -> Vec<String>
     let fleet = crate::plan::rollout::fleet(hop.change(cluster), &names, cluster, all, &[]);
     // A correction goes to the damaged machine first, wherever the plan lists it.
     let first = fleet.candidates().first().copied().unwrap_or_default();
-    let mut causes = Vec::from_iter(match fleet.check_health(first) {
-        Err(Wait::Loss { machine, loss }) => {
-            Some(format!("{machine} to recover from its last change: {loss}"))
-        }
-        Err(Wait::Workload { machine, cause }) => {
-            Some(format!("the workloads of {machine}: {cause}"))
-        }
-        _ => None,
-    });
-    let failed = cluster.failed_health_checks();
-    causes.extend(
-        fleet
-            .blocking_checks(first)
-            .map(|at| failed[at].message.clone()),
-    );
+    let waits = fleet.assess_health(first).waits;
+    let causes: Vec<_> = waits
+        .iter()
+        .map(|wait: &Wait| wait.to_string().replacen("waiting for ", "", 1))
+        .collect();
     let warn = |cause| format!("Warning: the upgrade would wait for {cause}");
     causes.iter().map(warn).collect()
 }

@@ -12,6 +12,7 @@ use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::EntryState;
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::findings::patch::LISTED;
+use ichor_fleet::queue::reports_setting;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
     DocumentRules, Entries, Entry, ParsedPatch, RecordIndex, Wanted, boot, document_rules,
@@ -25,7 +26,7 @@ use ichor_text as text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
-use crate::procedures::configure::{held_reason, refusal, reports_setting, reverted};
+use crate::procedures::configure::{held_reason, refusal, reverted};
 use crate::runtime::time;
 
 /// The facts about a machine that all its patches share.

@@ -123,7 +123,7 @@ impl Start<'_> {
         };
         let new: Vec<_> = plan.entries.iter().filter(is_new).collect();
         let (damage, is_proven) = (machine.damage(), machine.recovery().is_none());
-        let is_followed = || !is_proven || super::queue::is_canary(machine, &new, self.all);
+        let is_followed = || !is_proven || ichor_fleet::queue::is_canary(machine, &new, self.all);
         if is_live && !(plan.effect == Effect::Live && is_followed()) {
             return Ok(None);
         }

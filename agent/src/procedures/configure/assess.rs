@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{ConfigurationReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::{PodEndpoint, Recovery};
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_fleet::queue::{self, reported_reason};
 
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
 use ichor_machine_config::{
@@ -20,12 +21,10 @@ use super::contract::Order;
 use super::decide::{Snapshot, begins_restart};
 use super::health::{Unhealthy, restarts_one};
 use super::planning::{PlanError, Planned};
-use super::queue;
 use super::record::{Record, Warning};
-use super::report::{Withheld, reported_reason, reverted, waits_for};
+use super::report::{Withheld, reverted};
 use super::state::{State, Timer};
 use super::trial::{self, Verdict};
-use crate::runtime::key::Key;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::safeguards::Checked;
@@ -276,7 +275,7 @@ pub(super) fn assess(
     {
         None
     } else if let Some(first) = queue::ahead(&machine, &read.changes, read.patches, read.all) {
-        Some(waits_for(first))
+        Some(queue::behind(first).to_string())
     } else if let Some(why) = health.as_ref().err().filter(|_| !given && !repairs) {
         Some(format!(
             "waiting for the health check to pass before applying patches: {why}"
@@ -365,28 +364,6 @@ pub(super) fn assess(
         halt: read.halt,
     };
     (observed, is_starting)
-}
-
-/// How long patches must stay unchanged before they are applied.
-pub fn settle_time(
-    settings: &Settings,
-    key: &Key,
-    cluster: &TalosCluster,
-    patches: &[ParsedPatch],
-) -> Duration {
-    let configuration = cluster.spec.configuration.as_ref();
-    let settle = configuration.and_then(|c| c.settle.as_deref());
-    let settle = settle.and_then(|text| crate::runtime::settings::duration(text).ok());
-    let of_cluster = |said: &ParsedPatch| {
-        let namespace = said.patch.metadata.namespace.as_ref();
-        namespace == Some(&key.namespace) && said.patch.spec.cluster_ref.name == key.cluster
-    };
-    settle.unwrap_or(if patches.iter().any(of_cluster) {
-        settings.configuration_settle
-    } else {
-        // If all patches are gone, their CRD may have been recreated, and Git will bring them back.
-        settings.return_wait
-    })
 }
 
 pub fn unchanged_for(state: &mut State, wanted: &Wanted, now: Duration) -> Duration {

@@ -3,6 +3,7 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep};
 use ichor_api::machine::{EntryState, Intent};
+use ichor_fleet::queue::reported_reason;
 use ichor_machine_config::{Effect, Entry, forms, on_record};
 use ichor_rules::deletion::list;
 use tokio::sync::Semaphore;
@@ -13,7 +14,7 @@ use super::decide::{Step, next};
 use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
-use super::report::{OUTDATED_CRD, Scope, report, reported_reason, set_applied, verdict};
+use super::report::{OUTDATED_CRD, Scope, report, set_applied, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
 use crate::engine::procedure::{Pass, Procedure};

@@ -8,6 +8,7 @@ use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_fleet::patch::{outstanding, settle_time};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::{only_boot_changes, only_undo};
@@ -17,11 +18,11 @@ use ichor_rules::legacy::Capability;
 use ichor_rules::taken_back::with_taken_back;
 
 use super::admit::Start;
-use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
+use super::assess::{Observed, Readings, assess, unchanged_for};
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
 use super::planning::{PlanError, Planner, without_waived_conflicts};
-use super::record::{Record, outstanding};
+use super::record::Record;
 use super::state::State;
 use crate::engine::steps::Run;
 use crate::error::PassError;
@@ -65,7 +66,8 @@ pub(super) async fn observe(
     }
     kind?;
     let patches = ctx.patches().ok_or(PassError::Gone)?;
-    let settle = settle_time(&ctx.settings, key, &cluster, &patches);
+    let defaults = [ctx.settings.configuration_settle, ctx.settings.return_wait];
+    let settle = settle_time(&cluster, &patches, defaults);
     // After a withdrawn request, the earlier passes repeat the reads of the final check.
     let reads_directly = run.reads_directly() || run.state.was_withdrawn;
     let uses_cache = !reads_directly && !run.lock.is_held();

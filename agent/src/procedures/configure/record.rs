@@ -7,9 +7,8 @@ use ichor_api::machine::{
     BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
 };
 use ichor_api::{TalosMachine, names};
-use ichor_machine_config::{
-    Change, ParsedPatch, Plan, RecordIndex, Wanted, boot, changes, due, is_held, is_of, on_record,
-};
+use ichor_fleet::patch::outstanding;
+use ichor_machine_config::{Change, ParsedPatch, Plan, RecordIndex, boot, due, is_of, on_record};
 
 use ichor_text::printable;
 
@@ -127,19 +126,6 @@ pub fn is_trial_resumed(machine: &TalosMachine) -> bool {
     machine
         .failed_trial()
         .is_some_and(|token| machine.annotation(names::RESUME) == Some(&token))
-}
-
-/// The changes that `machine` has neither received nor recorded as held or as waiting for a reboot.
-pub fn outstanding(
-    wanted: &Wanted,
-    recorded: &[ConfigurationEntry],
-    machine: &TalosMachine,
-) -> Vec<Change> {
-    let mut changes = changes(wanted, recorded);
-    changes.retain(|change| {
-        !boot::contains(machine.pending_boot_changes(), change) && !is_held(machine, change)
-    });
-    changes
 }
 
 /// Whether a change has been sent to `machine`, which has not been confirmed healthy since.

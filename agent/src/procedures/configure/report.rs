@@ -6,9 +6,8 @@ use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
-use ichor_machine_config::{Entry, on_record, title};
+use ichor_machine_config::{Entry, title};
 use ichor_rules::deletion::list;
-use ichor_rules::legacy;
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;
@@ -34,20 +33,6 @@ pub fn titles(changes: &[BootChange]) -> String {
             .map(|c| title(&c.map, &c.key))
             .collect::<Vec<_>>(),
     )
-}
-
-/// The message of a machine that is queued behind `first`.
-pub fn waits_for(first: &TalosMachine) -> String {
-    let name = first.name_any();
-    match reported_reason(first) {
-        Some(Reason::NotWell | Reason::Reverted) => {
-            format!("rollout blocked: {name} is unhealthy after a configuration change")
-        }
-        Some(Reason::Refused) => {
-            format!("rollout blocked: the configuration was rejected on {name}")
-        }
-        _ => format!("waiting for {name} to pass its health check after a configuration change"),
-    }
 }
 
 /// Describes the failed boot of `machine`, if it had one.
@@ -144,28 +129,6 @@ pub fn held_reason(change: &HeldChange) -> Reason {
         HeldReason::NeedsFile => Reason::NeedsFile,
         _ => Reason::Refused,
     }
-}
-
-/// Whether the `ConfigApplied` condition describes one setting, not the machine as a whole.
-pub fn reports_setting(machine: &TalosMachine) -> bool {
-    let Some(applied) = machine.condition(CONFIG_APPLIED) else {
-        return false;
-    };
-    match (
-        Reason::parse(&applied.reason),
-        machine.condition(CONFIG_BLOCKED),
-    ) {
-        (Some(Reason::NeedsUpgrade | Reason::NeedsFile), _) => true,
-        (_, Some(blocked)) if blocked.reason == applied.reason => !machine.is(CONFIG_BLOCKED),
-        _ => legacy::describes_setting(applied, machine.held_changes()),
-    }
-}
-
-/// Whether that setting is a held change. A failed or conflicting entry is reported before one.
-pub fn reports_held_change(machine: &TalosMachine) -> bool {
-    let mut states = on_record(machine).iter().map(|entry| entry.state);
-    reports_setting(machine)
-        && !states.any(|state| matches!(state, EntryState::Failed | EntryState::Conflict))
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
@@ -265,11 +228,6 @@ pub(super) fn set_applied(
     } else {
         all.retain(|condition| condition.type_ != CONFIG_BLOCKED);
     }
-}
-
-/// The reason of the `ConfigApplied` condition.
-pub fn reported_reason(machine: &TalosMachine) -> Option<Reason> {
-    Reason::parse(&machine.condition(CONFIG_APPLIED)?.reason)
 }
 
 pub const OUTDATED_CRD: &str = "the installed TalosMachine CRD is older than the agent and cannot record this change. Update the CRDs";

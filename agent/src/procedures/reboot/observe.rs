@@ -302,8 +302,7 @@ async fn probe(
             }
         }
     );
-    peers.may_repair = observed.orders.is_undo
-        || !(operation.is_automatic() || operation.upgrade_request().is_some());
+    peers.may_repair = ichor_fleet::requests::may_repair(operation, found);
     if let Some(observation) = &mut observation {
         etcd::note(ctx, &uid, observation).await;
     }

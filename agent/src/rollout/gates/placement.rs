@@ -1,6 +1,6 @@
-//! Finds the zones and the agent replicas that limit which workers go down together.
+//! Finds the agent replicas, which limit which workers go down together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ichor_api::TalosCluster;
 use ichor_k8s::reader::ReadError;
@@ -9,13 +9,6 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 
 use crate::runtime::context::Context;
-
-/// The zone of the Node that has these labels.
-pub fn zone(labels: &BTreeMap<String, String>) -> Option<&str> {
-    labels
-        .get("topology.kubernetes.io/zone")
-        .map(String::as_str)
-}
 
 /// The Nodes of `cluster` that run a replica of this agent.
 pub async fn agent_nodes(

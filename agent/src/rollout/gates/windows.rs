@@ -2,19 +2,13 @@
 
 use crate::engine::Blocked;
 use ichor_api::TalosCluster;
-use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
-use ichor_schedule::window::{self, Closed, closed_until};
+use ichor_rollout::Wait;
+use ichor_schedule::window::{self, closed_until};
 use jiff::Timestamp;
 
 /// Whether the agent may start automatic work at `now`.
 pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Blocked> {
-    window::check(cluster, now).map_err(|closed| {
-        let reason = match closed {
-            Closed::Paused(_) => RolloutPaused,
-            Closed::Invalid(..) | Closed::Until(_) => WindowClosed,
-        };
-        Blocked::new(reason, closed.to_string())
-    })
+    window::check(cluster, now).map_err(|closed| Blocked::from(&Wait::Closed(closed)))
 }
 
 /// The next time at which a window opens that is closed at `now`.
@@ -27,6 +21,7 @@ pub fn next_opening(cluster: &TalosCluster, now: Timestamp) -> Option<Timestamp>
 
 #[cfg(test)]
 mod tests {
+    use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
     use serde_json::json;
 
     use super::*;

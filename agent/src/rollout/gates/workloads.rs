@@ -6,14 +6,13 @@ use ichor_api::conditions::RolloutReason::WorkloadsNotReady;
 use ichor_api::operation::OperationMachine;
 use ichor_api::recovery::ExpectedWorkload;
 use ichor_api::rollout::EvictedWorkload;
+use ichor_fleet::requests::WORKLOAD_WAIT;
 use ichor_rollout::workloads::{Census, Owner, Phase, Tally};
 use ichor_text::count;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use crate::engine::Blocked;
 use crate::probe::workloads::Pods;
-
-pub const WORKLOAD_WAIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// Controllers that are known to replace their pods. Others are awaited only while they have a pod
 /// that is not Ready.

@@ -4,6 +4,8 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::kubernetes::UnappliedManifest;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Pending, Running};
+use ichor_fleet::requests;
+use ichor_rollout::Wait;
 use ichor_rules::deletion::list;
 use ichor_text::count;
 
@@ -14,6 +16,7 @@ use crate::probe::health;
 use crate::procedures::kubernetes::connect;
 use crate::rollout::progress;
 use crate::runtime::failpoint;
+use crate::runtime::time;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
 use crate::status::write;
@@ -97,12 +100,12 @@ impl Upgrade<'_> {
             .await
             .map_err(|error| failed(error.into()))?;
         let failures = health::failures(&managed, self.cluster).await;
-        let change = crate::rollout::requests::change(&self.operation, Some(self.cluster));
+        let change = requests::change(&self.operation, Some(self.cluster), time::now());
         if let Some(failed) = failures
             .iter()
             .find(|check| !change.ignores(&check.stored.digest))
         {
-            return Err(failed.into());
+            return Err(Blocked::from(&Wait::HealthCheck(failed.clone())));
         }
         self.send(true).await
     }

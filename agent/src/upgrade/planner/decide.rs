@@ -5,9 +5,8 @@ use std::time::Duration;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
-use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
+use ichor_api::operation::OperationPhase;
 use ichor_api::rules_version::CURRENT;
-use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rollout::stored::is_slow_start;
@@ -15,7 +14,7 @@ use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_rules::legacy::Capability;
 use ichor_text::count;
-use ichor_upgrade::{Hop, Minor, Plan, running};
+use ichor_upgrade::{Hop, Minor, Plan, predecessor, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -28,8 +27,6 @@ use ichor_rules::membership::may_be_member;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// The most machines that one TalosOperation can name. The next operation takes the rest.
-const MACHINE_LIMIT: usize = 256;
 /// The newest Talos that a release without `rulesVersion` could upgrade.
 const LAST_TALOS_WITHOUT_RULES: Minor = Minor(1, 14);
 
@@ -284,29 +281,8 @@ impl Facts<'_> {
                 format!("{subject} does not start: {cause}"),
             );
         }
-        if let Some(other) = self
-            .operations
-            .iter()
-            .find(|o| o.spec.reboot.is_some() && !o.phase().is_over())
-            // A reboot does not boot an installed image, so it may be waiting for the upgrade.
-            .filter(|_| self.members().all(|m| m.pending_installation().is_none()))
-        {
-            return (
-                Reason::UpgradeWaiting,
-                format!("{subject} waits for TalosOperation {}", other.name_any()),
-            );
-        }
-        if let Some(machine) = self
-            .members()
-            .find(|m| m.boot_failure().is_some_and(|failure| !failure.reverted))
-        {
-            return (
-                Reason::UpgradeWaiting,
-                format!(
-                    "{subject} waits until the configuration of {} is reverted",
-                    machine.name_any()
-                ),
-            );
+        if let Some(cause) = predecessor(self.machines, self.operations) {
+            return (Reason::UpgradeWaiting, format!("{subject} waits {cause}"));
         }
         if self.has_just_finished(hop) {
             return (
@@ -445,26 +421,7 @@ impl Facts<'_> {
                 .annotations_mut()
                 .insert(names::SKIP.to_owned(), hold.machines.join(","));
         }
-        if !plan.staged_reboots.is_empty() {
-            operation.spec.reboot = Some(RebootOperation {
-                target: named(&plan.staged_reboots),
-                mode: None,
-            });
-            return operation;
-        }
-        let approved = self.machines.iter().filter(|m| m.spec.approved).count();
-        operation.spec.upgrade = Some(match hop.component {
-            Component::Talos => UpgradeOperation {
-                talos: Some(to),
-                target: (hop.machines.len() < approved)
-                    .then(|| named(hop.machines.iter().map(|m| &m.name))),
-                ..UpgradeOperation::default()
-            },
-            Component::Kubernetes => UpgradeOperation {
-                kubernetes: Some(to),
-                ..UpgradeOperation::default()
-            },
-        });
+        plan.request(hop, self.machines, &mut operation.spec);
         operation
     }
 }
@@ -473,13 +430,6 @@ fn is_held(hold: &UpgradeHold, component: Component) -> bool {
     hold.targets
         .iter()
         .any(|target| target.starts_with(component.key()))
-}
-
-fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> MachineTarget {
-    MachineTarget {
-        machines: Some(names.into_iter().take(MACHINE_LIMIT).cloned().collect()),
-        ..MachineTarget::default()
-    }
 }
 
 /// Whether the operation is part of an upgrade, and has not yet recorded its end.

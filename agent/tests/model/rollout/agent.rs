@@ -58,7 +58,12 @@ impl Rollout {
             limit: self.limit + usize::from(!self.has(Safeguard::Limit)),
             hold: world.hold,
             rival: self.rival(world, Safeguard::Yield),
-            ..Fleet::default()
+            change: ichor_rollout::Change::default(),
+            closed: None,
+            failing_checks: Some(Vec::new()),
+            storage: Some(Ok(())),
+            census: None,
+            now: jiff::Timestamp::UNIX_EPOCH,
         }
     }
 

@@ -38,7 +38,14 @@ fn schedule(limit: usize, machines: &str) -> Fleet {
     Fleet {
         machines: machines.split(' ').map(parse).collect(),
         limit,
-        ..Fleet::default()
+        change: Change::default(),
+        hold: None,
+        rival: None,
+        closed: None,
+        failing_checks: Some(Vec::new()),
+        storage: Some(Ok(())),
+        census: None,
+        now: jiff::Timestamp::UNIX_EPOCH,
     }
 }
 
@@ -210,7 +217,9 @@ fn a_waiting_removal_stops_only_new_machines() {
 #[test]
 fn a_failure_during_the_drains_takes_the_last_slot_back() {
     let schedule = schedule(2, "w1:done:down w2:draining w3:draining");
-    assert_eq!(schedule.may_send(1), Ok(()));
+    assert_eq!(schedule.may_drain(1), Ok(()));
+    assert_eq!(schedule.may_drain(2), Err(Wait::Full(2)));
+    assert_eq!(schedule.may_send(1), Err(Wait::Full(2)));
     assert_eq!(schedule.may_send(2), Err(Wait::Full(2)));
 }
 

@@ -3,21 +3,21 @@
 use ichor_api::recovery::WorkloadRecord;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{failing, is_open, returned, suspects};
+use super::{Census, failing, is_open, returned, suspects};
 use crate::purpose::minor;
 use crate::{Fleet, Gate, Kind, Machine, State, Wait};
 
 impl Fleet {
     /// Whether the admission of the machine `at` depends on [`Fleet::census`].
-    pub fn needs_census(&self, at: usize) -> bool {
+    pub(crate) fn needs_census(&self, at: usize) -> bool {
         self.machines[at].state == State::Waiting
             && self.heeded_for_workloads(at).next().is_some()
-            && self.check_lost_workloads(at).is_ok()
+            && self.lost_workload_waits(at).next().is_none()
             && returned(&self.machines).any(is_open)
     }
 
-    pub(crate) fn check_lost_workloads(&self, at: usize) -> Result<(), Wait> {
-        let wait = self.heeded_for_workloads(at).find_map(|other| {
+    pub(crate) fn lost_workload_waits(&self, at: usize) -> impl Iterator<Item = Wait> {
+        self.heeded_for_workloads(at).filter_map(|other| {
             let loss = other
                 .lost_workloads()?
                 .losses
@@ -27,14 +27,13 @@ impl Fleet {
                 machine: other.name.clone(),
                 loss: loss.message.clone(),
             })
-        });
-        wait.map_or(Ok(()), Err)
+        })
     }
 
-    pub(crate) fn check_suspects(&self, at: usize) -> Result<(), Wait> {
-        let failing = failing(&self.machines, &self.census);
-        let wait = self.heeded_for_workloads(at).find_map(|other| {
-            let (loss, _) = suspects(other, &failing, &self.census, &Time(self.now))
+    pub(crate) fn suspect_waits(&self, at: usize, census: &Census) -> Vec<Wait> {
+        let failing = failing(&self.machines, census);
+        let waits = self.heeded_for_workloads(at).filter_map(|other| {
+            let (loss, _) = suspects(other, &failing, census, &Time(self.now))
                 .into_iter()
                 .next()?;
             Some(Wait::Workload {
@@ -42,7 +41,7 @@ impl Fleet {
                 cause: loss.message,
             })
         });
-        wait.map_or(Ok(()), Err)
+        waits.collect()
     }
 
     fn heeded_for_workloads(&self, at: usize) -> impl Iterator<Item = &Machine> {

@@ -5,6 +5,8 @@
 
 mod agent;
 mod applications;
+mod assessment;
+mod queue;
 mod world;
 
 use std::collections::HashSet;

@@ -63,7 +63,7 @@ pub struct Problem {
     /// Set if no copy is missing that waiting could restore. Work without this capability still waits.
     pub harmless_with: Option<Capability>,
     /// The Node that has all failed copies, and no working one.
-    confined_to: Option<String>,
+    pub confined_to: Option<String>,
 }
 
 impl Problem {

@@ -12,7 +12,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::State;
 use ichor_diagnosis::history::{self, Pace};
 use ichor_diagnosis::operation::awaits_user;
-use ichor_rollout::{Gate, Wait};
+use ichor_rollout::Wait;
 use ichor_rules::verdict::Rule;
 use ichor_storage::Problem;
 use ichor_text::shell::Command;
@@ -69,12 +69,7 @@ pub(super) async fn check(
     }
     let hop = &preview.plan.hops[0];
     let names: Vec<_> = hop.machines.iter().map(|m| m.name.as_str()).collect();
-    let mut fleet = rollout::fleet(hop.change(cluster), &names, cluster, machines, &[]);
-    fleet.closed = Some(if cluster.rollout().paused {
-        Gate::Pause
-    } else {
-        Gate::Window
-    });
+    let fleet = rollout::fleet(hop.change(cluster), &names, cluster, machines, &[]);
     let is_started =
         current.is_some_and(|o| Start::stored(&o.metadata).is_some() && !awaits_user(o));
     let is_unscheduled = is_started || (0..names.len()).any(|at| fleet.check_time(at).is_ok());

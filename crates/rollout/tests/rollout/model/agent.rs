@@ -8,9 +8,10 @@ use std::time::Duration;
 use ichor_api::TalosMachine;
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
-use ichor_rollout::canary::Edit;
+use ichor_rollout::queue::{Edit, Open, Peer};
 use ichor_rollout::standing::{self, Check, Node, PodState, Standing, Step, Timing};
-use ichor_rollout::{Change, Fleet, Gate, Health, Kind, Machine, State, Work};
+use ichor_rollout::{Change, FailedCheck, Fleet, Health, Kind, Machine, State, Work};
+use ichor_schedule::window::Closed;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
@@ -46,6 +47,24 @@ const CHECK: &str = "check";
 /// The name of a machine, or the entry or version of a change.
 fn name(index: usize) -> String {
     ["1.1.0", "1.1.1", "1.1.2", "1.1.3", "1.1.4", "1.1.5"][index].to_owned()
+}
+
+pub fn closed_window() -> Closed {
+    Closed::Until(jiff::Zoned::default())
+}
+
+pub fn failed_check() -> FailedCheck {
+    let mut stored = ichor_api::health::HealthCheckFailure::default();
+    CHECK.clone_into(&mut stored.digest);
+    FailedCheck {
+        reason: ichor_api::conditions::RolloutReason::HealthCheckFailed,
+        stored,
+    }
+}
+
+pub fn admits(fleet: &Fleet, at: usize) -> bool {
+    let assessment = fleet.assess(at);
+    assessment.waits.is_empty() && assessment.unchecked.is_empty()
 }
 
 impl Memory {
@@ -155,6 +174,7 @@ impl World {
         if !self.has(Correction::RollbackPassesLosses) {
             machine.talos_version = Some(name(at));
         }
+        machine.is_last_node = Some(false);
         machine.is_rolled_back = host.memory.is_rolled_back;
         machine
     }
@@ -167,25 +187,50 @@ impl World {
         self.hosts[a].has[id].is_some() == self.hosts[b].has[id].is_some()
     }
 
+    fn is_canary(&self, id: usize, at: usize) -> bool {
+        let others = self.others(at).map(|other| {
+            let mut witness = self.machine(other);
+            if !self.has(Correction::CanaryForEachRole) {
+                witness.control_plane = self.hosts[at].control_plane;
+            }
+            (witness, move |&id: &usize| {
+                !self.has_same_value(id, at, other)
+            })
+        });
+        let removal = self.changes[id].is_undone.then(|| name(id));
+        self.machine(at).is_canary(vec![(id, removal)], others)
+    }
+
     /// The first of `targets` that the core lets get the change `id`, or its undo.
     pub fn admitted(&self, id: usize, targets: &[usize]) -> Option<usize> {
         targets.first()?;
         let own = self.changes[id];
         let mut machines: Vec<_> = (0..self.hosts.len()).map(|at| self.machine(at)).collect();
-        let mut reachable = targets.iter().copied().filter(|&at| self.hosts[at].powered);
-        let kind = match own.kind {
-            Type::Live => {
-                let mut edit = [Edit {
+        let is_queued = |at: usize| {
+            let damaged = self
+                .others(at)
+                .filter(|&other| machines[other].standing() == Standing::Damaged);
+            let peers = damaged.map(|other| Peer {
+                machine: machines[other].clone(),
+                open: Open::None,
+                failure: None,
+                rejects_edits: false,
+                edits: vec![Edit {
                     title: name(id),
-                    ..Edit::default()
-                }];
-                return reachable.find(|&at| {
-                    !self.others(at).any(|other| {
-                        edit[0].has_same_value = self.has_same_value(id, at, other);
-                        machines[other].withholds(&edit, &machines[at])
-                    })
-                });
-            }
+                    is_gated: own.kind == Type::Restart,
+                    has_same_value: self.has_same_value(id, at, other),
+                }],
+            });
+            matches!(own.kind, Type::Live | Type::Restart)
+                && machines[at]
+                    .ahead(&peers.collect::<Vec<_>>(), false, || self.is_canary(id, at))
+                    .is_some()
+        };
+        let mut reachable = targets.to_vec();
+        reachable.retain(|&at| self.hosts[at].powered && !is_queued(at));
+        let mut reachable = reachable.into_iter();
+        let kind = match own.kind {
+            Type::Live => return reachable.next(),
             Type::Talos if own.is_undone => Kind::Rollback,
             Type::Talos => Kind::Talos(name(id)),
             Type::Kubelet => Kind::Kubernetes(name(id)),
@@ -219,11 +264,16 @@ impl World {
             limit: 1,
             closed: self
                 .paused
-                .then_some(Gate::Pause)
-                .or(self.window_closed.then_some(Gate::Window)),
-            failing_checks: Vec::from_iter(self.check_fails_since.map(|_| CHECK.to_owned())),
+                .then(|| Closed::Paused(String::new()))
+                .or(self.window_closed.then(closed_window)),
+            failing_checks: Some(Vec::from_iter(
+                self.check_fails_since.map(|_| failed_check()),
+            )),
             now: self.timing(0).now.0,
-            ..Fleet::default()
+            hold: None,
+            rival: None,
+            storage: Some(Ok(())),
+            census: None,
         };
         fleet.change.start = self
             .started
@@ -239,7 +289,7 @@ impl World {
             // Each machine asks for itself.
             return reachable.find(|&at| {
                 fleet.machines[at].state = State::Waiting;
-                let is_admitted = fleet.admit(at).is_ok();
+                let is_admitted = admits(&fleet, at);
                 fleet.machines[at].state = State::Outside;
                 is_admitted && keeps_quorum(at)
             });
@@ -253,7 +303,7 @@ impl World {
         let admitted = fleet
             .candidates()
             .into_iter()
-            .filter(|&at| fleet.admit(at).is_ok());
+            .filter(|&at| admits(&fleet, at));
         let names: Vec<_> = admitted.map(|at| &fleet.machines[at].name).collect();
         names.first()?;
         reachable.find(|&at| names.contains(&&name(at)) && keeps_quorum(at))
@@ -263,18 +313,7 @@ impl World {
     pub fn begin(&mut self, id: usize, at: usize) {
         let (change, mut own) = (self.changes[id], self.machine(at));
         let is_damaged = own.standing() == Standing::Damaged;
-        let vouches = |other: usize| {
-            let mut witness = self.machine(other);
-            if !self.has(Correction::CanaryForEachRole) {
-                witness.control_plane = own.control_plane;
-            }
-            let has_removed = witness.record.iter().any(|r| r.entries.contains(&name(id)));
-            witness.vouches_for(&own) && (!change.is_undone || has_removed)
-        };
-        let mut ahead = self
-            .others(at)
-            .filter(|&other| !self.has_same_value(id, at, other));
-        if change.kind == Type::Live && own.record.is_none() && ahead.any(vouches) {
+        if change.kind == Type::Live && own.record.is_none() && !self.is_canary(id, at) {
             return;
         }
         let is_patch = matches!(change.kind, Type::Live | Type::Restart | Type::Boot);

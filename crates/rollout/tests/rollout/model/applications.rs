@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ichor_rollout::standing::{Step, Timing};
 use ichor_rollout::workloads::{self, Census, Interest, Owner, Phase, Place, Unready};
-use ichor_rollout::{Change, Fleet, Gate, Health, Kind, Machine, State, Work};
+use ichor_rollout::{Change, Fact, Fleet, Health, Kind, Machine, State, Work};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -216,8 +216,13 @@ impl World {
             change: Change::new(kind, true),
             machines: self.machines.clone(),
             limit: 1,
-            closed: self.is_closed.then_some(Gate::Window),
-            ..Fleet::default()
+            closed: self.is_closed.then(super::agent::closed_window),
+            hold: None,
+            rival: None,
+            failing_checks: Some(Vec::new()),
+            storage: Some(Ok(())),
+            census: None,
+            now: jiff::Timestamp::UNIX_EPOCH,
         };
         // An upgrade keeps its order. For a patch, any machine may go next.
         due.sort_by_key(|&at| fleet.change.rank(&self.machines[at]));
@@ -229,14 +234,13 @@ impl World {
         due.into_iter().find(|&at| {
             (fleet.machines[at].state, fleet.machines[at].entries) =
                 (State::Waiting, vec![format!("{part:?}")]);
-            fleet.census = if fleet.needs_census(at) {
-                self.census()
-            } else {
-                Census::default()
-            };
-            let verdict = fleet.admit(at);
+            (fleet.machines[at].is_last_node, fleet.census) = (Some(false), None);
+            if fleet.assess(at).unchecked == [Fact::Workloads] {
+                fleet.census = Some(self.census());
+            }
+            let is_admitted = super::agent::admits(&fleet, at);
             fleet.machines[at].state = State::Outside;
-            verdict.is_ok()
+            is_admitted
         })
     }
 
