@@ -7,6 +7,7 @@ mod agent_nodes;
 mod agreement;
 mod alerts;
 mod applications;
+mod assessment;
 mod automatic_work;
 mod backups;
 mod cancel;

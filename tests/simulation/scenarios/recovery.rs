@@ -1,6 +1,6 @@
 //! A change that damages a Ready Node stops at that machine, and no gate blocks its undo.
 
-mod containment;
+pub mod containment;
 mod interference;
 mod plans;
 mod reverts;

@@ -1,7 +1,7 @@
 //! Compares `kubectl ichor plan` with the agent in the states in which a cluster comes to rest.
 
 use ichor_api::conditions::BlockedReason;
-use ichor_api::names::PAUSE;
+use ichor_api::names::{AUTOMATIC, PAUSE};
 use ichor_api::reason::is_obstacle;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ impl World {
             == 0
     }
 
-    /// Checks that `plan` allows no reboot that the agent is blocking now.
+    /// Checks that `plan` allows no reboot or upgrade that the agent is blocking now.
     pub async fn check_blocked_plans(&self) {
         let mut operations = self.unfinished_operations();
         for operation in operations
@@ -26,6 +26,20 @@ impl World {
             .filter(|o| o["status"]["phase"] == "Pending")
         {
             let reason = operation.reason("Progressing");
+            if operation["spec"]["upgrade"].is_object()
+                && operation["metadata"]["annotations"][AUTOMATIC].is_string()
+                && (is_obstacle(reason) || ["WindowClosed", "RolloutPaused"].contains(&reason))
+                && self
+                    .run_command("kubectl ichor plan upgrade")
+                    .await
+                    .stdout
+                    .contains("Start:     now")
+            {
+                self.violate(
+                    Invariant::PlanAgrees,
+                    format!("plan upgrade omits {reason}"),
+                );
+            }
             let entries = items(&operation["status"]["machines"]).iter();
             let waiting: Vec<_> = entries
                 .filter(|m| m["phase"] == "Pending")
