@@ -10,6 +10,7 @@ pub mod pods;
 pub mod render;
 pub mod reset;
 pub mod rollout;
+pub mod snapshot;
 pub mod storage;
 #[cfg(test)]
 mod tests;
@@ -90,6 +91,13 @@ impl PlanCheck {
         self.verdict == Verdict::Proceed
     }
 
+    /// Whether the check blocks only to keep the last worker or the only control plane running.
+    pub fn prevents_downtime(&self) -> bool {
+        // For etcd, `before` is the number of voters.
+        self.reason == Some(BlockedReason::LastWorker)
+            || (self.reason == Some(BlockedReason::EtcdUnhealthy) && self.before == Some(1))
+    }
+
     /// Creates a result without counts, for a check that the plan evaluates itself.
     pub fn own(rule: &'static str, verdict: Verdict, message: impl Into<String>) -> Self {
         Self {
@@ -152,9 +160,9 @@ pub struct Plan {
     /// PersistentVolumeClaims whose data would be lost, if that loss has not been accepted.
     #[serde(skip)]
     pub lost: Vec<String>,
-    /// Whether the machine is a control plane, and the only one of several Nodes that accepts pods.
+    /// The downtime that the request accepts.
     #[serde(skip)]
-    pub is_last_node: bool,
+    pub downtime: Option<String>,
     /// The suggested next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Advice>,
@@ -178,7 +186,7 @@ impl Plan {
             unseen,
             lost: Vec::new(),
             volumes: Vec::new(),
-            is_last_node: false,
+            downtime: None,
             next: None,
         }
     }

@@ -169,6 +169,11 @@ impl WithPatch {
         let _ = self.stored.set(stored.map(drop));
     }
 
+    /// The marker, unless storing it has failed.
+    pub(crate) fn marker(&self) -> Option<&Start> {
+        (!matches!(self.stored.get(), Some(Err(_)))).then_some(&self.marker)
+    }
+
     /// Fails if the patch `name` was written, but the marker was not.
     pub(crate) fn result(&self, session: &Session, name: &str) -> Result<(), Error> {
         match self.stored.get() {

@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
+use ichor_api::conditions::MachineReadyReason::NodeNotReady;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::reason::Reason;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::{
-    affects_network, is_restarting, precedes_boot, restarts_api_server,
+    affects_network, is_restarting, only_undo, precedes_boot, restarts_api_server,
 };
-use ichor_machine_config::{Change, ParsedPatch, Wanted, boot, changes, due, is_held, on_record};
+use ichor_machine_config::{
+    Change, Effect, ParsedPatch, Wanted, boot, changes, due, is_held, is_of, on_record, risk,
+};
 use ichor_rollout::stored::{name_of, undoes};
 use ichor_rollout::{State, Wait};
 use ichor_schedule::window;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::queue::{ahead, reported_reason, reports_held_change};
+use crate::queue::{ahead, behind, reported_reason, reports_held_change};
 use crate::requests::is_delaying;
 
 /// The agent's default settle time.
@@ -70,6 +73,28 @@ impl<'a> Patching<'a> {
             changes.clear();
         }
         changes
+    }
+
+    /// The machine that the next change of `machine` is queued behind, and the entries of that change
+    /// that pass the gates. `None` if the machine cannot receive a change.
+    pub fn next(self, machine: &TalosMachine) -> Option<(Option<Wait>, Vec<String>)> {
+        let (due, recorded) = (due(self.patches, machine, self.all), on_record(machine));
+        let changes = outstanding(&only_undo(&due, machine).unwrap_or(due), recorded, machine);
+        let is_recorded = |(entry, _): &Change| recorded.iter().any(|old| is_of(old, entry));
+        let is_repair =
+            machine.ready_reason() == Some(NodeNotReady) && changes.iter().all(is_recorded);
+        if changes.is_empty() || !is_managed(machine) || !(machine.is(READY) || is_repair) {
+            return None;
+        }
+        let is_gated = |(entry, _): &&Change| {
+            let risk = risk(&entry.map, &entry.key, None);
+            let effect = risk.class.effect();
+            (effect == Effect::Tried || (effect == Effect::Live && risk.restarts))
+                && !(is_repair || is_restarting(machine))
+        };
+        let gated = changes.iter().filter(is_gated).map(|(e, _)| e.title());
+        let first = ahead(machine, &changes, self.patches, self.all);
+        Some((first.map(behind), gated.collect()))
     }
 
     fn changes(self, machine: &TalosMachine, is_so: fn(&str, &str) -> bool) -> bool {

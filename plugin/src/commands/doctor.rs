@@ -132,7 +132,11 @@ async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
         .flatten()
         .find(|cluster| cluster.is_local())
     {
-        evidence.storage = Some(crate::plan::storage::for_rollout(session, own, None).await);
+        let storage = crate::plan::storage::read(session, own).await;
+        if let Ok(stores) = evidence.storage.insert(storage) {
+            stores.waive(own, None);
+            stores.problems.retain(|p| p.harmless_with.is_none());
+        }
     }
     Ok(Found {
         evidence,

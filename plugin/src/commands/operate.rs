@@ -28,7 +28,7 @@ struct Operate<'a> {
     selection: Selection<'a>,
     /// The selected machines, in the order in which the agent processes them.
     machines: Vec<TalosMachine>,
-    spec: TalosOperationSpec,
+    request: TalosOperation,
     action: NodeAction,
     args: OperateArgs,
 }
@@ -65,12 +65,12 @@ pub async fn run(
     io.lines_to_stderr = output.is_some();
     args.queue |= args.wait_for_storage;
     let machines = selection.machines(session, selection.reboot()).await?;
-    let spec = selection.spec(session, &machines, action, mode, args.override_)?;
+    let request = selection.request(session, &machines, action, mode, args.override_)?;
     let this = Operate {
         session,
         selection,
         machines,
-        spec,
+        request,
         action,
         args,
     };
@@ -85,9 +85,11 @@ pub async fn run(
         if !args.watch {
             Box::pin(this.check_plan()).await?;
         }
-        if let (Some(_), [machine], false) =
-            (&this.spec.node, &this.machines[..], args.wait_for_storage)
-            && let Some(warning) = crate::plan::storage::warning(session, machine).await
+        if let (Some(_), [machine], false) = (
+            &this.request.spec.node,
+            &this.machines[..],
+            args.wait_for_storage,
+        ) && let Some(warning) = crate::plan::storage::warning(session, machine).await
         {
             io.note(&warning);
         }
@@ -146,9 +148,9 @@ impl Operate<'_> {
 
     /// The kind and name of the machine, or of the cluster for a rolling reboot.
     fn subject(&self) -> (&'static str, &str) {
-        match &self.spec.node {
+        match &self.request.spec.node {
             Some(node) => ("TalosMachine", &node.machine_ref.name),
-            None => ("TalosCluster", &self.spec.cluster_ref.name),
+            None => ("TalosCluster", &self.request.spec.cluster_ref.name),
         }
     }
 
@@ -171,11 +173,12 @@ impl Operate<'_> {
             Some(target)
         };
         let found = all.into_iter().find(|other| {
-            let same = match (&other.spec.node, &self.spec.node) {
+            let same = match (&other.spec.node, &self.request.spec.node) {
                 (Some(a), Some(b)) => a.machine_ref == b.machine_ref && a.action == b.action,
                 _ => {
-                    other.spec.cluster_ref == self.spec.cluster_ref
-                        && target(&self.spec).is_some_and(|own| Some(own) == target(&other.spec))
+                    other.spec.cluster_ref == self.request.spec.cluster_ref
+                        && target(&self.request.spec)
+                            .is_some_and(|own| Some(own) == target(&other.spec))
                 }
             };
             same && !other.is_automatic() && !other.phase().is_over() && !other.is_being_deleted()
@@ -186,9 +189,9 @@ impl Operate<'_> {
         let waits = other.annotation(WAIT_FOR_STORAGE) == Some("true");
         let difference = if self.args.override_ && !is_override(&other.spec) {
             "without --override"
-        } else if is_power_cycle(&self.spec) && !is_power_cycle(&other.spec) {
+        } else if is_power_cycle(&self.request.spec) && !is_power_cycle(&other.spec) {
             "without --mode powercycle"
-        } else if self.spec.node.is_some() && self.args.wait_for_storage && !waits {
+        } else if self.request.spec.node.is_some() && self.args.wait_for_storage && !waits {
             "without --wait-for-storage"
         } else if waits && !self.args.wait_for_storage && self.args.dry_run == DryRun::None {
             // A shutdown on battery power must not inherit the wait.
@@ -214,13 +217,13 @@ impl Operate<'_> {
 
     async fn create(&self) -> Result<TalosOperation, Error> {
         let (session, verb) = (self.session, verb(self.action));
-        let mut operation = TalosOperation::new("", self.spec.clone());
+        let mut operation = self.request.clone();
         operation.metadata.name = None;
         operation.metadata.generate_name = Some(format!("{verb}-{}-", self.subject().1));
-        if matches!(self.selection, Selection::Matching { pending: true, .. }) {
-            let only_pending = (ichor_api::names::ONLY_PENDING.to_owned(), "true".to_owned());
-            operation.metadata.annotations = Some([only_pending].into());
-        } else if self.args.wait_for_storage && self.spec.node.is_some() {
+        if operation.metadata.annotations.is_none()
+            && self.args.wait_for_storage
+            && self.request.spec.node.is_some()
+        {
             operation.metadata.annotations =
                 Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
         }

@@ -90,7 +90,8 @@ impl Submission<'_> {
         Box::pin(self.report(operation, "already exists; no changes were made", io)).await
     }
 
-    fn operation(&self) -> TalosOperation {
+    /// The object to create.
+    pub fn operation(&self) -> TalosOperation {
         let mut operation = TalosOperation::new("", self.spec.clone());
         let subject = single_machine(&operation).unwrap_or(&self.spec.cluster_ref.name);
         let prefix = format!("{}-{subject}-", action(&operation));

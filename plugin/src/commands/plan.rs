@@ -11,9 +11,10 @@ use crate::commands::{removal, replace, upgrade};
 use crate::error::Error;
 use crate::io::{Env, Io};
 use crate::output;
-use crate::plan::gather::{self, Snapshot};
+use crate::plan::gather;
 use crate::plan::render;
-use crate::plan::rollout::RolloutPlan;
+use crate::plan::rollout::{RolloutPlan, plans};
+use crate::plan::snapshot::Snapshot;
 use crate::session::Session;
 
 /// Prints the plan. The exit code gives its verdict.
@@ -59,7 +60,9 @@ pub async fn run(
         }
     };
     let machine = removal::find(session, machine).await?;
-    let plan = gather::plan_for(session, &machine, action).await?;
+    let machines = std::slice::from_ref(&machine);
+    let request = action.map(|a| Selection::Names(&[]).request(session, machines, a, None, false));
+    let plan = gather::plan_for(session, &machine, request.transpose()?.as_ref()).await?;
     let mut lines = render::lines(&plan, &format, wide);
     if action.is_some() {
         lines.splice(1..1, crate::plan::storage::warning(session, &machine).await);
@@ -70,24 +73,14 @@ pub async fn run(
 
 async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutPlan, Error> {
     let machines = selection.machines(session, selection.reboot()).await?;
-    let spec = selection.spec(session, &machines, NodeAction::Reboot, None, false)?;
-    let snapshot = Snapshot::read(session, &spec.cluster_ref.name).await?;
-    let plans = gather::plans_in(session, &snapshot, &machines, NodeAction::Reboot).await?;
+    let request = selection.request(session, &machines, NodeAction::Reboot, None, false)?;
+    let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
+    let plans = plans(session, &snapshot, &machines, &request).await?;
     let start = selection
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");
-    let mut plan = RolloutPlan::new(
-        ichor_rollout::Change::new(selection.reboot(), false),
-        &machines,
-        plans,
-        &snapshot,
-        start,
-        &session.given.at(&session.namespace),
-    );
-    if let Some(cluster) = &snapshot.cluster {
-        plan.add_storage(crate::plan::storage::for_rollout(session, cluster, None).await);
-    }
-    Ok(plan)
+    let here = session.given.at(&session.namespace);
+    Ok(RolloutPlan::new(&machines, plans, &snapshot, start, &here))
 }
 
 fn print<'a>(

@@ -5,7 +5,7 @@ mod revert;
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
-use ichor_api::operation::{NodeAction, RollbackOperation};
+use ichor_api::operation::RollbackOperation;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_rollout::Kind;
@@ -13,14 +13,14 @@ use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
 
-use self::checks::{ignore, ignored_checks};
+use self::checks::{Ignored, ignore, ignored_checks};
 use super::operate::Selection;
 use super::operation::Submission;
 use crate::cli::{self, DryRun, Named, Output, RollbackArgs};
 use crate::error::Error;
 use crate::io::{Env, Io};
-use crate::plan::gather::{Snapshot, plans_in};
-use crate::plan::render;
+use crate::plan::snapshot::Snapshot;
+use crate::plan::{render, rollout};
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::target::Found;
@@ -99,14 +99,8 @@ pub async fn run(
     io.out_lines([HOLD]);
     warn_of_blockers(&machines, io);
     let ignored = ignored_checks(session, &cluster, args, io).await?;
+    Box::pin(warn_of_waits(&submission, &cluster, &ignored, io)).await;
     if asks {
-        Box::pin(warn_of_waits(
-            session,
-            name_of(&cluster.metadata),
-            &machines,
-            io,
-        ))
-        .await;
         confirm(session, &cluster, &machines, io)?;
     }
     if args.dry_run != DryRun::None {
@@ -186,13 +180,22 @@ fn submission<'a>(
     }
 }
 
-/// Warns of the drains and the safety rules that would block the reboots.
-async fn warn_of_waits(session: &Session, name: &str, machines: &[TalosMachine], io: &mut Io<'_>) {
+/// Warns of the downtime, and of everything that would block the rollback.
+async fn warn_of_waits(
+    submission: &Submission<'_>,
+    cluster: &TalosCluster,
+    ignored: &Ignored,
+    io: &mut Io<'_>,
+) {
+    let (session, mut request) = (submission.session, submission.operation());
+    ignored.preview(session, cluster, &mut request);
     let plans = async {
-        let snapshot = Snapshot::read(session, name).await?;
-        plans_in(session, &snapshot, machines, NodeAction::Reboot).await
+        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        rollout::plans(session, &snapshot, submission.machines, &request).await
     };
-    for line in render::warnings("rollback", Box::pin(plans).await.as_deref()) {
+    let plans = Box::pin(plans).await;
+    let downtime = plans.iter().flatten().filter_map(|p| p.downtime.clone());
+    for line in downtime.chain(render::warnings("rollback", plans.as_deref())) {
         io.note(&line);
     }
 }

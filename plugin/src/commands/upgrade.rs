@@ -261,7 +261,7 @@ pub(super) async fn preview(
     }
     Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
     if !preview.plan.hops.is_empty() {
-        Box::pin(obstacles::check(session, &mut preview, cluster, &machines)).await;
+        Box::pin(obstacles::check(session, &mut preview, cluster)).await;
     }
     Ok(preview)
 }

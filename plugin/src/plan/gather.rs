@@ -3,26 +3,23 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
-use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
-use ichor_rules::availability::is_off;
+use ichor_fleet::requests;
+use ichor_k8s::reader::{DirectReader, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::{DrainPolicy, Operator};
 use ichor_rules::drain::{budgets_of, controller, workloads::outline};
 use ichor_rules::legacy::Capability;
-use ichor_rules::membership::is_member;
-use ichor_rules::nodes::{NodeSummary, foreign_worker};
+use ichor_rules::nodes::foreign_worker;
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage::{self as local_data, Seen as Kept};
 use ichor_text::shell::Command;
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, EvictParams, ListParams, PostParams};
@@ -35,6 +32,7 @@ use crate::percent::encode;
 use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
 use crate::plan::reset::Reset;
+use crate::plan::snapshot::Snapshot;
 use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED};
 use crate::resources::{name_of, node_of};
 use crate::session::Session;
@@ -42,72 +40,14 @@ use crate::session::Session;
 /// How many machines are planned at a time.
 pub const CONCURRENCY: usize = 8;
 
-/// The objects that the plans of all machines of a cluster share.
-#[derive(Debug)]
-pub struct Snapshot {
-    /// The TalosCluster, if it exists.
-    pub cluster: Option<TalosCluster>,
-    /// All its machines.
-    pub machines: FreshMachines,
-    /// Its operations, if the caller can list them.
-    pub operations: Vec<TalosOperation>,
-    lock: Lock,
-    /// Read when the first reboot or shutdown is planned.
-    nodes: tokio::sync::OnceCell<Option<Vec<NodeSummary>>>,
-}
-
-impl Snapshot {
-    /// Reads the TalosCluster called `name`, its machines, its operations and its lock.
-    pub async fn read(session: &Session, name: &str) -> Result<Self, Error> {
-        let reader = session.reader();
-        let of_cluster = format!("spec.clusterRef.name={name}");
-        let (cluster, machines, operations, lock) = tokio::join!(
-            Box::pin(reader.get::<TalosCluster>(&session.namespace, name)),
-            Box::pin(reader.machines_of(&session.namespace, name)),
-            Box::pin(reader.list(&session.namespace, Some(&of_cluster))),
-            Box::pin(lock(session, name)),
-        );
-        let cluster = cluster?.inspect(|cluster| session.check_agent(cluster));
-        Ok(Self {
-            cluster,
-            machines: machines?,
-            operations: match operations {
-                Err(error) if error.is_forbidden() || error.is_undefined() => Vec::new(),
-                listed => listed?,
-            },
-            lock: lock?,
-            nodes: tokio::sync::OnceCell::new(),
-        })
-    }
-}
-
-/// Plans the removal of `machine`, or `action` if one is given.
+/// Plans the removal of `machine`, or its part of `request` if one is given.
 pub async fn plan_for(
     session: &Session,
     machine: &TalosMachine,
-    action: Option<NodeAction>,
+    request: Option<&TalosOperation>,
 ) -> Result<Plan, Error> {
     let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
-    Box::pin(plan_in(session, &snapshot, machine, action)).await
-}
-
-/// Plans `action` for each of `machines` that is a member of the cluster.
-pub async fn plans_in(
-    session: &Session,
-    snapshot: &Snapshot,
-    machines: &[TalosMachine],
-    action: NodeAction,
-) -> Result<Vec<Plan>, Error> {
-    // Only a rollout passes over a machine that is off.
-    stream::iter(
-        machines
-            .iter()
-            .filter(|m| is_member(m) && !(is_off(m) && machines.len() > 1)),
-    )
-    .map(|machine| plan_in(session, snapshot, machine, Some(action)))
-    .buffered(CONCURRENCY)
-    .try_collect()
-    .await
+    Box::pin(plan_in(session, &snapshot, machine, request)).await
 }
 
 /// Like [`plan_for`], in a cluster that has already been read.
@@ -115,15 +55,21 @@ pub async fn plan_in(
     session: &Session,
     snapshot: &Snapshot,
     machine: &TalosMachine,
-    action: Option<NodeAction>,
+    request: Option<&TalosOperation>,
 ) -> Result<Plan, Error> {
     let Snapshot {
         cluster,
         machines,
         operations,
         lock,
-        nodes,
+        ..
     } = snapshot;
+    let action = request.map(|o| {
+        o.spec
+            .node
+            .as_ref()
+            .map_or(NodeAction::Reboot, |n| n.action)
+    });
     let reboot = action.is_some();
     let cluster_name = &machine.spec.cluster_ref.name;
     let reader = session.reader();
@@ -154,11 +100,7 @@ pub async fn plan_in(
         });
     }
     let nodes = match action {
-        Some(_) => nodes
-            .get_or_init(|| super::nodes::read(session, cluster.as_ref()))
-            .await
-            .as_deref()
-            .unwrap_or_default(),
+        Some(_) => snapshot.nodes(session).await.unwrap_or_default(),
         None => &[],
     };
     let foreign = foreign_worker(nodes, machines).filter(|_| action == Some(NodeAction::Reboot));
@@ -171,7 +113,7 @@ pub async fn plan_in(
         operations,
         counted: &counted,
         lock,
-        reboot,
+        request,
         may_override: false,
         clock: session.clock(),
     };
@@ -196,7 +138,8 @@ pub async fn plan_in(
         .as_deref()
         .filter(|_| machine.is_control_plane())
         .and_then(|own| super::nodes::last_node(nodes, own));
-    let is_last_node = last_node.is_some();
+    let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster.as_ref()));
+    let downtime = allows_downtime.then(|| judge::downtime(&facts)).flatten();
     checks.extend(last_node.map(PlanCheck::from));
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
     let touched = !judge::is_unadopted(machine);
@@ -303,7 +246,7 @@ pub async fn plan_in(
     Ok(Plan {
         volumes,
         lost,
-        is_last_node,
+        downtime,
         next,
         ..plan
     })
@@ -377,10 +320,7 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
             "--override",
         );
     }
-    // For etcd, `before` is the number of voters.
-    let causes_downtime = check.reason == Some(BlockedReason::LastWorker)
-        || (check.reason == Some(BlockedReason::EtcdUnhealthy) && check.before == Some(1));
-    if plan.action.is_some() && causes_downtime {
+    if plan.action.is_some() && check.prevents_downtime() {
         return run(
             "To accept the downtime, which requires the RBAC verb override:",
             "--override",
@@ -445,18 +385,6 @@ async fn kept(
             unseen: vec!["volumes (the Node name is unknown)".to_owned()],
             ..Kept::default()
         }),
-    }
-}
-
-async fn lock(session: &Session, cluster: &str) -> Result<Lock, Error> {
-    let lease = session
-        .reader()
-        .get::<Lease>(&session.namespace, &names::lease_name(cluster))
-        .await;
-    match lease {
-        Ok(lease) => Ok(Lock::Lease(lease.map(Box::new))),
-        Err(error) if error.is_forbidden() => Ok(Lock::Reported),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -7,10 +7,14 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason, HEALTHY, MachineReadyReason, READY, REMOVAL as REMOVAL_CONDITION,
 };
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::operation::NodeOperation;
+use ichor_api::{
+    ConditionStatus, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec, names,
+};
 use ichor_diagnosis::ETCD_STALE_AFTER;
 use ichor_diagnosis::age::{Clock, human, seconds_between};
 use ichor_diagnosis::reachability::is_cut_off;
+use ichor_fleet::requests::{allows_downtime, may_repair};
 use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::availability::{Symptoms, has_failed, reported_node_ready};
@@ -24,6 +28,8 @@ use ichor_rules::peers::{Concern, Outage, Peers, is_peer};
 use ichor_rules::verdict::Rule;
 use ichor_rules::{ApprovedControlPlanes, Company, Verdict, count, evaluate, transition};
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::SignedDuration;
 use {ichor_storage as local_data, ichor_text as text};
 
 use crate::plan::{CLUSTER, CONTROL_PLANE, INSTALLATION, PlanCheck, REMOVAL};
@@ -58,8 +64,8 @@ pub struct Facts<'a> {
     pub foreign_worker: Option<&'a str>,
     /// The cluster lock.
     pub lock: &'a Lock,
-    /// Whether the plan is for a reboot instead of a removal.
-    pub reboot: bool,
+    /// The operation that restarts the machine. `None` is a removal.
+    pub request: Option<&'a TalosOperation>,
     /// Whether the caller has the verb `override` on the machine. Checked only when it could change
     /// the result.
     pub may_override: bool,
@@ -71,7 +77,7 @@ pub struct Facts<'a> {
 pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     let mut checks = match belonging(facts.machine, facts.cluster) {
         Belonging::Governed | Belonging::Missing
-            if !facts.reboot && is_unadopted(facts.machine) =>
+            if facts.request.is_none() && is_unadopted(facts.machine) =>
         {
             let message = format!(
                 "{} was never approved, so only this TalosMachine is deleted and the machine is not changed",
@@ -114,6 +120,19 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     checks
 }
 
+/// Describes the downtime for which the rules would block an ordinary reboot.
+pub fn downtime(facts: &Facts<'_>) -> Option<String> {
+    let ordinary = TalosOperation::new("", TalosOperationSpec::default());
+    let request = Some(&ordinary);
+    let checks = checks(&Facts { request, ..*facts });
+    let effect = match checks.iter().find(|c| c.prevents_downtime())?.reason {
+        Some(BlockedReason::LastWorker) => "workloads will have no Node to run on",
+        _ => "the Kubernetes API will be down",
+    };
+    let name = name_of(&facts.machine.metadata);
+    Some(format!("Warning: {effect} while {name} reboots."))
+}
+
 /// Whether deleting the TalosMachine leaves the agent nothing to do.
 pub fn is_unadopted(machine: &TalosMachine) -> bool {
     !machine.spec.approved && !machine.has_finalizer()
@@ -148,7 +167,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
     let Some(cluster) = facts.cluster else {
         return Vec::new();
     };
-    if facts.reboot {
+    if let Some(request) = facts.request {
         if !is_member(machine) {
             let why = if machine.is_being_deleted() {
                 "is being removed"
@@ -163,8 +182,15 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         }
         let seen = Seen::of(cluster, facts);
         let mut checks = Vec::from_iter(unasked(machine, true));
-        checks.extend(unbooted_image(machine));
-        checks.extend(safeguards(Disruption::Reboot, facts, cluster, &seen));
+        let is_override = request.spec.node.iter().any(NodeOperation::is_override);
+        if request.upgrade_request().is_none() && !is_override {
+            checks.extend(unbooted_image(machine));
+        }
+        let disruption = match request.kubernetes_target() {
+            Some(_) => Disruption::Restart,
+            None => Disruption::Reboot,
+        };
+        checks.extend(safeguards(disruption, facts, cluster, &seen));
         checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
         return checks;
     }
@@ -226,8 +252,8 @@ fn safeguards(
             .collect(),
         own: Outage::reported(machine),
         is_own_doubtful: machine.has_unresponsive_api_server(),
-        may_repair: disruption == Disruption::Reboot,
-        needs_only_api_servers: false,
+        may_repair: facts.request.is_some_and(|o| may_repair(o, machine)),
+        needs_only_api_servers: disruption == Disruption::Restart,
     };
     let removal = machine.removal();
     let is_waived = machine.consents(names::ALLOW_LAST_WORKER)
@@ -237,7 +263,8 @@ fn safeguards(
         machine,
         target: seen.target(machine),
         symptoms: Symptoms {
-            reverts_boot: facts.reboot && is_reverting(machine),
+            reverts_boot: facts.request.is_some() && is_reverting(machine),
+            rolls_back: facts.request.is_some_and(|o| o.spec.rollback.is_some()),
             ..Symptoms::of_node(reported_node_ready(machine))
         },
         counted: facts.counted,
@@ -246,9 +273,12 @@ fn safeguards(
         peers: Some(&peers),
         hosts: Ok(facts.machines),
         foreign_worker: facts.foreign_worker,
-        allows_downtime: !machine.is_control_plane() && (is_waived || facts.may_override),
+        allows_downtime: (!machine.is_control_plane() && (is_waived || facts.may_override))
+            || facts
+                .request
+                .is_some_and(|o| allows_downtime(o, Some(cluster))),
         duplicate: reported_duplicate(cluster),
-        company: Some(Company {
+        company: (!facts.request.is_some_and(TalosOperation::is_rollout)).then(|| Company {
             disrupted: disrupted(facts.machines, &Vec::from_iter(facts.operations)),
             workers: ichor_rules::membership::workers(facts.machines),
         }),
@@ -516,7 +546,7 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
         LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(members),
         _ => None,
     };
-    let completes = facts.machine.is_control_plane() && !facts.reboot;
+    let completes = facts.machine.is_control_plane() && facts.request.is_none();
     let check = transition::may_disrupt(approved, members, completes);
     if check.passes()
         && !completes
@@ -531,72 +561,55 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
     check.into()
 }
 
-fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
-    let rule = Rule::Lock.as_str();
-    let reported = cluster.status.as_ref().and_then(|s| s.lock.as_ref());
-    let uid = facts.machine.metadata.uid.as_deref().unwrap_or_default();
-    let free = || PlanCheck::own(rule, Verdict::Proceed, "the cluster lock is free");
-    let held = |lock: &LockStatus, is_own_removal: bool, renewed: String| {
-        if is_own_removal {
-            return PlanCheck::own(
-                rule,
-                Verdict::Proceed,
-                "this machine's own removal holds the cluster lock",
-            );
-        }
-        let message = format!(
-            "the cluster lock is {}{renewed}",
-            lock_line(Some(lock), facts.clock)
-        );
-        PlanCheck {
-            reason: Some(BlockedReason::ClusterLockHeld),
-            ..PlanCheck::own(rule, Verdict::Wait, message)
-        }
-    };
-    match facts.lock {
-        Lock::Reported => match reported {
-            Some(lock) if !lock.operation.is_empty() || !lock.holder.is_empty() => {
-                let own = facts.machine.is_being_deleted()
-                    && lock.operation.ends_with(&format!(
-                        " of TalosMachine {}",
-                        name_of(&facts.machine.metadata)
-                    ));
-                held(
-                    lock,
-                    own,
-                    ", according to the TalosCluster's status".to_owned(),
-                )
-            }
-            _ => free(),
-        },
-        Lock::Lease(lease) => {
-            let spec = lease.as_ref().and_then(|l| l.spec.as_ref());
-            let Some(holder) = spec
-                .and_then(|s| s.holder_identity.as_deref())
-                .filter(|h| !h.is_empty())
-            else {
-                return free();
-            };
-            let micro =
-                |time: Option<&k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime>| {
-                    time.map(|t| k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(t.0))
-                };
-            let renewed = micro(spec.and_then(|s| s.renew_time.as_ref()))
-                .map_or_else(String::new, |at| {
-                    format!(" (renewed {})", facts.clock.ago(&at))
-                });
-            let (operation, agent) = spoken(holder);
-            held(
-                &LockStatus {
-                    holder: agent,
+impl Lock {
+    /// The holder, unless the lock is free or has expired, and a suffix with the source of that fact.
+    pub fn holder(&self, cluster: &TalosCluster, clock: Clock) -> Option<(LockStatus, String)> {
+        let (lock, source) = match self {
+            Self::Reported => (
+                cluster.status.as_ref()?.lock.clone()?,
+                ", according to the TalosCluster's status".to_owned(),
+            ),
+            Self::Lease(lease) => {
+                let spec = lease.as_ref()?.spec.as_ref()?;
+                let (operation, holder) = spoken(spec.holder_identity.as_deref()?);
+                let renewed = spec.renew_time.as_ref().map(|at| Time(at.0));
+                let lasts = spec
+                    .lease_duration_seconds
+                    .map(|s| SignedDuration::from_secs(s.into()));
+                let lock = LockStatus {
+                    holder,
                     operation,
-                    since: micro(spec.and_then(|s| s.acquire_time.as_ref())),
-                    until: None,
-                },
-                holder.starts_with("removal/") && !uid.is_empty() && holder.contains(uid),
-                renewed,
-            )
-        }
+                    since: spec.acquire_time.as_ref().map(|at| Time(at.0)),
+                    until: renewed
+                        .as_ref()
+                        .and_then(|at| at.0.checked_add(lasts?).ok().map(Time)),
+                };
+                let source = renewed.map(|at| format!(" (renewed {})", clock.ago(&at)));
+                (lock, source.unwrap_or_default())
+            }
+        };
+        let is_free = lock.operation.is_empty() && lock.holder.is_empty();
+        let has_expired = lock.until.as_ref().is_some_and(|at| at.0 < clock.now);
+        (!is_free && !has_expired).then_some((lock, source))
+    }
+}
+
+fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
+    let (rule, name) = (Rule::Lock.as_str(), name_of(&facts.machine.metadata));
+    let Some((lock, source)) = facts.lock.holder(cluster, facts.clock) else {
+        return PlanCheck::own(rule, Verdict::Proceed, "the cluster lock is free");
+    };
+    if facts.machine.is_being_deleted()
+        && lock.operation == format!("removal of TalosMachine {name}")
+    {
+        let message = "this machine's own removal holds the cluster lock";
+        return PlanCheck::own(rule, Verdict::Proceed, message);
+    }
+    let held = lock_line(Some(&lock), facts.clock);
+    let message = format!("the cluster lock is {held}{source}");
+    PlanCheck {
+        reason: Some(BlockedReason::ClusterLockHeld),
+        ..PlanCheck::own(rule, Verdict::Wait, message)
     }
 }
 

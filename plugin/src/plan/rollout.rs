@@ -1,25 +1,29 @@
-//! Combines the plans of several machines into the plan of a rolling reboot, without I/O.
+//! Combines the plans of several machines into the plan of a rollout.
 
 use std::collections::BTreeSet;
 
 use anstyle::AnsiColor;
-use ichor_api::conditions::MachineReadyReason;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use ichor_api::conditions::{BlockedReason, MachineReadyReason};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_diagnosis::advice::Advice;
-use ichor_rollout::{Change, Fleet, Machine, State, Wait};
-use ichor_rules::Verdict;
+use ichor_diagnosis::advice::{AUTOMATIC, Advice};
+use ichor_fleet::Request;
+use ichor_rollout::{Machine, Wait};
+use ichor_rules::availability::Health;
 use ichor_rules::availability::is_off;
-use ichor_rules::availability::{Health, reported_node_ready};
 use ichor_rules::membership::{is_member, workers};
-use ichor_storage::{Problem, Recovery};
+use ichor_rules::{Rule, Verdict};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use serde::Serialize;
 
-use super::gather::Snapshot;
-use super::{Plan, PlanCheck, exit_code, render, storage};
+use super::gather::{CONCURRENCY, plan_in};
+use super::snapshot::Snapshot;
+use super::{Plan, PlanCheck, exit_code, render};
+use crate::error::Error;
 use crate::format::{Format, escaped};
 use crate::resources::name_of;
+use crate::session::Session;
 use crate::table::Table;
 
 /// The result of `plan reboot` for several machines.
@@ -125,47 +129,37 @@ pub fn notes(
     escaped(lines)
 }
 
-/// The facts for `change` according to the agent's last reports. Its machines, `names`, come first.
-pub fn fleet(
-    change: Change,
-    names: &[&str],
-    cluster: &TalosCluster,
-    all: &[TalosMachine],
-    operations: &[TalosOperation],
-) -> Fleet {
-    let facts = |m| Machine::of(m, reported_node_ready(m), operations);
-    let mut machines: Vec<_> = all.iter().map(facts).collect();
-    machines.sort_by_cached_key(|m| names.iter().take_while(|name| **name != m.name).count());
-    for machine in machines.iter_mut().take(names.len()) {
-        machine.state = State::Waiting;
-    }
-    let now = ichor_clock::now();
-    Fleet {
-        change,
-        machines,
-        limit: cluster.max_unavailable(workers(all)),
-        failing_checks: ichor_fleet::Live::reported_checks(cluster, now),
-        now,
-        closed: ichor_schedule::window::check(cluster, now).err(),
-        hold: None,
-        rival: None,
-        storage: None,
-        census: None,
-    }
-}
-
-/// Adds to `plan` the gates at which its machine would wait once its turn has come.
-fn add_gates(plan: &mut Plan, mut fleet: Fleet) {
-    let Some(at) = fleet.machines.iter().position(|m| m.name == plan.machine) else {
-        return;
-    };
-    for other in &mut fleet.machines {
-        if other.state == State::Waiting && other.name != plan.machine {
-            other.state = State::Skipped;
+/// Plans `request` for each of `machines` that is a member of the cluster.
+pub async fn plans(
+    session: &Session,
+    snapshot: &Snapshot,
+    machines: &[TalosMachine],
+    request: &TalosOperation,
+) -> Result<Vec<Plan>, Error> {
+    // Only a rollout passes over a machine that is off.
+    let is_reached = |m: &&TalosMachine| is_member(m) && !(is_off(m) && request.is_rollout());
+    let reached = machines.iter().filter(is_reached);
+    let each = stream::iter(reached.clone()).map(|m| plan_in(session, snapshot, m, Some(request)));
+    let mut plans: Vec<_> = each.buffered(CONCURRENCY).try_collect().await?;
+    if request.is_rollout() {
+        let names: Vec<_> = reached.map(|m| name_of(&m.metadata)).collect();
+        let fleet = Box::pin(snapshot.fleet(session, Request::Planned(request, &names))).await;
+        for (at, plan) in plans.iter_mut().enumerate() {
+            let forecast = fleet.forecast(at);
+            for wait in &forecast.waits {
+                add_wait(plan, wait, fleet.limit);
+            }
+            plan.unseen
+                .extend(forecast.unchecked.iter().map(|&f| snapshot.unchecked(f)));
         }
     }
+    Ok(plans)
+}
+
+/// Adds a gate at which the plan's machine would wait once its turn has come.
+fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
     let full = |down: usize| {
-        let limit = count(fleet.limit, "worker");
+        let limit = count(limit, "worker");
         (
             "max-unavailable",
             format!("spec.workers.maxUnavailable allows {limit}, with {down} already unavailable"),
@@ -173,48 +167,57 @@ fn add_gates(plan: &mut Plan, mut fleet: Fleet) {
         )
     };
     let fix = "Fix the cause first. The reboot of a single machine does not wait for it.";
-    let health = fleet.assess_health(at).waits.into_iter().next();
-    for verdict in [fleet.may_start(at).map(drop), health.map_or(Ok(()), Err)] {
-        let (rule, message, next) = match verdict {
-            Err(Wait::ZeroLimit) => full(0),
-            Err(Wait::Unavailable(down)) => full(down.len()),
-            Err(Wait::Loss { machine, loss }) => (
-                "recovery",
-                format!("{machine} has not recovered from its last change: {loss}"),
-                fix,
-            ),
-            Err(Wait::HealthCheck(check)) => ("health-checks", check.stored.message, fix),
-            // The machine's own plan reports the machines that are restarting.
-            _ => continue,
-        };
-        plan.checks
-            .push(PlanCheck::own(rule, Verdict::Wait, message));
-        if plan.verdict == Verdict::Proceed {
-            (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));
-        }
+    let (rule, message, next) = match wait {
+        Wait::ZeroLimit => full(0),
+        Wait::Unavailable(down) => full(down.len()),
+        Wait::Loss { machine, loss } => (
+            "recovery",
+            format!("{machine} has not recovered from its last change: {loss}"),
+            fix,
+        ),
+        Wait::Workload { .. } => ("recovery", wait.to_string(), fix),
+        Wait::HealthCheck(check) => ("health-checks", check.stored.message.clone(), fix),
+        Wait::Storage(problem) => (
+            "storage",
+            problem.cause.clone(),
+            "The rollout would wait until the storage has recovered.",
+        ),
+        Wait::LastNode(_) => (Rule::LastWorker.as_str(), wait.to_string(), fix),
+        Wait::Held(_) | Wait::Closed(_) => ("schedule", wait.to_string(), fix),
+        Wait::Yielded(_)
+        | Wait::Turn(_)
+        | Wait::ControlPlane(_)
+        | Wait::Canary(_)
+        | Wait::Alone(_)
+        | Wait::Zone(_)
+        | Wait::Delay(_)
+        | Wait::Full(_)
+        | Wait::Call(_)
+        | Wait::Patches(_)
+        | Wait::Queue(..) => (Rule::Alone.as_str(), wait.to_string(), AUTOMATIC),
+    };
+    plan.checks.push(PlanCheck {
+        reason: (rule == Rule::Alone.as_str()).then_some(BlockedReason::Yielded),
+        ..PlanCheck::own(rule, Verdict::Wait, message)
+    });
+    if plan.verdict == Verdict::Proceed {
+        (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));
     }
 }
 
 impl RolloutPlan {
     /// `machines` are the plans of the members among `selected`. `start` begins the rollout.
     pub fn new(
-        change: Change,
         selected: &[TalosMachine],
-        mut machines: Vec<Plan>,
+        machines: Vec<Plan>,
         snapshot: &Snapshot,
         start: Command,
         here: &str,
     ) -> Self {
         let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
         let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all)));
-        // A selection of one machine becomes a single reboot.
-        if let Some(cluster) = cluster.filter(|_| selected.len() > 1) {
-            let names: Vec<_> = selected.iter().map(|m| name_of(&m.metadata)).collect();
-            let fleet = fleet(change, &names, cluster, all, &snapshot.operations);
-            for plan in &mut machines {
-                add_gates(plan, fleet.clone());
-            }
-        }
+        let mut notes = notes(selected, cluster, all, here);
+        notes.extend(snapshot.storage_warnings());
         let verdict = machines
             .iter()
             .map(|plan| plan.verdict)
@@ -245,41 +248,8 @@ impl RolloutPlan {
             skipped: skipped.map(|m| name_of(&m.metadata).to_owned()).collect(),
             powered_off: powered_off(selected),
             next,
-            notes: notes(selected, cluster, all, here),
+            notes,
             unseen,
-        }
-    }
-
-    /// Adds the wait for replicated storage, and the risks that it does not cover.
-    pub fn add_storage(&mut self, recovery: Result<Recovery, storage::Unchecked>) {
-        let recovery = match recovery {
-            Ok(recovery) => recovery,
-            Err(cause) => {
-                self.unseen.insert(cause.to_string());
-                return;
-            }
-        };
-        self.notes.extend(storage::warnings(&recovery));
-        let problems = recovery.beyond(None);
-        // A selection of one machine becomes a single reboot, which does not wait.
-        if problems.is_empty()
-            || self.machines.len() + self.skipped.len() + self.powered_off.len() < 2
-        {
-            return;
-        }
-        for plan in &mut self.machines {
-            plan.checks.push(PlanCheck::own(
-                "storage",
-                Verdict::Wait,
-                Problem::list(&problems),
-            ));
-            plan.verdict = plan.verdict.max(Verdict::Wait);
-        }
-        if self.verdict == Verdict::Proceed {
-            (self.verdict, self.next) = (
-                Verdict::Wait,
-                Advice::note("The rollout would wait until the storage has recovered."),
-            );
         }
     }
 

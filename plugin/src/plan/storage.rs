@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_storage::{Answer, Assessment, Problem, Recovery};
 use ichor_text::abridged;
 
@@ -60,24 +60,13 @@ pub async fn warning(session: &Session, machine: &TalosMachine) -> Option<String
     })
 }
 
-/// The storage as the agent sees it for `operation`, or else for a new rollout. The error says why it is unknown.
-pub async fn for_rollout(
-    session: &Session,
-    cluster: &TalosCluster,
-    operation: Option<&TalosOperation>,
-) -> Result<Recovery, Unchecked> {
+/// The storage of `cluster`, before any waiver.
+pub async fn read(session: &Session, cluster: &TalosCluster) -> Result<Recovery, Unchecked> {
     if !cluster.is_local() {
         return Err(Unchecked::Remote);
     }
-    let mut recovery = Box::pin(Recovery::for_plan(&session.reader()))
-        .await
-        .map_err(|error| Unchecked::Read(Box::new(error.into())))?;
-    recovery.waive(cluster, operation);
-    // A new operation gets the current rules.
-    recovery
-        .problems
-        .retain(|problem| problem.harmless_with.is_none() || operation.is_some());
-    Ok(recovery)
+    let read = Box::pin(Recovery::for_plan(&session.reader())).await;
+    read.map_err(|error| Unchecked::Read(Box::new(error.into())))
 }
 
 /// Why a plan lacks the state of the storage.

@@ -80,7 +80,7 @@ impl Scene {
             counted: &counted,
             cordons: None,
             lock: &self.lock,
-            reboot: false,
+            request: None,
             may_override: self.may_override,
             clock: clock(),
         });

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::READY;
+use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::{Clock, about};
 use ichor_diagnosis::history::Pace;
-use ichor_rollout::Wait;
+use ichor_rollout::{Gate, Wait};
 use ichor_rules::availability::is_off;
 use ichor_rules::drain::workloads::Interruption;
 use ichor_rules::membership::may_be_member;
 use ichor_rules::nodes::{NodeSummary, foreign};
-use ichor_schedule::window::{self, Closed};
+use ichor_schedule::window::Closed;
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use ichor_upgrade::untested;
@@ -41,7 +42,13 @@ pub struct Preview {
     /// Where the upgrade would stop if the cluster stayed as it is. These do not prevent setting the versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub obstacles: Vec<Obstacle>,
-    /// The earliest start that the schedule allows.
+    /// Everything that the next machine would wait for. These do not change the exit code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Obstacle>,
+    /// The pause or the window among them.
+    #[serde(skip)]
+    closed: Option<Closed>,
+    /// When the next machine starts, if that is known.
     #[serde(rename = "startsAt", skip_serializing_if = "Option::is_none")]
     starts_at: Option<Time>,
     /// Set if earlier upgrades cover every hop.
@@ -72,6 +79,28 @@ pub struct Obstacle {
     pub message: String,
 }
 
+impl Obstacle {
+    pub(crate) fn new(reason: Reason, machine: Option<&str>, message: String) -> Self {
+        Self {
+            reason: reason.as_str(),
+            machine: machine.map(str::to_owned),
+            message,
+        }
+    }
+
+    /// The released form of a wait in `notes`.
+    fn warning(&self) -> String {
+        let cause = self.message.trim_start_matches("waiting for ");
+        format!("Warning: the upgrade would wait for {cause}")
+    }
+}
+
+impl From<&Wait> for Obstacle {
+    fn from(wait: &Wait) -> Self {
+        Self::new(wait.reason(), None, wait.to_string())
+    }
+}
+
 /// Why an upgrade interrupts the Kubernetes API.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub enum ApiInterruption {
@@ -93,11 +122,7 @@ impl Preview {
         } else {
             (
                 holds(cluster, &members, &plan, here),
-                [
-                    notes(cluster, &members, &plan),
-                    gates(cluster, machines, &plan.hops[0]),
-                ]
-                .concat(),
+                notes(cluster, &members, &plan),
             )
         };
         if let Some(consent) = untested::consent(cluster, &members) {
@@ -111,6 +136,8 @@ impl Preview {
             holds,
             notes,
             obstacles: Vec::new(),
+            waits: Vec::new(),
+            closed: None,
             starts_at: None,
             estimated_seconds: None,
             timing: Vec::new(),
@@ -119,23 +146,27 @@ impl Preview {
         }
     }
 
-    /// Adds the start and the duration. `is_unscheduled` means that the upgrade passes the schedule.
-    pub fn add_timing(
-        &mut self,
-        cluster: &TalosCluster,
-        is_unscheduled: bool,
-        pace: Pace,
-        clock: Clock,
-    ) {
-        if self.plan.hops.is_empty() {
-            return;
+    pub(crate) fn add_wait(&mut self, wait: &Wait) {
+        if let Wait::Closed(closed) = wait {
+            self.closed = Some(closed.clone());
+        } else if matches!(wait.gate(), Gate::Losses | Gate::HealthChecks) {
+            self.notes.push(Obstacle::from(wait).warning());
         }
+        self.waits.push(wait.into());
+    }
+
+    /// Adds the start, which follows from the waits, and the duration.
+    pub fn add_timing(&mut self, cluster: &TalosCluster, pace: Pace, clock: Clock) {
+        let is_independent = self.plan.talos_is_independent || self.plan.kubernetes_is_independent;
         let start;
-        (self.starts_at, start) = match window::check(cluster, clock.now)
-            .err()
-            .filter(|_| !is_unscheduled)
-        {
+        (self.starts_at, start) = match &self.closed {
             _ if cluster.is_observed() => (None, "after Observe mode ends".to_owned()),
+            _ if self.is_blocked() && !(is_independent && self.holds.is_empty()) => {
+                (None, "when the upgrade is no longer blocked".to_owned())
+            }
+            closed if self.waits.len() > closed.iter().len() => {
+                (None, "when the upgrade no longer has to wait".to_owned())
+            }
             Some(Closed::Until(next)) => {
                 let at = Time(next.timestamp());
                 let text = format!(
@@ -145,8 +176,7 @@ impl Preview {
                 );
                 (Some(at), text)
             }
-            Some(closed) => (None, opening(&closed, clock)),
-            None if self.is_blocked() => (None, "when the upgrade is no longer blocked".to_owned()),
+            Some(closed) => (None, opening(closed, clock)),
             None => (Some(Time(clock.now)), "now".to_owned()),
         };
         self.timing.push(format!("Start:     {start}"));
@@ -228,6 +258,12 @@ impl Preview {
             format!("The upgrade of {name} is blocked.")
         } else if !self.obstacles.is_empty() {
             format!("The upgrade of {name} cannot finish until these problems are fixed:")
+        } else if !self.waits.is_empty() {
+            format!(
+                "The upgrade of {name} has {}, with {}, and cannot start yet:",
+                count(steps.len(), "step"),
+                count(self.reboots, "reboot")
+            )
         } else {
             format!(
                 "{name} can be upgraded in {}, with {}.",
@@ -235,28 +271,30 @@ impl Preview {
                 count(self.reboots, "reboot")
             )
         }];
-        lines.extend(
+        let is_new = |wait: &&Obstacle| {
+            self.notes.contains(&wait.warning())
+                || self.obstacles.iter().all(|o| o.reason != wait.reason)
+        };
+        let obstacles = self
+            .obstacles
+            .iter()
+            .chain(self.waits.iter().filter(is_new));
+        for causes in [
             plan.blockers
                 .iter()
-                .take(shown)
-                .map(|b| format!("  {}: {b}", b.reason)),
-        );
-        if let more @ 1.. = plan.blockers.len().saturating_sub(shown) {
-            lines.push(format!(
-                "  and {more} more, which plan upgrade -o wide lists"
-            ));
-        }
-        lines.extend(self.holds.iter().map(|hold| format!("  {hold}")));
-        lines.extend(
-            self.obstacles
-                .iter()
-                .take(shown)
-                .map(|own| format!("  {}: {}", own.reason, own.message)),
-        );
-        if let more @ 1.. = self.obstacles.len().saturating_sub(shown) {
-            lines.push(format!(
-                "  and {more} more, which plan upgrade -o wide lists"
-            ));
+                .map(|b| format!("{}: {b}", b.reason))
+                .collect::<Vec<_>>(),
+            self.holds.clone(),
+            obstacles
+                .map(|o| format!("{}: {}", o.reason, o.message))
+                .collect::<Vec<_>>(),
+        ] {
+            lines.extend(causes.iter().take(shown).map(|cause| format!("  {cause}")));
+            if let more @ 1.. = causes.len().saturating_sub(shown) {
+                lines.push(format!(
+                    "  and {more} more, which plan upgrade -o wide lists"
+                ));
+            }
         }
         lines.extend_from_slice(&self.timing);
         for (index, (title, details)) in steps.iter().enumerate() {
@@ -269,7 +307,8 @@ impl Preview {
             lines.extend(interrupted.iter().map(|line| format!("  {line}")));
         }
         lines.extend((!self.notes.is_empty()).then(String::new));
-        lines.extend(off.into_iter().chain(self.notes.iter().cloned()));
+        let is_new = |note: &&String| self.waits.iter().all(|wait| wait.warning() != **note);
+        lines.extend(off.iter().chain(&self.notes).filter(is_new).cloned());
         escaped(lines)
     }
 
@@ -441,21 +480,6 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         .filter(|(applies, _)| *applies)
         .map(|(_, note)| (*note).to_owned())
         .collect()
-}
-
-/// Warns of the loss and the health checks that the first machine of `hop` would wait for.
-fn gates(cluster: &TalosCluster, all: &[TalosMachine], hop: &Hop) -> Vec<String> {
-    let names: Vec<_> = hop.machines.iter().map(|m| m.name.as_str()).collect();
-    let fleet = crate::plan::rollout::fleet(hop.change(cluster), &names, cluster, all, &[]);
-    // A correction goes to the damaged machine first, wherever the plan lists it.
-    let first = fleet.candidates().first().copied().unwrap_or_default();
-    let waits = fleet.assess_health(first).waits;
-    let causes: Vec<_> = waits
-        .iter()
-        .map(|wait: &Wait| wait.to_string().replacen("waiting for ", "", 1))
-        .collect();
-    let warn = |cause| format!("Warning: the upgrade would wait for {cause}");
-    causes.iter().map(warn).collect()
 }
 
 /// When automatic work may start again.

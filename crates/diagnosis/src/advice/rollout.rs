@@ -4,8 +4,8 @@ use ichor_api::conditions::RolloutReason as Reason;
 use ichor_api::obstacle::{Obstacle, storage_waiver};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rules::availability::{Health, reported_node_ready};
-use ichor_rules::membership::is_member;
+use ichor_fleet::{Live, Objects, Request};
+use ichor_rollout::Wait;
 use ichor_text::shell::Command;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor, is_from_git};
@@ -118,19 +118,25 @@ impl Advisor<'_> {
     }
 
     fn unavailable_workers(&self, operation: &TalosOperation) -> Advice {
-        let is_down = |m: &&&TalosMachine| {
-            !m.is_control_plane()
-                && is_member(m)
-                && Health::of(m, reported_node_ready(m)) != Health::Available
-                && !operation.skips(name_of(&m.metadata))
-        };
-        let down: Vec<_> = self
-            .group
-            .machines
-            .iter()
-            .filter(is_down)
-            .map(|m| name_of(&m.metadata))
-            .collect();
+        let stored = operation.obstacle().map(|o| o.machines.clone());
+        let mut down = stored.unwrap_or_default();
+        // Earlier releases did not store the machines, and a rollout with one in flight has no obstacle.
+        if down.is_empty() {
+            let objects = Objects {
+                cluster: self.group.cluster,
+                machines: self.group.machines.clone(),
+                operations: self.group.operations.clone(),
+                now: self.reader.clock.now,
+            };
+            let next = objects
+                .fleet(Request::Stored(operation), &Live::default())
+                .assess_next();
+            for wait in next.into_iter().flat_map(|(_, next)| next.waits) {
+                if let Wait::Unavailable(workers) = wait {
+                    down = workers;
+                }
+            }
+        }
         if down.is_empty() {
             return Advice::note("Raise spec.workers.maxUnavailable of the TalosCluster.");
         }
@@ -138,7 +144,7 @@ impl Advisor<'_> {
             "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting them:",
             ichor("resume", name_of(&operation.metadata)).flag("--skip", down.join(",")),
         )
-        .after(self.if_unreachable(down[0]))
+        .after(self.if_unreachable(&down[0]))
     }
 
     /// Offers the rollback if a Talos upgrade has broken a DaemonSet.

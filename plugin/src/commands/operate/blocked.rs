@@ -17,21 +17,14 @@ use kube::api::{DeleteParams, Preconditions};
 use super::progress::{get, has_report, message};
 use super::{Operate, is_power_cycle, verb};
 use crate::error::{Error, Request};
-use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, render};
+use crate::plan::snapshot::Snapshot;
+use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, render, rollout};
 use crate::resources::{self, OPERATIONS, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
 
 /// How often a cancellation is attempted while the agent keeps updating the status.
 const ATTEMPTS: usize = 5;
-
-/// Whether `--override` waives the check.
-fn is_waivable(check: &PlanCheck) -> bool {
-    // `before` is the number of etcd voters.
-    check.rule == Rule::LastWorker.as_str()
-        || check.rule == INSTALLATION
-        || (check.rule == Rule::Away.as_str() && check.before == Some(1))
-}
 
 /// Whether the agent has reported that the operation cannot start on its first machine.
 fn cannot_start(operation: &TalosOperation) -> bool {
@@ -61,12 +54,11 @@ impl Operate<'_> {
         else {
             return Ok(());
         };
-        let mut plan = match gather::plan_for(self.session, machine, Some(self.action)).await {
+        let plan = match gather::plan_for(self.session, machine, Some(&self.request)).await {
             // Creating an operation needs fewer permissions than a plan. The agent still decides.
             Err(error) if error.is_forbidden() => return Ok(()),
             plan => plan?,
         };
-        self.waive(&mut plan);
         let blocking = plan.blocking();
         let refused = blocking
             .iter()
@@ -92,7 +84,7 @@ impl Operate<'_> {
             let command = Command::new("kubectl ichor plan").arg(&verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
-            if self.spec.reboot.is_some()
+            if self.request.spec.reboot.is_some()
                 && blocking
                     .iter()
                     .any(|check| check.reason == Some(BlockedReason::NodeUnreachable))
@@ -117,7 +109,8 @@ impl Operate<'_> {
     fn override_advice(&self, plan: &Plan) -> Option<String> {
         let blocking = plan.blocking();
         let is_observed = |check: &&PlanCheck| check.reason == Some(BlockedReason::ObserveMode);
-        if !blocking.iter().any(|check| is_waivable(check)) || blocking.iter().any(is_observed) {
+        let is_waivable = |c: &&PlanCheck| c.prevents_downtime() || c.rule == INSTALLATION;
+        if !blocking.iter().any(is_waivable) || blocking.iter().any(is_observed) {
             return None;
         }
         let command = Command::new("kubectl ichor")
@@ -135,23 +128,14 @@ impl Operate<'_> {
         Some(format!("To accept {effect}:\n  {command}{here}"))
     }
 
-    /// Drops the checks that `--override` waives.
-    fn waive(&self, plan: &mut Plan) {
-        plan.checks
-            .retain(|check| !(self.args.override_ && is_waivable(check)));
-    }
-
     /// Warns about what blocks any of the machines now.
     pub(super) async fn warnings(&self) -> Vec<String> {
         let plans = async {
             let snapshot =
-                gather::Snapshot::read(self.session, &self.spec.cluster_ref.name).await?;
-            gather::plans_in(self.session, &snapshot, &self.machines, self.action).await
+                Snapshot::read(self.session, &self.request.spec.cluster_ref.name).await?;
+            rollout::plans(self.session, &snapshot, &self.machines, &self.request).await
         };
-        let mut plans = Box::pin(plans).await;
-        for plan in plans.iter_mut().flatten() {
-            self.waive(plan);
-        }
+        let plans = Box::pin(plans).await;
         let mut lines = render::warnings(&verb(self.action), plans.as_deref());
         lines.extend(
             plans
@@ -229,7 +213,7 @@ impl Operate<'_> {
     }
 
     fn mode_flag(&self) -> &'static str {
-        if is_power_cycle(&self.spec) {
+        if is_power_cycle(&self.request.spec) {
             "--mode powercycle"
         } else {
             ""
@@ -259,7 +243,7 @@ impl Operate<'_> {
         if self.action != NodeAction::Shutdown || !self.machines.first()?.is_control_plane() {
             return None;
         }
-        let (namespace, cluster) = (&self.session.namespace, &self.spec.cluster_ref.name);
+        let (namespace, cluster) = (&self.session.namespace, &self.request.spec.cluster_ref.name);
         let all = resources::machines(self.session, Some(namespace), Some(cluster)).await;
         let control_planes = all
             .iter()

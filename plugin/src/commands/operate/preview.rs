@@ -30,7 +30,7 @@ impl Operate<'_> {
         );
         let action = match self.action {
             NodeAction::Shutdown => "Shut down",
-            _ if is_power_cycle(&self.spec) => "Power-cycle",
+            _ if is_power_cycle(&self.request.spec) => "Power-cycle",
             _ => "Reboot",
         };
         // A long list scrolls out of view, so the question repeats the context.
@@ -85,11 +85,11 @@ impl Operate<'_> {
     }
 
     fn scope(&self) -> String {
-        let machines = match &self.spec.node {
+        let machines = match &self.request.spec.node {
             Some(node) => node.machine_ref.name.clone(),
             None => count(self.machines.len(), "machine"),
         };
-        let (cluster, session) = (&self.spec.cluster_ref.name, self.session);
+        let (cluster, session) = (&self.request.spec.cluster_ref.name, self.session);
         printable(&format!(
             "{machines} in TalosCluster {}/{cluster} ({})",
             session.namespace, session.place
@@ -112,10 +112,10 @@ impl Operate<'_> {
 
     /// Creating an operation does not require access to the TalosCluster, so these reads may fail.
     async fn notes(&self) -> Vec<String> {
-        if self.spec.reboot.is_none() {
+        if self.request.spec.reboot.is_none() {
             return Vec::new();
         }
-        let (session, name) = (self.session, &self.spec.cluster_ref.name);
+        let (session, name) = (self.session, &self.request.spec.cluster_ref.name);
         let (cluster, all) = tokio::join!(
             resources::cluster(session, name),
             resources::machines(session, Some(&session.namespace), Some(name)),
@@ -129,7 +129,7 @@ impl Operate<'_> {
             &session.given.at(&session.namespace),
         );
         if let Some(cluster) = &cluster
-            && let Ok(recovery) = storage::for_rollout(session, cluster, None).await
+            && let Ok(recovery) = storage::read(session, cluster).await
         {
             notes.extend(storage::warnings(&recovery));
         }

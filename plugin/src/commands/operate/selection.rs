@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ichor_api::operation::{NodeAction, NodeOperation, RebootMode, RebootOperation};
 use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
-use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperationSpec};
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec};
 use ichor_rollout::{Change, Kind};
 use ichor_rules::drain::workloads::PRIMARIES;
 use ichor_rules::drain::workloads::outline;
@@ -134,14 +134,15 @@ impl<'a> Selection<'a> {
         }
     }
 
-    pub(crate) fn spec(
+    /// The operation that the command creates.
+    pub(crate) fn request(
         self,
         session: &Session,
         machines: &[TalosMachine],
         action: NodeAction,
         mode: Option<RebootMode>,
         overridden: bool,
-    ) -> Result<TalosOperationSpec, Error> {
+    ) -> Result<TalosOperation, Error> {
         let Some((first, rest)) = machines.split_first() else {
             return Err(self.no_match(session));
         };
@@ -168,7 +169,12 @@ impl<'a> Selection<'a> {
             let target = self.target(machines);
             spec.reboot = Some(RebootOperation { target, mode });
         }
-        Ok(spec)
+        let mut request = TalosOperation::new("", spec);
+        if self.reboot() == Kind::PendingReboot {
+            let only_pending = (ichor_api::names::ONLY_PENDING.to_owned(), "true".to_owned());
+            request.metadata.annotations = Some([only_pending].into());
+        }
+        Ok(request)
     }
 
     /// The target of a rollout over `machines`, which this selection has found.

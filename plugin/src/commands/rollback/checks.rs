@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ichor_api::names::START;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation};
 
@@ -16,6 +17,29 @@ pub enum Ignored {
     Checks(Vec<String>),
     /// The agent does not repeat the passing checks of an idle cluster.
     Unevaluated,
+}
+
+impl Ignored {
+    /// Adds the marker to a `request` that is only assessed.
+    pub fn preview(&self, session: &Session, cluster: &TalosCluster, request: &mut TalosOperation) {
+        if let Self::Checks(digests) = self {
+            request.metadata.uid = Some(String::new());
+            let marker = serde_json::json!(marker(session, cluster, request, digests.clone()));
+            request.metadata.annotations = Some([(START.to_owned(), marker.to_string())].into());
+        }
+    }
+}
+
+fn marker(
+    session: &Session,
+    cluster: &TalosCluster,
+    rollback: &TalosOperation,
+    checks: Vec<String>,
+) -> Start {
+    let now = session.clock().now;
+    let mut marker = Start::new(&rollback.metadata, cluster, now, start::LIFETIME);
+    marker.ignored_checks = checks;
+    marker
 }
 
 /// Lists the health checks that `--ignore-checks` passes.
@@ -63,13 +87,7 @@ pub async fn ignore(
         }
     };
     crate::commands::start::check_unpaused(session, rollback)?;
-    let mut marker = Start::new(
-        &rollback.metadata,
-        cluster,
-        session.clock().now,
-        start::LIFETIME,
-    );
-    marker.ignored_checks = checks;
+    let marker = marker(session, cluster, rollback, checks);
     let stored = resources::patch(session, rollback, Start::patch(Some(&marker))).await;
     stored.map(drop).map_err(|error| Error::Failed {
         what: format!(

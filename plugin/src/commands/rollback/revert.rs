@@ -75,8 +75,8 @@ pub(super) async fn run(
         )
     }));
     let ignored = super::ignored_checks(session, cluster, args, io).await?;
-    if is_needed && (is_dry || !args.yes) {
-        Box::pin(super::warn_of_waits(session, name, &machines, io)).await;
+    if is_needed {
+        Box::pin(super::warn_of_waits(&submission, cluster, &ignored, io)).await;
     }
     if !args.yes && !is_dry {
         super::confirm(session, cluster, &machines, io)?;

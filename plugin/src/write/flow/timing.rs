@@ -3,65 +3,81 @@
 use ichor_api::TalosCluster;
 use ichor_diagnosis::advice;
 use ichor_diagnosis::findings::obstacles;
-use ichor_machine_config::{self as machine_config, Effect};
-use ichor_rollout::stored::undoes;
-use ichor_schedule::window;
+use ichor_fleet::Request;
+use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, settle_time};
+use ichor_machine_config::{self as machine_config, DocumentRules, ParsedPatch};
+use ichor_rollout::Wait;
+use k8s_openapi::jiff::SignedDuration;
 
 use super::{Finished, Run};
+use crate::error::Error;
+use crate::plan::snapshot::Snapshot;
 use crate::resources::{self, name_of};
-use crate::start::Scope;
+use crate::view::status::lock_line;
 use crate::write::gather::Cluster;
 use crate::write::plan::Action;
+
+/// The assessment of the machine that changes first.
+#[derive(Default)]
+struct First {
+    waits: Vec<Wait>,
+    /// The other work that holds the cluster lock.
+    lock: Option<String>,
+    /// Whether the waits apply only to the settings that restart a service.
+    is_gated: bool,
+    unchecked: Vec<String>,
+}
 
 impl Run<'_> {
     pub(super) async fn add_timing(&self, finished: &mut Finished) {
         let call = self.call;
-        let (Action::UpdatePatch | Action::DeletePatch, Cluster::Found(cluster)) =
-            (call.action, &self.gathered.cluster)
+        let (Action::UpdatePatch | Action::DeletePatch, Cluster::Found(cluster), true) =
+            (call.action, &self.gathered.cluster, call.override_asked)
         else {
             return;
         };
-        if !call.override_asked {
-            return;
-        }
-        let settle = self.settle(cluster).await;
-        let is_started = call
-            .start
-            .is_some_and(|start| start.result(call.session, call.name).is_ok());
-        let closed = window::check(cluster, call.session.clock().now)
-            .err()
-            .filter(|_| !is_started);
-        finished.note(&if let Some(closed) = closed && Box::pin(self.heeds_schedule(cluster)).await {
-let start = advice::start(&format!("tcp/{}", call.name), &call.session.given.at(&self.gathered.namespace));
-format!("No service restarts yet: {closed}. {}", start.lines().collect::<Vec<_>>().join("\n"))
-} else if call.now || is_started {
-            format!(
-                "The first machine changes now, unless another patch changed in the last {settle}."
-            )
+        let patches = self.patches().await;
+        let defaults = [
+            SETTLE,
+            if patches.is_ok() {
+                SETTLE_WITHOUT_PATCHES
+            } else {
+                SETTLE
+            },
+        ];
+        let defaults = defaults.map(|text| {
+            text.parse()
+                .map(SignedDuration::unsigned_abs)
+                .unwrap_or_default()
+        });
+        let settle = settle_time(cluster, patches.as_deref().unwrap_or_default(), defaults);
+        let settle = SignedDuration::try_from(settle).unwrap_or_default();
+        let first = Box::pin(async { self.first(cluster, &patches?).await }).await;
+        let first = first.unwrap_or_else(|error| First {
+            unchecked: vec![format!("what may delay the change: {error}")],
+            ..First::default()
+        });
+        let waits = first.waits.iter().map(Wait::to_string).chain(first.lock);
+        let waits = waits.collect::<Vec<_>>().join("; ");
+        finished.note(&if !waits.is_empty() {
+            let effect = if first.is_gated { "service restarts" } else { "machine changes" };
+            format!("No {effect} yet: {waits}.")
+        } else if call.now || call.start.is_some_and(|start| start.marker().is_some()) {
+            format!("The first machine changes now, unless another patch changed in the last {settle:#}.")
         } else {
             let skip = match call.action {
                 Action::UpdatePatch => "To start now, repeat the command with --now",
                 _ => "To shorten the wait, lower that field of the TalosCluster. Next time, add --now",
             };
-            format!("The first machine changes in {settle} (spec.configuration.settle). {skip}.")
+            format!("The first machine changes in {settle:#} (spec.configuration.settle). {skip}.")
         });
-        let rollout = cluster.rollout();
-        let gates = [
-            (
-                !rollout.health_checks.is_empty(),
-                "spec.rollout.healthChecks",
-            ),
-            (rollout.delay.is_some(), "spec.rollout.delay"),
-        ];
-        let gates: Vec<_> = gates
-            .into_iter()
-            .filter_map(|(applies, field)| applies.then_some(field))
-            .collect();
-        if !gates.is_empty() {
-            finished.note(&format!(
-                "A change that restarts or reboots a healthy machine also follows {}.",
-                gates.join(", ")
-            ));
+        if first.waits.iter().any(|w| matches!(w, Wait::Closed(_))) {
+            let here = call.session.given.at(&self.gathered.namespace);
+            let start = advice::start(&format!("tcp/{}", call.name), &here);
+            finished.note(&start.lines().collect::<Vec<_>>().join("\n"));
+        }
+        for fact in first.unchecked {
+            finished.note(&format!("Not checked: {fact}"));
         }
         if call.content.is_some_and(|new| {
             machine_config::entries(&new.text).is_ok_and(|all| machine_config::wait_for_boot(&all))
@@ -73,68 +89,66 @@ format!("No service restarts yet: {closed}. {}", start.lines().collect::<Vec<_>>
         }
     }
 
-    /// Whether the change restarts a service, and is no undo of damage. True if that is unknown.
-    async fn heeds_schedule(&self, cluster: &TalosCluster) -> bool {
+    /// The patches after the change, which a dry run has not stored.
+    async fn patches(&self) -> Result<Vec<ParsedPatch>, Error> {
         let call = self.call;
-        let Ok(Scope {
-            machines,
-            mut patches,
-            ..
-        }) = Scope::read(call.session, cluster.clone()).await
-        else {
-            return true;
-        };
-        // A dry run has stored nothing.
-        patches.retain_mut(|patch| {
-            name_of(&patch.metadata) != call.name
-                || call
-                    .content
-                    .inspect(|new| patch.spec.patch.clone_from(&new.text))
-                    .is_some()
+        let stored = resources::patches(call.session, Some(&self.gathered.namespace)).await?;
+        let changed = stored.into_iter().filter_map(|patch| {
+            if name_of(&patch.metadata) != call.name {
+                return Some(ParsedPatch::new(patch));
+            }
+            let entries = machine_config::preview_secret(&call.content?.text, DocumentRules::Talos);
+            Some(ParsedPatch { patch, entries })
         });
-        let patches: Vec<_> = patches
-            .into_iter()
-            .map(machine_config::ParsedPatch::new)
-            .collect();
-        let restarts = machines
-            .iter()
-            .filter(|m| m.has_finalizer())
-            .filter_map(|machine| {
-                let mut changes = machine_config::changes(
-                    &machine_config::wanted(&patches, machine),
-                    machine_config::on_record(machine),
-                );
-                changes.retain(|(entry, _)| {
-                    let risk = machine_config::risk(&entry.map, &entry.key, None);
-                    risk.class.effect() == Effect::Tried
-                        || (risk.restarts && risk.class.effect() == Effect::Live)
-                });
-                changes.first()?;
-                Some(!undoes(
-                    machine,
-                    changes.iter().map(|(entry, _)| entry.title()),
-                ))
-            });
-        restarts.min().unwrap_or(false)
+        Ok(changed.collect())
     }
 
-    /// The cluster's settle time, or the agent's default.
-    async fn settle<'c>(&self, cluster: &'c TalosCluster) -> &'c str {
-        if let Some(settle) = cluster
-            .spec
-            .configuration
-            .as_ref()
-            .and_then(|c| c.settle.as_deref())
-        {
-            return settle;
-        }
-        let remains = |(name, of): &(String, String)| {
-            name != self.call.name && of == name_of(&cluster.metadata)
+    async fn first(&self, cluster: &TalosCluster, patches: &[ParsedPatch]) -> Result<First, Error> {
+        let (session, clock) = (self.call.session, self.call.session.clock());
+        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        let all = &snapshot.machines.iter().collect::<Vec<_>>();
+        let patching = Patching {
+            cluster,
+            patches,
+            all,
+            now: clock.now,
         };
-        let was_last = self.call.action == Action::DeletePatch
-            && resources::config_patches(self.call.session, &self.gathered.namespace)
-                .await
-                .is_ok_and(|all| !all.iter().any(remains));
-        if was_last { "15m" } else { "2m" }
+        let mut candidates = Vec::new();
+        for machine in all {
+            let Some((queued, entries)) = &patching.next(machine) else {
+                continue;
+            };
+            let mut first = First {
+                waits: Vec::from_iter(queued.clone()),
+                ..First::default()
+            };
+            if queued.is_none() && !entries.is_empty() {
+                let start = self.call.start.and_then(|start| start.marker());
+                let request = Request::Patch {
+                    machine,
+                    all,
+                    entries,
+                    start,
+                };
+                let found = snapshot.fleet(session, request).await.assess(0);
+                (first.waits, first.is_gated) = (found.waits, true);
+                first
+                    .unchecked
+                    .extend(found.unchecked.iter().map(|&f| snapshot.unchecked(f)));
+            }
+            let is_free = first.waits.is_empty();
+            candidates.push(first);
+            if is_free {
+                break;
+            }
+        }
+        let first = candidates.into_iter().min_by_key(|c| c.waits.len());
+        let holder = snapshot.lock.holder(cluster, clock).map(|(lock, _)| lock);
+        let holder = holder.filter(|lock| !lock.operation.starts_with("configure "));
+        Ok(First {
+            lock: holder
+                .map(|lock| format!("the cluster lock is {}", lock_line(Some(&lock), clock))),
+            ..first.unwrap_or_default()
+        })
     }
 }
