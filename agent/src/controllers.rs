@@ -22,6 +22,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_k8s::Object;
 use ichor_k8s::decode::Checked;
 use ichor_lock::LeaseKey;
 use kube::api::{Api, DynamicObject};
@@ -159,19 +160,10 @@ fn readable<K: kube::Resource<DynamicType = ()>>(
 }
 
 /// Returns a cache of all objects of one kind, and a stream of those whose `key` changed.
-pub(crate) fn watched<K>(
+pub(crate) fn watched<K: Object>(
     ctx: &Context,
     key: fn(&K) -> Option<u64>,
-) -> (Store<K>, BoxStream<'static, Result<K, watcher::Error>>)
-where
-    K: kube::Resource<DynamicType = ()>
-        + Clone
-        + std::fmt::Debug
-        + serde::de::DeserializeOwned
-        + Send
-        + Sync
-        + 'static,
-{
+) -> (Store<K>, BoxStream<'static, Result<K, watcher::Error>>) {
     let (store, writer) = reflector::store();
     // Use small pages and drop the unused managedFields to save memory in large clusters.
     let stream = watcher(

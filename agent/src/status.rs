@@ -15,12 +15,11 @@ use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{Condition, ConditionStatus, TalosClusterStatus};
+use ichor_k8s::Namespaced;
+use kube::Client;
 use kube::api::{Api, PostParams};
-use kube::core::NamespaceResourceScope;
 use kube::core::object::HasStatus;
-use kube::{Client, Resource};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 pub(crate) fn params() -> PostParams {
     PostParams {
@@ -59,12 +58,7 @@ pub async fn write<K>(
     change: impl FnOnce(&mut K::Status),
 ) -> Result<K, kube::Error>
 where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + HasStatus
-        + Clone
-        + std::fmt::Debug
-        + Serialize
-        + DeserializeOwned,
+    K: Namespaced + HasStatus + Serialize,
     K::Status: ObservedGeneration + Default + PartialEq,
 {
     let mut changed = object.clone();

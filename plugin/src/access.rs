@@ -10,9 +10,8 @@ use k8s_openapi::api::authorization::v1::{
     SelfSubjectRulesReview, SelfSubjectRulesReviewSpec,
 };
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use kube::api::{Api, PostParams};
 
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::session::Session;
 use crate::write::plan::AccessReview;
 
@@ -24,12 +23,7 @@ pub const UNKNOWN: &str = "unknown";
 /// # Errors
 /// If the review fails. By default, every user may create one.
 pub async fn actor(session: &Session) -> Result<String, Error> {
-    let api: Api<SelfSubjectReview> = Api::all(session.client());
-    let request = Request::many("create", "selfsubjectreviews.authentication.k8s.io", None);
-    let (params, question) = (PostParams::default(), SelfSubjectReview::default());
-    let answer = session
-        .bounded(request, api.create(&params, &question))
-        .await?;
+    let answer = session.review(&SelfSubjectReview::default()).await?;
     Ok(answer
         .status
         .and_then(|status| status.user_info)
@@ -42,8 +36,8 @@ pub async fn actor(session: &Session) -> Result<String, Error> {
 pub fn override_of(session: &Session, resource: &'static str, name: &str) -> AccessReview {
     AccessReview {
         verb: names::OVERRIDE_VERB,
-        group: names::GROUP,
-        resource,
+        group: names::GROUP.to_owned(),
+        resource: resource.to_owned(),
         namespace: session.namespace.clone(),
         name: name.to_owned(),
     }
@@ -99,13 +93,12 @@ pub async fn require(
 /// # Errors
 /// If the review fails. The permission is then unknown, and nothing is written.
 pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error> {
-    let api: Api<SelfSubjectAccessReview> = Api::all(session.client());
     let question = SelfSubjectAccessReview {
         spec: SelfSubjectAccessReviewSpec {
             resource_attributes: Some(ResourceAttributes {
                 verb: Some(review.verb.to_owned()),
-                group: Some(review.group.to_owned()),
-                resource: Some(review.resource.to_owned()),
+                group: Some(review.group.clone()),
+                resource: Some(review.resource.clone()),
                 namespace: Some(review.namespace.clone()),
                 name: Some(review.name.clone()),
                 ..ResourceAttributes::default()
@@ -114,14 +107,7 @@ pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error
         },
         ..SelfSubjectAccessReview::default()
     };
-    let request = Request::many(
-        "create",
-        "selfsubjectaccessreviews.authorization.k8s.io",
-        None,
-    );
-    let answer = session
-        .bounded(request, api.create(&PostParams::default(), &question))
-        .await?;
+    let answer = session.review(&question).await?;
     let status = answer.status.unwrap_or_default();
     if !status.allowed
         && let Some(why) = status.evaluation_error.filter(|why| !why.is_empty())
@@ -152,21 +138,13 @@ pub async fn rules_for(
     session: &Session,
     review: &AccessReview,
 ) -> Result<(Vec<String>, bool), Error> {
-    let api: Api<SelfSubjectRulesReview> = Api::all(session.client());
     let question = SelfSubjectRulesReview {
         spec: SelfSubjectRulesReviewSpec {
             namespace: Some(review.namespace.clone()),
         },
         ..SelfSubjectRulesReview::default()
     };
-    let request = Request::many(
-        "create",
-        "selfsubjectrulesreviews.authorization.k8s.io",
-        None,
-    );
-    let answer = session
-        .bounded(request, api.create(&PostParams::default(), &question))
-        .await?;
+    let answer = session.review(&question).await?;
     let status = answer.status.unwrap_or_default();
     let rules = status.resource_rules.iter().filter(|rule| {
         let kinds = [&rule.api_groups, &rule.resources, &rule.resource_names];
@@ -194,8 +172,8 @@ fn gives(verbs: &[String], of: [&Option<Vec<String>>; 3], review: &AccessReview)
     let has = |list: &[String], word: &str| list.iter().any(|entry| entry == "*" || entry == word);
     let [groups, resources, names] = of.map(|list| list.as_deref().unwrap_or_default());
     has(verbs, review.verb)
-        && has(groups, review.group)
-        && has(resources, review.resource)
+        && has(groups, &review.group)
+        && has(resources, &review.resource)
         && (names.is_empty() || names.contains(&review.name))
 }
 
@@ -208,11 +186,11 @@ pub async fn explained(session: &Session, error: Error) -> Error {
     let (resource, group) = request
         .resource
         .split_once('.')
-        .unwrap_or((request.resource, ""));
+        .unwrap_or((&request.resource, ""));
     let review = AccessReview {
         verb: request.verb,
-        group,
-        resource,
+        group: group.to_owned(),
+        resource: resource.to_owned(),
         namespace: request.namespace.clone().unwrap_or_default(),
         name: request.name.clone().unwrap_or_default(),
     };
@@ -245,7 +223,7 @@ fn denied_verbs(
         printable(actor),
         verbs.join(" or "),
         review.resource,
-        joined(".", review.group),
+        joined(".", &review.group),
         joined(" ", &review.name),
         joined(" in namespace ", &review.namespace),
         grant_verbs(review, verbs, actor, given)
@@ -328,8 +306,8 @@ mod tests {
         };
         let review = AccessReview {
             verb,
-            group: names::GROUP,
-            resource,
+            group: names::GROUP.to_owned(),
+            resource: resource.to_owned(),
             namespace: namespace.into(),
             name: "m1".into(),
         };

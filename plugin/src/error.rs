@@ -29,7 +29,7 @@ pub struct Request {
     /// RBAC verb.
     pub verb: &'static str,
     /// RBAC resource with its group, as in `talosmachines.ichor.maesh.dev`.
-    pub resource: &'static str,
+    pub resource: String,
     /// The namespace, or `None` for all namespaces or a cluster-scoped resource.
     pub namespace: Option<String>,
     /// The object's name, or `None` for a collection.
@@ -38,17 +38,36 @@ pub struct Request {
 
 impl Request {
     /// A request for a collection.
-    pub fn many(verb: &'static str, resource: &'static str, namespace: Option<&str>) -> Self {
+    pub fn many(verb: &'static str, resource: &str, namespace: Option<&str>) -> Self {
         Self {
             verb,
-            resource,
+            resource: resource.to_owned(),
             namespace: namespace.map(str::to_owned),
             name: None,
         }
     }
 
+    /// The request for an API path. A path without a resource, such as `/version`, stands for itself.
+    pub fn of_path(verb: &'static str, path: &str) -> Self {
+        let parts: Vec<_> = path.split('?').take(1).flat_map(|p| p.split('/')).collect();
+        let (group, rest) = match &parts[..] {
+            ["", "api", _, rest @ ..] => (String::new(), rest),
+            ["", "apis", group, _, rest @ ..] => (format!(".{group}"), rest),
+            _ => (String::new(), &[][..]),
+        };
+        let (namespace, plural, name) = match rest {
+            ["namespaces", namespace, plural, name @ ..] => (Some(*namespace), plural, name),
+            [plural, name @ ..] => (None, plural, name),
+            [] => return Self::many(verb, path, None),
+        };
+        Self {
+            name: name.first().map(ToString::to_string),
+            ..Self::many(verb, &format!("{plural}{group}"), namespace)
+        }
+    }
+
     /// A request for one object.
-    pub fn one(verb: &'static str, resource: &'static str, namespace: &str, name: &str) -> Self {
+    pub fn one(verb: &'static str, resource: &str, namespace: &str, name: &str) -> Self {
         Self {
             name: Some(name.to_owned()),
             ..Self::many(verb, resource, Some(namespace))

@@ -8,18 +8,16 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use ichor_diagnosis::age::seconds_between;
+use ichor_k8s::Namespaced;
 use ichor_k8s::decode::Buffered;
 use ichor_text::printable;
 use ichor_text::wrap::columns;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Resource;
 use kube::api::Api;
-use kube::core::NamespaceResourceScope;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::cli::Output;
@@ -84,26 +82,21 @@ impl<K> Change<K> {
 
 /// Lists and then watches. If the watch cannot resume, lists again so that no change is missed.
 /// Ends only if the request is forbidden or the resource does not exist.
-pub fn changes<K>(
-    api: Api<K>,
-    config: watcher::Config,
-    resource: &'static str,
+pub fn changes<K: Namespaced>(
+    client: kube::Client,
     namespace: Option<&str>,
-) -> impl Stream<Item = Result<Change<K>, Error>> + use<K>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned
-        + Send
-        + 'static,
-{
-    let api: Api<Buffered<K>> = match api.namespace().map(str::to_owned) {
-        Some(namespace) => Api::namespaced(api.into_client(), &namespace),
-        None => Api::all(api.into_client()),
+    field: &str,
+    value: Option<&str>,
+) -> impl Stream<Item = Result<Change<K>, Error>> + use<K> {
+    let api: Api<Buffered<K>> = match namespace {
+        Some(namespace) => Api::namespaced(client, namespace),
+        None => Api::all(client),
     };
-    let list = Request::many("list", resource, namespace);
-    let watch = Request::many("watch", resource, namespace);
+    let config = watcher::Config {
+        field_selector: value.map(|value| format!("{field}={value}")),
+        ..watcher::Config::default()
+    };
+    let [list, watch] = ["list", "watch"].map(|verb| Request::of_path(verb, api.resource_url()));
     let mut listed: Vec<K> = Vec::new();
     let mut outage: Option<Instant> = None;
     watcher(api, config)
@@ -384,18 +377,12 @@ fn take<C>(
 }
 
 /// Watches the object `name` in the session's namespace.
-pub fn named<K>(
+pub fn named<K: Namespaced>(
     session: &Session,
     name: &str,
-) -> impl Stream<Item = Result<Change<K>, Error>> + use<K>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
-    K: Clone + Debug + DeserializeOwned + Send + 'static,
-{
-    let api = Api::namespaced(session.client(), &session.namespace);
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let resource = crate::resources::rbac_name(&K::plural(&()));
-    changes(api, config, resource, Some(&session.namespace))
+) -> impl Stream<Item = Result<Change<K>, Error>> + use<K> {
+    let namespace = Some(session.namespace.as_str());
+    changes(session.client(), namespace, "metadata.name", Some(name))
 }
 
 #[cfg(test)]
@@ -420,7 +407,7 @@ mod tests {
             Ok::<_, std::convert::Infallible>(http::Response::new(body))
         });
         let api: Api<ichor_api::TalosOperation> = Api::all(kube::Client::new(service, "default"));
-        let watch = changes(api, watcher::Config::default(), "talosoperations", None);
+        let watch = changes::<ichor_api::TalosOperation>(api.into_client(), None, "", None);
         let seen: Vec<_> = watch.take(2).map(Result::unwrap).collect().await;
         assert!(
             matches!(seen[..], [Change::All(_), Change::All(_)]),

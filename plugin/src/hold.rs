@@ -6,11 +6,10 @@ use ichor_rules::drain::{Operator, controller, is_ready, is_rook};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-use crate::error::Request;
 use crate::percent::encode;
 use crate::session::Session;
 
-const BUDGETS: &str = "poddisruptionbudgets.policy";
+const BUDGETS: &str = "poddisruptionbudgets";
 
 /// Determines why `pod` cannot be evicted, as far as the caller can read the objects involved.
 pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {
@@ -28,18 +27,16 @@ async fn read(
     session: &Session,
     namespace: &str,
     api: &str,
-    resource: &'static str,
+    plural: &str,
     name: &str,
 ) -> Option<Value> {
-    let plural = resource.split('.').next().unwrap_or_default();
     // Names of PodDisruptionBudgets and owners can contain URL syntax.
     let path = format!(
         "{api}/namespaces/{}/{plural}/{}",
         encode(namespace),
         encode(name)
     );
-    let request = Request::one("get", resource, namespace, name);
-    match session.get(request, &path).await {
+    match session.get(&path).await {
         // A workload that is gone has no operator.
         Err(error) if error.is_not_found() && api == "/apis/apps/v1" => Some(Value::Null),
         found => found.ok(),
@@ -48,7 +45,7 @@ async fn read(
 
 async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     let namespace = pod.namespace.as_str();
-    let get = async |api: &str, resource: &'static str, name: &str| {
+    let get = async |api: &str, resource: &str, name: &str| {
         read(session, namespace, api, resource, name).await
     };
     let owner = |object: &Value, kind: &str| {
@@ -84,16 +81,16 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     }
     // An operator may keep a budget without owning it, so check who owns the pods before advising an edit.
     let workload = if let Some(name) = owner(&pod, "StatefulSet") {
-        Some(("statefulset", "statefulsets.apps", name))
+        Some(("statefulset", "statefulsets", name))
     } else if let Some(name) = owner(&pod, "ReplicaSet") {
-        let set = get("/apis/apps/v1", "replicasets.apps", &name).await?;
+        let set = get("/apis/apps/v1", "replicasets", &name).await?;
         let deployment = owner(&set, "Deployment");
         if deployment.is_none()
             && let Some(owned) = owned(&set)
         {
             return Some(owned);
         }
-        deployment.map(|name| ("deployment", "deployments.apps", name))
+        deployment.map(|name| ("deployment", "deployments", name))
     } else {
         None
     };

@@ -8,13 +8,14 @@ use ichor_api::{
     TalosMachineStatus, TalosOperation, names,
 };
 pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
+use ichor_diagnosis::operation::{action, single_machine};
+use ichor_k8s::Namespaced;
 use ichor_text::shell::Command;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -138,9 +139,10 @@ async fn list<T: DeserializeOwned, K: From<T> + Resource<DynamicType = ()>>(
     namespace: Option<&str>,
     query: &str,
 ) -> Result<Vec<K>, Error> {
-    let request = Request::many("list", rbac_name(&K::plural(&())), namespace);
     let path = path(&K::plural(&()), namespace);
-    session.list::<T, K>(request, &path, query).await
+    session
+        .select(&path, query, |item: T| Some(item.into()))
+        .await
 }
 
 /// Lists the clusters in one or all namespaces, optionally filtered by name.
@@ -255,14 +257,37 @@ pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
     }
 }
 
-/// Name and cluster of each configuration patch of a namespace.
-pub async fn config_patches(
+/// The parameters of a create request.
+pub fn post_params(dry_run: bool) -> PostParams {
+    PostParams {
+        dry_run,
+        ..PostParams::default()
+    }
+}
+
+/// Creates `request` with a generated name. After a lost response, `existing` looks for the result.
+pub async fn create_operation(
     session: &Session,
-    namespace: &str,
-) -> Result<Vec<(String, String)>, Error> {
-    let all = patches(session, Some(namespace)).await?.into_iter();
-    let named = all.filter_map(|patch| Some((patch.metadata.name?, patch.spec.cluster_ref.name)));
-    Ok(named.collect())
+    mut request: TalosOperation,
+    dry_run: bool,
+    existing: impl Future<Output = Result<Option<TalosOperation>, Error>>,
+) -> Result<TalosOperation, Error> {
+    let backup = request.spec.etcd_snapshot.as_ref();
+    let verb = backup.map_or_else(|| action(&request), |_| "backup".to_owned());
+    let namespace = session.namespace.as_str();
+    let subject = single_machine(&request).unwrap_or(&request.spec.cluster_ref.name);
+    request.metadata.generate_name = Some(format!("{verb}-{subject}-"));
+    request.metadata.name = None;
+    let params = post_params(dry_run);
+    match session.create(Some(namespace), &request, &params).await {
+        Err(error) if error.is_unknown_outcome() && !dry_run => {
+            let list = format!("kubectl get talosoperations{}", session.given.at(namespace));
+            let hint = format!("The {verb} may have been requested anyway. To check:");
+            let found = existing.await.ok().flatten();
+            found.ok_or_else(|| Error::advising(error.to_string(), &hint, &list))
+        }
+        result => result,
+    }
 }
 
 /// The TalosMachine called `name`.
@@ -308,13 +333,11 @@ pub async fn operation(session: &Session, name: &str) -> Result<TalosOperation, 
 }
 
 /// Applies a JSON merge patch to `object`, but never to a recreated object with the same name.
-pub async fn patch<K>(session: &Session, object: &K, patch: serde_json::Value) -> Result<K, Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + std::fmt::Debug
-        + DeserializeOwned,
-{
+pub async fn patch<K: Namespaced>(
+    session: &Session,
+    object: &K,
+    patch: serde_json::Value,
+) -> Result<K, Error> {
     try_patch(session, object, patch, false).await
 }
 
@@ -357,18 +380,12 @@ pub async fn delete(
 }
 
 /// Like [`patch`], optionally as a server dry run.
-pub async fn try_patch<K>(
+pub async fn try_patch<K: Namespaced>(
     session: &Session,
     object: &K,
     mut patch: serde_json::Value,
     dry_run: bool,
-) -> Result<K, Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + std::fmt::Debug
-        + DeserializeOwned,
-{
+) -> Result<K, Error> {
     let (name, namespace) = (name_of(object.meta()), &session.namespace);
     patch["metadata"]["uid"] = object.meta().uid.clone().into();
     let api: Api<K> = Api::namespaced(session.client(), namespace);
@@ -428,13 +445,12 @@ pub async fn object<T: DeserializeOwned>(
     name: &str,
 ) -> Result<T, Error> {
     let namespace = session.namespace.clone();
-    let request = Request::one("get", rbac_name(plural), &namespace, name);
     let path = format!(
         "{}/{}",
         path(plural, Some(&namespace)),
         name.replace('[', "%5B").replace(']', "%5D")
     );
-    match session.get(request, &path).await {
+    match session.get(&path).await {
         Err(error) if is_object_missing(&error, name) => Err(Error::NotFound {
             what: format!("{kind} {name}"),
             namespace,
@@ -454,9 +470,8 @@ fn is_object_missing(error: &Error, name: &str) -> bool {
 /// The agent's Deployment.
 pub async fn agent(session: &Session) -> Result<Deployment, Error> {
     let (namespace, name) = (names::AGENT_NAMESPACE, names::AGENT_APP);
-    let request = Request::one("get", "deployments.apps", namespace, name);
     let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments/{name}");
-    session.get(request, &path).await
+    session.get(&path).await
 }
 
 /// The container that the agent runs in.

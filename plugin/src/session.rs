@@ -10,17 +10,18 @@ use ichor_api::TalosCluster;
 use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::Clock;
-use ichor_k8s::DirectReader;
+use ichor_k8s::{DirectReader, Object};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;
+use kube::api::PostParams;
 use kube::client::Body;
 use kube::core::ListMeta;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tower::{BoxError, Service};
 
 use crate::cli::{ConnectionFlags, Timeout};
@@ -154,28 +155,30 @@ impl Session {
         outcome.map_err(|source| Error::api(request, source))
     }
 
-    async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, kube::Error> {
+    /// Reads `path`, which requires the RBAC `verb`.
+    pub async fn fetch<T: DeserializeOwned>(
+        &self,
+        verb: &'static str,
+        path: &str,
+    ) -> Result<T, Error> {
         let request = http::Request::get(path).body(Vec::new());
-        let request = request.map_err(kube::Error::HttpError)?;
-        self.client.request(request).await
+        let request = request.map_err(kube::Error::HttpError);
+        let call = async { self.client.request(request?).await };
+        self.bounded(Request::of_path(verb, path), call).await
     }
 
-    /// Lists every object under `path`, converting each page before fetching the next. `query` has
-    /// additional parameters, each starting with `&`.
-    pub async fn list<D: DeserializeOwned, T: From<D>>(
+    /// Lists every object under `path`. `query` has additional parameters, each starting with `&`.
+    pub async fn list<T: DeserializeOwned>(
         &self,
-        request: Request,
         path: &str,
         query: &str,
     ) -> Result<Vec<T>, Error> {
-        self.select(request, path, query, |item: D| Some(item.into()))
-            .await
+        self.select(path, query, Some).await
     }
 
     /// Like [`Self::list`], and collects only the results of `keep`.
     pub async fn select<D: DeserializeOwned, T>(
         &self,
-        request: Request,
         path: &str,
         query: &str,
         keep: impl Fn(D) -> Option<T>,
@@ -183,12 +186,8 @@ impl Session {
         let mut items: Vec<T> = Vec::new();
         let mut next = String::new();
         loop {
-            let page: Page<D> = self
-                .bounded(
-                    request.clone(),
-                    self.fetch(&format!("{path}?limit=500{query}{next}")),
-                )
-                .await?;
+            let url = format!("{path}?limit=500{query}{next}");
+            let page: Page<D> = self.fetch("list", &url).await?;
             items.extend(page.items.into_iter().filter_map(&keep));
             match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => next = format!("&continue={}", encode(&token)),
@@ -198,8 +197,33 @@ impl Session {
     }
 
     /// The object at `path`.
-    pub async fn get<T: DeserializeOwned>(&self, request: Request, path: &str) -> Result<T, Error> {
-        self.bounded(request, self.fetch(path)).await
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.fetch("get", path).await
+    }
+
+    /// Creates `object`. `namespace` is `None` for a cluster-scoped kind.
+    pub async fn create<K: Object + Serialize>(
+        &self,
+        namespace: Option<&str>,
+        object: &K,
+        params: &PostParams,
+    ) -> Result<K, Error> {
+        let path = K::url_path(&(), namespace);
+        let mut request = Request::of_path("create", &path);
+        request.name.clone_from(&object.meta().name);
+        let call = async {
+            let body = serde_json::to_vec(object).map_err(kube::Error::SerdeError)?;
+            let built = kube::core::Request::new(path).create(params, body);
+            self.client
+                .request(built.map_err(kube::Error::BuildRequest)?)
+                .await
+        };
+        self.bounded(request, call).await
+    }
+
+    /// Asks the API server about a user or a permission.
+    pub async fn review<K: Object + Serialize>(&self, question: &K) -> Result<K, Error> {
+        self.create(None, question, &PostParams::default()).await
     }
 
     fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {

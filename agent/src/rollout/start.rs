@@ -6,11 +6,11 @@ use ichor_api::start::{Inputs, Start};
 use ichor_api::{TalosCluster, TalosConfigPatch, names};
 use ichor_diagnosis::objects::is_active_rollout;
 use ichor_fleet::requests;
+use ichor_k8s::Namespaced;
 use ichor_k8s::reader::ReadError;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, Patch, PatchParams};
-use kube::{Api, Resource, ResourceExt as _};
+use kube::{Api, ResourceExt as _};
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -72,18 +72,12 @@ pub async fn verified(
 
 /// Completes or removes the marker of `object`, so that undoing an edit or a pause cannot revive it.
 /// Returns the stored object if it has changed.
-pub async fn refresh<K>(
+pub async fn refresh<K: Namespaced>(
     ctx: &Context,
     object: &K,
     cluster: &TalosCluster,
     is_paused: bool,
-) -> Result<Option<K>, PassError>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + std::fmt::Debug
-        + serde::de::DeserializeOwned,
-{
+) -> Result<Option<K>, PassError> {
     let Some(stored) = Start::stored(object.meta()) else {
         return Ok(None);
     };

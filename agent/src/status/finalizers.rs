@@ -1,28 +1,21 @@
 //! Adds and removes Ichor's finalizers, conditional on the resourceVersion that was read.
 
 use ichor_api::names;
+use ichor_k8s::Namespaced;
+use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
-use kube::core::NamespaceResourceScope;
-use kube::{Client, Resource};
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::runtime::errors::is_not_found;
 
 /// Adds or removes `finalizer` and returns the stored object, or `None` if it is gone. Fails with
 /// 409 if the object changed since it was read.
-pub async fn set<K>(
+pub async fn set<K: Namespaced>(
     client: &Client,
     object: &K,
     finalizer: &str,
     on: bool,
-) -> Result<Option<K>, kube::Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + std::fmt::Debug
-        + DeserializeOwned,
-{
+) -> Result<Option<K>, kube::Error> {
     let meta = object.meta();
     let mut finalizers = meta.finalizers.clone().unwrap_or_default();
     finalizers.retain(|other| other != finalizer);

@@ -5,10 +5,9 @@ mod scan;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use k8s_openapi::ClusterResourceScope;
+use kube::Client;
 use kube::api::{Api, ListParams};
-use kube::core::NamespaceResourceScope;
-use kube::{Client, Resource};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use ichor_text::printable;
 
 use self::listed::ListedMachine;
 pub use self::scan::SMALL_PAGE;
+use crate::{Namespaced, Object};
 
 /// The page size for lists, large enough for the machines of a large cluster.
 const PAGE: u32 = 1000;
@@ -287,63 +287,43 @@ impl DirectReader {
     }
 
     /// The object, or `None` if it does not exist.
-    pub async fn get<K>(&self, namespace: &str, name: &str) -> Result<Option<K>, ReadError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + 'static,
-    {
+    pub async fn get<K: Namespaced>(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<K>, ReadError> {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("{} {namespace}/{name}", K::kind(&()));
         Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
     }
 
     /// The cluster-scoped object, or `None` if it does not exist.
-    pub async fn get_cluster<K>(&self, name: &str) -> Result<Option<K>, ReadError>
-    where
-        K: Resource<Scope = kube::core::ClusterResourceScope, DynamicType = ()>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + 'static,
-    {
+    pub async fn get_cluster<K: Object<Scope = ClusterResourceScope>>(
+        &self,
+        name: &str,
+    ) -> Result<Option<K>, ReadError> {
         let api: Api<K> = Api::all(self.client.clone());
         let what = format!("{} {name}", K::kind(&()));
         Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
     }
 
     /// Every object of the namespace that `selector` (a field selector) matches.
-    pub async fn list<K>(
+    pub async fn list<K: Namespaced>(
         &self,
         namespace: &str,
         selector: Option<&str>,
-    ) -> Result<Vec<K>, ReadError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + 'static,
-    {
+    ) -> Result<Vec<K>, ReadError> {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         self.pages(&api, format!("{} in {namespace}", K::plural(&())), selector)
             .await
     }
 
     /// The versions of the objects whose `spec.clusterRef` names `cluster`, without their content.
-    pub async fn versions<K>(
+    pub async fn versions<K: Namespaced>(
         &self,
         namespace: &str,
         cluster: &str,
-    ) -> Result<Vec<Version>, ReadError>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
-    {
+    ) -> Result<Vec<Version>, ReadError> {
         #[derive(serde::Deserialize)]
         struct Item {
             metadata: Version,
@@ -371,10 +351,7 @@ impl DirectReader {
     }
 
     /// Every object of all namespaces.
-    pub async fn list_all<K>(&self) -> Result<Vec<K>, ReadError>
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
-    {
+    pub async fn list_all<K: Object>(&self) -> Result<Vec<K>, ReadError> {
         let api: Api<K> = Api::all(self.client.clone());
         self.pages(&api, format!("all {}", K::plural(&())), None)
             .await
@@ -404,15 +381,12 @@ impl DirectReader {
         Ok(found.into_iter().flatten().collect())
     }
 
-    async fn pages<K>(
+    async fn pages<K: Object>(
         &self,
         api: &Api<K>,
         what: String,
         selector: Option<&str>,
-    ) -> Result<Vec<K>, ReadError>
-    where
-        K: Clone + DeserializeOwned + Debug + Send + 'static,
-    {
+    ) -> Result<Vec<K>, ReadError> {
         let mut params = ListParams::default().limit(PAGE);
         if let Some(selector) = selector {
             params = params.fields(selector);

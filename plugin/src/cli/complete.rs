@@ -11,7 +11,7 @@ use futures::future::join_all;
 
 use super::kinds::{self, Kind};
 use super::{Cli, ConnectionFlags, Timeout};
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::io::Env;
 use crate::kubeconfig;
 use crate::resources::{self, name_of};
@@ -108,9 +108,10 @@ async fn objects(session: &Session, kind: Kind) -> Result<Vec<CompletionCandidat
             .iter()
             .map(|o| candidate(name_of(&o.metadata), o.phase().as_str().to_owned()))
             .collect(),
-        Kind::Patch => resources::config_patches(session, &session.namespace)
+        Kind::Patch => resources::patches(session, namespace)
             .await?
             .iter()
+            .map(|p| (name_of(&p.metadata), &p.spec.cluster_ref.name))
             .map(|(name, cluster)| candidate(name, format!("patch of {cluster}")))
             .collect(),
     })
@@ -213,15 +214,7 @@ pub fn complete_namespace(current: &OsStr) -> Vec<CompletionCandidate> {
     struct Meta {
         name: String,
     }
-    let found = ask(async |session| {
-        session
-            .list::<Named, Named>(
-                Request::many("list", "namespaces", None),
-                "/api/v1/namespaces",
-                "",
-            )
-            .await
-    });
+    let found = ask(async |session| session.list::<Named>("/api/v1/namespaces", "").await);
     matching(
         current,
         found

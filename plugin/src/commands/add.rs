@@ -12,16 +12,16 @@ use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::approve;
 use crate::cli::{AddArgs, DryRun, GatedArgs, GatedWriteArgs, Output};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::propose::{self, Outcome};
-use crate::resources::{self, MACHINES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::write::addition::Addition;
 use crate::write::audit::{AuditRecord, GitResult, PullRequestReference};
@@ -184,10 +184,7 @@ async fn node_name(session: &Session, args: &AddArgs, cluster: &TalosCluster) ->
     }
     let mut nodes = Vec::new();
     if cluster.is_local() {
-        let request = Request::many("list", "nodes", None);
-        let listed = session
-            .list::<Node, Node>(request, "/api/v1/nodes", "")
-            .await;
+        let listed = session.list::<Node>("/api/v1/nodes", "").await;
         nodes = listed.unwrap_or_default();
     }
     let running = nodes.into_iter().find(|node| {
@@ -391,14 +388,12 @@ impl Add<'_> {
             return Ok(Added::live("already exists"));
         }
         let session = self.session;
-        let api: Api<TalosMachine> = Api::namespaced(session.client(), &session.namespace);
         let params = PostParams {
             dry_run: self.args.dry_run == DryRun::Server,
             field_manager: Some(field_manager.to_owned()),
         };
-        let request = Request::one("create", MACHINES, &session.namespace, &self.args.name);
         match session
-            .bounded(request, api.create(&params, &self.machine))
+            .create(Some(&session.namespace), &self.machine, &params)
             .await
         {
             Err(error) if error.is_unknown_outcome() && !params.dry_run => {

@@ -6,17 +6,15 @@ use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::{advice, findings};
 use ichor_text::printable;
-use kube::api::{Api, PostParams};
-use kube::runtime::watcher;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::{BackupAction, Output};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::backup;
 use crate::write::audit::AuditRecord;
@@ -135,14 +133,8 @@ async fn create(
         etcd_snapshot: Some(EtcdSnapshotOperation::default()),
         ..TalosOperationSpec::default()
     };
-    let mut operation = TalosOperation::new("", spec);
-    operation.metadata.name = None;
-    operation.metadata.generate_name = Some(format!("backup-{cluster}-"));
-    let api: Api<TalosOperation> = Api::namespaced(session.client(), &session.namespace);
-    let request = Request::many("create", OPERATIONS, Some(&session.namespace));
-    operation = session
-        .bounded(request, api.create(&PostParams::default(), &operation))
-        .await?;
+    let (request, existing) = (TalosOperation::new("", spec), async { Ok(None) });
+    let mut operation = resources::create_operation(session, request, false, existing).await?;
     session.tell(io);
     let name = name_of(&operation.metadata).to_owned();
     let hint = session.suggest("kubectl get talosoperation", &name, "-o wide -w");
@@ -151,7 +143,7 @@ async fn create(
             "{cluster}: backup requested as TalosOperation {name}"
         )]);
         io.note(&format!("To watch:\n  {hint}"));
-    } else if let Err(error) = follow(session, api, &mut operation, io).await {
+    } else if let Err(error) = follow(session, &mut operation, io).await {
         io.note(&format!(
             "\nStopped watching. The backup was not canceled. To watch again:\n  {hint}"
         ));
@@ -180,13 +172,11 @@ async fn create(
 /// Updates `latest` until the operation ends or is deleted.
 async fn follow(
     session: &Session,
-    api: Api<TalosOperation>,
     latest: &mut TalosOperation,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let name = name_of(&latest.metadata).to_owned();
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api, config, OPERATIONS, Some(&session.namespace));
+    let changes = follow::named(session, &name);
     follow::run(session, io, changes, |change, _| {
         let current = match change {
             Some(Change::All(all)) => all.into_iter().next(),

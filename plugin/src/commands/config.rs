@@ -5,11 +5,11 @@ pub(crate) mod patch;
 pub(crate) mod plan;
 mod proposed;
 
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::{ParsedPatch, differences};
 use ichor_text::shell::Command;
-use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use super::removal::find;
@@ -17,35 +17,28 @@ use crate::cli::Output;
 use crate::error::{Error, Request, exit};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, MACHINES, PATCHES, name_of};
+use crate::resources::{self, MACHINES, name_of};
 use crate::session::Session;
 use crate::view::config::{Machine, Report, Setting, Unchecked};
 
 /// The parsed patches of the session's namespace.
 pub(super) async fn patches(session: &Session) -> Result<Vec<ParsedPatch>, Error> {
     let namespace = &session.namespace;
-    let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), namespace);
-    let request = Request::many("list", PATCHES, Some(namespace));
-    let list = session
-        .bounded(request, api.list(&ListParams::default()))
-        .await?;
+    let list = resources::patches(session, Some(namespace)).await?;
     // The rest works without permission to list clusters.
     let clusters = resources::clusters(session, Some(namespace), None)
         .await
         .unwrap_or_default();
-    let parsed =
-        list.items
-            .into_iter()
-            .map(ParsedPatch::new)
-            .map(|mut said| {
-                let name = &said.patch.spec.cluster_ref.name;
-                if clusters.iter().any(|cluster| {
-                    name_of(&cluster.metadata) == name && manages_kubernetes(cluster)
-                }) {
-                    said.entries = said.entries.map(|entries| entries.without_images(None));
-                }
-                said
-            });
+    let parsed = list.into_iter().map(ParsedPatch::new).map(|mut said| {
+        let name = &said.patch.spec.cluster_ref.name;
+        if clusters
+            .iter()
+            .any(|cluster| name_of(&cluster.metadata) == name && manages_kubernetes(cluster))
+        {
+            said.entries = said.entries.map(|entries| entries.without_images(None));
+        }
+        said
+    });
     Ok(parsed.collect())
 }
 

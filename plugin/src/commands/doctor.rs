@@ -8,17 +8,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ichor_api::names;
+use ichor_api::{TalosOperation, TalosOperationSpec, names};
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use k8s_openapi::api::core::v1::ServiceAccount;
-use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::cli::Output;
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::output;
 use crate::resources::{self, namespace_of};
@@ -80,24 +79,18 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
 }
 
 async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
-    const WEBHOOKS: &str = "validatingwebhookconfigurations.admissionregistration.k8s.io";
     const TALOS: &str = "/apis/talos.dev/v1alpha1/serviceaccounts";
     let shipped = doctor::shipped().into_iter().map(async |shipped| {
         let there = seen(cluster_wide(session, &shipped).await)?;
         Ok::<_, Error>((shipped, there))
     });
-    let accounts = Request::many("list", "serviceaccounts", None);
-    let talos = Request::many("list", "serviceaccounts.talos.dev", None);
     let (agent, shipped, webhook, silence, gitops, talos, clusters, machines) = tokio::join!(
         resources::agent(session),
         join_all(shipped),
-        session.get(
-            named("get", WEBHOOKS, "ichor"),
-            "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor",
-        ),
+        session.get("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor",),
         silence(session),
-        session.list::<ServiceAccount, _>(accounts, "/api/v1/serviceaccounts", ""),
-        session.list::<Value, Value>(talos, TALOS, ""),
+        session.list::<ServiceAccount>("/api/v1/serviceaccounts", ""),
+        session.list::<Value>(TALOS, ""),
         resources::clusters(session, None, None),
         resources::machines(session, None, None),
     );
@@ -154,48 +147,25 @@ async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
     })
 }
 
-fn named(verb: &'static str, resource: &'static str, name: &str) -> Request {
-    Request {
-        name: Some(name.to_owned()),
-        ..Request::many(verb, resource, None)
-    }
-}
-
 /// Reads the installed version of a shipped object.
 async fn cluster_wide(session: &Session, shipped: &Value) -> Result<Value, Error> {
-    let (resource, path) = match shipped["kind"].as_str() {
-        Some("ClusterRole") => (
-            "clusterroles.rbac.authorization.k8s.io",
-            "/apis/rbac.authorization.k8s.io/v1/clusterroles",
-        ),
-        _ => (
-            "customresourcedefinitions.apiextensions.k8s.io",
-            "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-        ),
+    let path = match shipped["kind"].as_str() {
+        Some("ClusterRole") => "/apis/rbac.authorization.k8s.io/v1/clusterroles",
+        _ => "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
     };
     let name = shipped["metadata"]["name"].as_str().unwrap_or_default();
     let path = format!("{path}/{name}");
-    session.get(named("get", resource, name), &path).await
+    session.get(&path).await
 }
 
 /// Tests whether the API server can call the webhook. Every TalosOperation goes through the
 /// webhook, even in a dry run.
 async fn silence(session: &Session) -> Result<Seen<String>, Error> {
-    const OPERATIONS: &str = "talosoperations.ichor.maesh.dev";
-    let operation = json!({
-        "metadata": {"name": "ichor-doctor"},
-        "spec": {"clusterRef": {"name": "none"}, "reboot": {"target": {"role": "worker"}}},
-    });
-    let operation = serde_json::from_value(operation).map_err(kube::Error::SerdeError);
-    let api: Api<ichor_api::TalosOperation> =
-        Api::namespaced(session.client(), names::AGENT_NAMESPACE);
-    let params = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    let request = Request::many("create", OPERATIONS, Some(names::AGENT_NAMESPACE));
-    let create = async { api.create(&params, &operation?).await };
-    match session.bounded(request, create).await {
+    let mut probe = TalosOperation::new("ichor-doctor", TalosOperationSpec::default());
+    "none".clone_into(&mut probe.spec.cluster_ref.name);
+    probe.spec.reboot = serde_json::from_value(json!({"target": {"role": "worker"}})).ok();
+    let (namespace, params) = (Some(names::AGENT_NAMESPACE), resources::post_params(true));
+    match session.create(namespace, &probe, &params).await {
         Ok(_) => Ok(Ok(None)),
         Err(error) if error.is_forbidden() => Ok(Err(error.to_string())),
         Err(error) => Ok(Ok(Some(error.to_string()))),
@@ -228,11 +198,6 @@ async fn agent_may(session: &Session, attributes: ResourceAttributes) -> Result<
         },
         ..SubjectAccessReview::default()
     };
-    let api: Api<SubjectAccessReview> = Api::all(session.client());
-    let request = Request::many("create", "subjectaccessreviews.authorization.k8s.io", None);
-    let params = PostParams::default();
-    let answer = session
-        .bounded(request, api.create(&params, &question))
-        .await?;
+    let answer = session.review(&question).await?;
     Ok(answer.status.is_some_and(|status| status.allowed))
 }

@@ -7,7 +7,7 @@ use ichor_gitops::tracking::{FluxKind, Subject};
 use serde_json::{Value, json};
 
 use crate::cli::{Exported, Output};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
 use crate::resources::{self, name_of};
@@ -45,13 +45,12 @@ pub async fn run(
         ),
     ] {
         // Untyped, so that the fields of a newer release are kept.
-        let request = Request::many("list", resources::rbac_name(plural), namespace);
         let is_wanted = only.is_empty() || only.contains(&kind);
         if !is_wanted && !only.contains(&Exported::Machines) {
             continue;
         }
         let mut all = match session
-            .list::<Value, Value>(request, &resources::path(plural, namespace), "")
+            .list::<Value>(&resources::path(plural, namespace), "")
             .await
         {
             Err(_) if !is_wanted => {

@@ -120,10 +120,10 @@ async fn declare(
     // This API is served if the machine configuration enables kubernetesTalosAPIAccess.
     const TALOS: &str = "/apis/talos.dev/v1alpha1";
     let (nodes, clusters, machines, talos) = tokio::join!(
-        session.list::<Node, Node>(Request::many("list", "nodes", None), "/api/v1/nodes", ""),
+        session.list::<Node>("/api/v1/nodes", ""),
         resources::clusters(session, None, None),
         resources::machines(session, None, None),
-        session.get::<IgnoredAny>(Request::many("get", TALOS, None), TALOS),
+        session.get::<IgnoredAny>(TALOS),
     );
     let found = Found {
         nodes: nodes?,

@@ -8,16 +8,16 @@ mod selection;
 use ichor_api::names::WAIT_FOR_STORAGE;
 use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
-use kube::api::{Api, PostParams};
+use kube::api::Api;
 use serde::Serialize;
 
 pub(crate) use self::progress::{first_report, follow, lines};
 pub use self::selection::Selection;
 use crate::cli::{DryRun, OperateArgs, Output};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::progress::Display;
 use crate::write::audit::AuditRecord;
@@ -216,10 +216,7 @@ impl Operate<'_> {
     }
 
     async fn create(&self) -> Result<TalosOperation, Error> {
-        let (session, verb) = (self.session, verb(self.action));
         let mut operation = self.request.clone();
-        operation.metadata.name = None;
-        operation.metadata.generate_name = Some(format!("{verb}-{}-", self.subject().1));
         if operation.metadata.annotations.is_none()
             && self.args.wait_for_storage
             && self.request.spec.node.is_some()
@@ -227,30 +224,8 @@ impl Operate<'_> {
             operation.metadata.annotations =
                 Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
         }
-        let request = Request::many("create", OPERATIONS, Some(&session.namespace));
-        let api = self.api();
-        let params = PostParams {
-            dry_run: self.args.dry_run != DryRun::None,
-            ..PostParams::default()
-        };
-        match session
-            .bounded(request, api.create(&params, &operation))
-            .await
-        {
-            Err(error) if error.is_unknown_outcome() && !params.dry_run => self
-                .existing()
-                .await
-                .ok()
-                .flatten()
-                .ok_or_else(|| Error::Failed {
-                    what: error.to_string(),
-                    next: format!(
-                        "The {verb} may have been queued anyway. To check:\n  kubectl get talosoperations{}",
-                        session.given.at(&session.namespace)
-                    ),
-                }),
-            result => result,
-        }
+        let is_dry = self.args.dry_run != DryRun::None;
+        resources::create_operation(self.session, operation, is_dry, self.existing()).await
     }
 
     async fn report<'r>(

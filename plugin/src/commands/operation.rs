@@ -2,20 +2,19 @@
 
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
-use ichor_diagnosis::operation::{action, single_machine};
-use kube::api::{Api, PostParams};
+use ichor_diagnosis::operation::action;
 
 use super::explain::{self, Topic};
 use super::operate;
 use super::remove::admitted;
 use super::status::Known;
 use crate::cli::{DryRun, Output};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::follow::{self, Frame};
 
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::progress::Display;
 
@@ -92,39 +91,11 @@ impl Submission<'_> {
 
     /// The object to create.
     pub fn operation(&self) -> TalosOperation {
-        let mut operation = TalosOperation::new("", self.spec.clone());
-        let subject = single_machine(&operation).unwrap_or(&self.spec.cluster_ref.name);
-        let prefix = format!("{}-{subject}-", action(&operation));
-        operation.metadata.name = None;
-        operation.metadata.generate_name = Some(prefix);
-        operation
+        TalosOperation::new("", self.spec.clone())
     }
 
     async fn create(&self, dry_run: bool) -> Result<TalosOperation, Error> {
-        let (session, operation) = (self.session, self.operation());
-        let request = Request::many("create", OPERATIONS, Some(&session.namespace));
-        let api: Api<TalosOperation> = Api::namespaced(session.client(), &session.namespace);
-        let params = PostParams {
-            dry_run,
-            ..PostParams::default()
-        };
-        match session
-            .bounded(request, api.create(&params, &operation))
-            .await
-        {
-            Err(error) if error.is_unknown_outcome() && !dry_run => {
-                let found = self.existing().await.ok().flatten();
-                found.ok_or_else(|| Error::Failed {
-                    what: error.to_string(),
-                    next: format!(
-                        "The {} may have been requested anyway. To check:\n  kubectl get talosoperations{}",
-                        action(&operation),
-                        session.given.at(&session.namespace)
-                    ),
-                })
-            }
-            result => result,
-        }
+        resources::create_operation(self.session, self.operation(), dry_run, self.existing()).await
     }
 
     pub async fn report(

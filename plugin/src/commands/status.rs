@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use futures::StreamExt as _;
 use futures::stream::{Stream, select};
 use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
-use k8s_openapi::NamespaceResourceScope;
 use kube::Resource;
-use kube::api::Api;
-use kube::runtime::watcher;
 
 use crate::cli::{Kind, Named, Output, StatusArgs};
 use crate::commands::config::patch;
@@ -18,7 +15,7 @@ use crate::follow::{self, Change, Frame};
 use crate::io::Io;
 use crate::objects::Objects;
 use crate::output;
-use crate::resources::{self, CLUSTERS, MACHINES, OPERATIONS, name_of, namespace_of};
+use crate::resources::{self, name_of, namespace_of};
 use crate::session::Session;
 use crate::view::status;
 
@@ -190,23 +187,9 @@ pub(super) fn operations(
     session: &Session,
     namespace: Option<&str>,
 ) -> impl Stream<Item = Result<Either, Error>> + use<> {
-    let (all, config) = (
-        api::<TalosOperation>(session, namespace),
-        watcher::Config::default(),
-    );
-    follow::changes(all, config, OPERATIONS, namespace)
+    follow::changes(session.client(), namespace, "", None)
         .filter(|change| std::future::ready(change.is_ok()))
         .map(|change| change.map(|c| Either::Operations(Box::new(c))))
-}
-
-fn api<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(
-    session: &Session,
-    namespace: Option<&str>,
-) -> Api<K> {
-    match namespace {
-        Some(namespace) => Api::namespaced(session.client(), namespace),
-        None => Api::all(session.client()),
-    }
 }
 
 async fn watch(
@@ -217,20 +200,11 @@ async fn watch(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let only = args.name.as_ref().map(|named| named.name.as_str());
-    let clusters: Api<TalosCluster> = api(session, namespace);
-    let machines: Api<TalosMachine> = api(session, namespace);
-    let (of_cluster, of_machines) = match only {
-        Some(name) => (
-            watcher::Config::default().fields(&format!("metadata.name={name}")),
-            watcher::Config::default().fields(&format!("spec.clusterRef.name={name}")),
-        ),
-        None => Default::default(),
-    };
     let stream = select(
         select(
-            follow::changes(clusters, of_cluster, CLUSTERS, namespace)
+            follow::changes(session.client(), namespace, "metadata.name", only)
                 .map(|c| c.map(|c| Either::Clusters(Box::new(c)))),
-            follow::changes(machines, of_machines, MACHINES, namespace)
+            follow::changes(session.client(), namespace, "spec.clusterRef.name", only)
                 .map(|c| c.map(|c| Either::Machines(Box::new(c)))),
         ),
         operations(session, namespace),

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::version::Info;
 use serde::Serialize;
 
 use crate::cli::Output;
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
 use crate::resources;
@@ -73,10 +73,7 @@ pub fn client_only(output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error>
 pub async fn run(session: &Session, output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
     let namespace = ichor_api::names::AGENT_NAMESPACE;
     let name = ichor_api::names::AGENT_APP;
-    let (server, agent) = tokio::join!(
-        session.get::<Info>(Request::many("get", "/version", None), "/version"),
-        resources::agent(session),
-    );
+    let (server, agent) = tokio::join!(session.get::<Info>("/version"), resources::agent(session),);
     session.tell(io);
     let agent = match agent {
         Ok(deployment) => Agent {

@@ -400,25 +400,16 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
         "&fieldSelector={}",
         encode(&format!("spec.nodeName={node}"))
     );
-    let pods = session
-        .list::<Pod, Pod>(
-            Request::many("list", "pods", None),
-            "/api/v1/pods",
-            &selector,
-        )
-        .await;
+    let pods = session.list::<Pod>("/api/v1/pods", &selector).await;
     let covers = |budget: &PodDisruptionBudget| {
         pods.iter()
             .flatten()
             .any(|pod| !budgets_of(pod, std::slice::from_ref(budget)).is_empty())
     };
     let budgets = session
-        .select(
-            Request::many("list", "poddisruptionbudgets.policy", None),
-            "/apis/policy/v1/poddisruptionbudgets",
-            "",
-            |budget| covers(&budget).then_some(budget),
-        )
+        .select("/apis/policy/v1/poddisruptionbudgets", "", |budget| {
+            covers(&budget).then_some(budget)
+        })
         .await;
     let mut unseen = Vec::new();
     let mut allowed = |found: Error, what: &str, resource: &str| {

@@ -1,29 +1,23 @@
 //! Reads lists whose size other people control, such as pods and volumes, one small page at a time.
 
-use std::fmt::Debug;
-
 use futures::FutureExt as _;
-use kube::Resource;
 use kube::api::{ListParams, ObjectList};
 use kube::core::Request;
-use serde::de::DeserializeOwned;
 
 use super::{DirectReader, ReadError};
+use crate::Object;
 
 /// A decoded pod takes about 60 kB.
 pub const SMALL_PAGE: u32 = 100;
 
 impl DirectReader {
     /// Passes each object of `namespace`, or of all namespaces, to `visit`.
-    pub async fn scan<K>(
+    pub async fn scan<K: Object>(
         &self,
         namespace: Option<&str>,
         params: ListParams,
         visit: &mut (dyn FnMut(K) + Send),
-    ) -> Result<(), ReadError>
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
-    {
+    ) -> Result<(), ReadError> {
         let what = match namespace {
             Some(namespace) => format!("{} in {namespace}", K::plural(&())),
             None => format!("all {}", K::plural(&())),
@@ -48,14 +42,11 @@ impl DirectReader {
     }
 
     /// Like [`Self::scan`] without selectors, and collects the results of `keep`.
-    pub async fn select<K, T: Send>(
+    pub async fn select<K: Object, T: Send>(
         &self,
         namespace: Option<&str>,
         mut keep: impl FnMut(K) -> Option<T> + Send,
-    ) -> Result<Vec<T>, ReadError>
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
-    {
+    ) -> Result<Vec<T>, ReadError> {
         let mut kept = Vec::new();
         self.scan(namespace, ListParams::default(), &mut |object| {
             kept.extend(keep(object));

@@ -5,11 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use ichor_api::TalosMachine;
 use ichor_api::machine::ADDRESS_PATTERN;
 use ichor_rules::drain::check_label;
-use kube::api::{Api, PostParams};
 use regex::Regex;
 
-use crate::error::{Error, Request};
-use crate::resources::{MACHINES, name_of};
+use crate::error::Error;
+use crate::resources::{name_of, post_params};
 use crate::session::Session;
 
 /// Needs no permission, like the pull request.
@@ -40,18 +39,8 @@ pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {
 
 /// Fails if the API server would refuse the machine from anybody. A sync has other permissions than the user.
 pub(super) async fn remotely(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), &session.namespace);
-    let params = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
-    let request = Request::one(
-        "create",
-        MACHINES,
-        &session.namespace,
-        name_of(&machine.metadata),
-    );
-    match session.bounded(request, api.create(&params, machine)).await {
+    let (namespace, params) = (Some(session.namespace.as_str()), post_params(true));
+    match session.create(namespace, machine, &params).await {
         Err(error)
             if error.status().is_some_and(|status| status.code == 422)
                 || matches!(error.rule(), Some("unique" | "single-control-plane")) =>

@@ -13,7 +13,6 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::Value;
 
-use crate::error::Request;
 use crate::resources::{self, name_of, namespace_of};
 use crate::session::Session;
 use crate::view::doctor::JoinSecret;
@@ -40,13 +39,10 @@ pub async fn audit(
     let audit = async {
         let mut secrets: Vec<Value> = Vec::new();
         for name in &names {
-            let (request, path) = (
-                Request::one("get", "secrets", namespace, name),
-                format!("/api/v1/namespaces/{namespace}/secrets/{name}"),
-            );
+            let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
             secrets.push(
                 session
-                    .get(request, &path)
+                    .get(&path)
                     .await
                     .map_err(|error| error.to_string())?,
             );

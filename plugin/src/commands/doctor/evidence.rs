@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::commands::override_::rows;
 use crate::error::Request;
 use crate::io::Env;
-use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
+use crate::resources::{self, namespace_of};
 use crate::session::Session;
 use crate::view::doctor::{
     Evidence, PausedSync, Seen, is_stopped_change, needs_credentials, stopped_changes,
@@ -39,8 +39,8 @@ pub(super) async fn gather(
     let (election, pods, patches, operations) = tokio::join!(
         reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
         pods(session, names::AGENT_NAMESPACE, ""),
-        list(session, "talosconfigpatches", PATCHES),
-        list(session, "talosoperations", OPERATIONS),
+        list(session, "talosconfigpatches"),
+        list(session, "talosoperations"),
     );
     let mut evidence = Evidence {
         nodes: nodes(session, &pods).await,
@@ -154,9 +154,7 @@ async fn tuppr(session: &Session) -> Vec<String> {
     let mut found = Vec::new();
     for plural in ["talosupgrades", "kubernetesupgrades"] {
         let path = format!("/apis/tuppr.home-operations.com/v1alpha1/{plural}");
-        let objects = session
-            .list::<Object, Object>(Request::many("list", plural, None), &path, "")
-            .await;
+        let objects = session.list::<Object>(&path, "").await;
         found.extend(
             objects
                 .iter()
@@ -168,12 +166,8 @@ async fn tuppr(session: &Session) -> Vec<String> {
 }
 
 async fn pods(session: &Session, namespace: &str, query: &str) -> Vec<Pod> {
-    let request = Request::many("list", "pods", Some(namespace));
     let path = format!("/api/v1/namespaces/{namespace}/pods");
-    session
-        .list::<Pod, _>(request, &path, query)
-        .await
-        .unwrap_or_default()
+    session.list::<Pod>(&path, query).await.unwrap_or_default()
 }
 
 async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
@@ -195,15 +189,9 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
     nodes
 }
 
-async fn list(session: &Session, plural: &str, resource: &'static str) -> Vec<Value> {
-    let (request, path) = (
-        Request::many("list", resource, None),
-        resources::path(plural, None),
-    );
-    session
-        .list::<Value, Value>(request, &path, "")
-        .await
-        .unwrap_or_default()
+async fn list(session: &Session, plural: &str) -> Vec<Value> {
+    let path = resources::path(plural, None);
+    session.list::<Value>(&path, "").await.unwrap_or_default()
 }
 
 /// An object of a newer release does not hide the others.

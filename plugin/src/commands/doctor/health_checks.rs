@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::agent_may;
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::percent::encode;
 use crate::session::Session;
 use crate::view::doctor::{Access, Matches, Seen};
@@ -39,10 +39,7 @@ async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error>
         "" => format!("/api/{}", encode(version)),
         _ => format!("/apis/{}/{}", encode(group), encode(version)),
     };
-    let served = match session
-        .get::<APIResourceList>(Request::many("get", "API resources", None), &path)
-        .await
-    {
+    let served = match session.get::<APIResourceList>(&path).await {
         Err(error) if error.is_not_found() => return Ok(Access::NotServed),
         served => served?.resources,
     };
@@ -99,8 +96,7 @@ async fn matches(
         let url = format!(
             "{path}?limit=1&labelSelector={labels}&fieldSelector={fields}&continue={token}"
         );
-        let request = Request::many("list", "the objects", namespace);
-        let page: Page = session.get(request, &url).await?;
+        let page: Page = session.fetch("list", &url).await?;
         if page.items.is_some_and(|items| !items.is_empty()) {
             return Ok(Matches::Found);
         }
@@ -113,10 +109,7 @@ async fn matches(
     let Some(scope) = scope else {
         return Ok(Matches::Empty);
     };
-    let request = Request::many("get", "namespaces", None);
-    let found = session
-        .get::<IgnoredAny>(request, &format!("/api/v1{scope}"))
-        .await;
+    let found = session.get::<IgnoredAny>(&format!("/api/v1{scope}")).await;
     Ok(if found.is_err_and(|error| error.is_not_found()) {
         Matches::NoNamespace
     } else {

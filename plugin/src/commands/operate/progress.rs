@@ -8,16 +8,14 @@ use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::operation::{action, is_starting, single_machine};
 use ichor_diagnosis::{Group, State};
 use ichor_text::printable;
-use kube::api::Api;
-use kube::runtime::watcher;
 
 use super::blocked;
 use crate::commands::explain::{self, Topic};
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::format::{Format, escaped};
 use crate::io::Io;
-use crate::resources::{OPERATIONS, name_of};
+use crate::resources::name_of;
 use crate::session::Session;
 use crate::view::progress::Display;
 use crate::view::rollout;
@@ -44,13 +42,9 @@ fn subject(operation: &TalosOperation) -> &str {
     single_machine(operation).unwrap_or(&operation.spec.cluster_ref.name)
 }
 
-fn api(session: &Session) -> Api<TalosOperation> {
-    Api::namespaced(session.client(), &session.namespace)
-}
-
 pub(super) async fn get(session: &Session, name: &str) -> Result<TalosOperation, Error> {
-    let request = Request::one("get", OPERATIONS, &session.namespace, name);
-    session.bounded(request, api(session).get(name)).await
+    let path = crate::resources::path("talosoperations", Some(&session.namespace));
+    session.get(&format!("{path}/{name}")).await
 }
 
 /// Waits briefly for the agent to report whether the operation starts.
@@ -122,8 +116,7 @@ pub(crate) async fn follow(
 ) -> Result<u8, Error> {
     let name = name_of(&latest.metadata).to_owned();
     let uid = latest.metadata.uid.clone();
-    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api(session), config, OPERATIONS, Some(&session.namespace));
+    let changes = follow::named(session, &name);
     let (mut gone, mut display) = (false, Display::default());
     let followed = explain::follow(session, io, changes, |change, format, topic, damaged| {
         display.set_damaged(damaged);
@@ -140,23 +133,13 @@ pub(crate) async fn follow(
         let phase = latest.phase();
         *topic = Topic::of(&latest).filter(|_| !gone);
         if gone {
-            Frame::End(vec![format!("TalosOperation {name} was deleted.")])
-        } else if phase.is_over() || phase == OperationPhase::Paused {
-            Frame::End(lines(
-                &mut display,
-                &latest,
-                machines,
-                quorum_advice,
-                format,
-            ))
+            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
+        }
+        let lines = lines(&mut display, &latest, machines, quorum_advice, format);
+        if phase.is_over() || phase == OperationPhase::Paused {
+            Frame::End(lines)
         } else {
-            Frame::Show(lines(
-                &mut display,
-                &latest,
-                machines,
-                quorum_advice,
-                format,
-            ))
+            Frame::Show(lines)
         }
     })
     .await;

@@ -35,8 +35,7 @@ pub(super) type Part = (String, Result<Content, Error>);
 /// # Errors
 /// If the API server does not respond. Each part would then fail in turn.
 pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<Vec<Part>, Error> {
-    let request = Request::many("get", "/version", None);
-    session.get::<Value>(request, "/version").await?;
+    session.get::<Value>("/version").await?;
     let objects = |name: &str, list: Result<Vec<Value>, Error>| -> Part {
         (
             format!("{name}.yaml"),
@@ -59,12 +58,8 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
         "talosconfigpatches",
         "talosoperations",
     ] {
-        let request = Request::many("list", resources::rbac_name(plural), namespace);
         let path = resources::path(plural, namespace);
-        parts.push(objects(
-            plural,
-            session.list::<Value, Value>(request, &path, "").await,
-        ));
+        parts.push(objects(plural, session.list::<Value>(&path, "").await));
     }
     let own = format!(
         "involvedObject.apiVersion={}/{}",
@@ -117,9 +112,8 @@ async fn events(
     namespace: Option<&str>,
     query: &str,
 ) -> Result<Vec<Value>, Error> {
-    let request = Request::many("list", "events", namespace);
     let path = path("/api/v1", namespace, "events");
-    let all = session.list::<Value, Value>(request, &path, query).await?;
+    let all = session.list::<Value>(&path, query).await?;
     let summary = |event: &Value| {
         let times = [
             "/series/lastObservedTime",
@@ -142,20 +136,18 @@ async fn events(
 
 /// The cluster locks.
 async fn leases(session: &Session, namespace: Option<&str>) -> Result<Vec<Value>, Error> {
-    let request = Request::many("list", "leases.coordination.k8s.io", namespace);
     let path = path("/apis/coordination.k8s.io/v1", namespace, "leases");
-    let mut all = session.list::<Value, Value>(request, &path, "").await?;
+    let mut all = session.list::<Value>(&path, "").await?;
     all.retain(|lease| text(lease, "/metadata/name").starts_with("ichor"));
     Ok(all)
 }
 
 /// The agent's pods, without their environment, volumes and annotations.
 async fn pods(session: &Session) -> Result<Vec<Value>, Error> {
-    let request = Request::many("list", "pods", Some(AGENT_NAMESPACE));
     let path = path("/api/v1", Some(AGENT_NAMESPACE), "pods");
     let selector = encode(&format!("app.kubernetes.io/name={AGENT_APP}"));
     let query = format!("&labelSelector={selector}");
-    let all = session.list::<Value, Value>(request, &path, &query).await?;
+    let all = session.list::<Value>(&path, &query).await?;
     let summary = |pod: &Value| {
         let (container, status) = (&pod["spec"]["containers"][0], &pod["status"]);
         let mut states = status["containerStatuses"].as_array().into_iter().flatten();

@@ -6,8 +6,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::{Group, history::Pace};
 use ichor_text::printable;
-use kube::runtime::watcher::Config;
-use kube::{Api, Resource};
+use kube::Resource;
 
 use crate::cli::VersionsArgs;
 use crate::commands::explain::{self, Topic};
@@ -15,7 +14,7 @@ use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
 use crate::format::Format;
 use crate::io::Io;
-use crate::resources::{self, CLUSTERS, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::progress::Display;
 
@@ -59,33 +58,17 @@ pub(super) async fn run(
         live: None,
         last: None,
     };
-    let by = |field: &str| Config::default().fields(&format!("{field}={name}"));
+    let field = "spec.clusterRef.name";
     let changes = stream::select(
-        follow::changes(
-            Api::namespaced(session.client(), namespace),
-            by("metadata.name"),
-            CLUSTERS,
-            Some(namespace),
-        )
-        .map_ok(|change| wrap(change, Update::Cluster)),
-        follow::changes(
-            Api::namespaced(session.client(), namespace),
-            by("spec.clusterRef.name"),
-            OPERATIONS,
-            Some(namespace),
-        )
-        .map_ok(|change| wrap(change, Update::Operation)),
+        follow::named(session, name).map_ok(|change| wrap(change, Update::Cluster)),
+        follow::changes(session.client(), Some(namespace), field, Some(name))
+            .map_ok(|change| wrap(change, Update::Operation)),
     );
     // The command also works without permission to watch machines.
-    let machines = follow::changes(
-        Api::namespaced(session.client(), namespace),
-        by("spec.clusterRef.name"),
-        resources::MACHINES,
-        Some(namespace),
-    )
-    .take_while(|change| std::future::ready(change.is_ok()))
-    .try_filter(|change| std::future::ready(!matches!(change, Change::Finding(_))))
-    .map_ok(|change| wrap(change, Update::Machine));
+    let machines = follow::changes(session.client(), Some(namespace), field, Some(name))
+        .take_while(|change| std::future::ready(change.is_ok()))
+        .try_filter(|change| std::future::ready(!matches!(change, Change::Finding(_))))
+        .map_ok(|change| wrap(change, Update::Machine));
     let changes = stream::select(changes, machines);
     let (mut clusters, mut operations, mut code) = (None, None, None);
     let followed = explain::follow(session, io, changes, |change, format, topic, damaged| {
