@@ -4,6 +4,8 @@
 //! text from objects through [`printable`] first. Text for a terminal is also wrapped here, so
 //! callers write each paragraph as one line.
 
+use crate::cli::Output;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
@@ -71,6 +73,8 @@ pub struct Io<'a> {
     pub colour: bool,
     /// Returns the size of the terminal.
     pub size: fn() -> Option<Size>,
+    /// The format that `--output` requests.
+    pub output: Option<Output>,
     /// Sends `out_lines` to stderr, because stdout is reserved for documents or names.
     pub lines_to_stderr: bool,
     /// Whether a document has been printed, so that the next YAML document needs a separator.
@@ -101,11 +105,18 @@ impl<'a> Io<'a> {
             in_is_terminal: false,
             colour: false,
             size: || None,
+            output: None,
             lines_to_stderr: false,
             printed_document: false,
             closed: false,
             lost: None,
         }
+    }
+
+    /// The requested format, if that is JSON or YAML.
+    pub fn document_format(&self) -> Option<Output> {
+        self.output
+            .filter(|form| matches!(form, Output::Json | Output::Yaml))
     }
 
     /// Uses the process's standard streams.

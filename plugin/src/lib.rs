@@ -124,6 +124,7 @@ fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
 
 fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     let output = cli.output.output;
+    io.output = output;
     io.lines_to_stderr = output.is_some_and(|form| output::DOCUMENTS.contains(&form));
     match &cli.command {
         Command::Completion(args) => {
@@ -137,14 +138,14 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         }
         Command::Config {
             action: ConfigAction::Import(args),
-        } => return import::run(args, output, env, io),
+        } => return import::run(args, env, io),
         Command::Config {
             action: ConfigAction::Render(args),
-        } => return render::run(args, output, env, io),
+        } => return render::run(args, env, io),
         Command::Config {
             action: ConfigAction::CleanBase(args),
-        } => return config::clean_base::run(args, output, io),
-        Command::Version(args) if args.client => return version::client_only(output, io),
+        } => return config::clean_base::run(args, io),
+        Command::Version(args) if args.client => return version::client_only(io),
         _ => {}
     }
     // One thread is enough, because commands mostly wait for responses.
@@ -181,40 +182,36 @@ pub async fn dispatch(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let output = cli.output.output;
+    (io.output, session.env) = (cli.output.output, env.clone());
     session.given = crate::format::given(&cli.connection, &session.namespace);
     let outcome = match &cli.command {
         Command::Init(args) => {
             let namespace = cli.connection.namespace.as_deref();
-            boxed(|| init::run(&session, args, namespace, output, io)).await
+            boxed(|| init::run(&session, args, namespace, io)).await
         }
         Command::Doctor { timeout } => {
-            boxed(|| doctor::run(&session, timeout.0.unwrap_or_default(), output, env, io)).await
+            boxed(|| doctor::run(&session, timeout.0.unwrap_or_default(), io)).await
         }
-        Command::Backup { action } => {
-            boxed(|| commands::backup::run(&session, action, output, io)).await
-        }
+        Command::Backup { action } => boxed(|| commands::backup::run(&session, action, io)).await,
         Command::Status(args) => match &args.name {
             Some(Named {
                 name,
                 kind: Some(Kind::Operation),
-            }) => boxed(|| operation::status(&session, name, args.watch, output, io)).await,
-            _ => boxed(|| status::run(&session, args, output, io)).await,
+            }) => boxed(|| operation::status(&session, name, args.watch, io)).await,
+            _ => boxed(|| status::run(&session, args, io)).await,
         },
-        Command::Report(args) => boxed(|| report::run(&session, args, output, io)).await,
-        Command::Add(args) => boxed(|| add::run(&session, args, output, env, io)).await,
-        Command::Reset(args) => boxed(|| remove::reset::run(&session, args, output, env, io)).await,
-        Command::Rollback(args) => boxed(|| rollback::run(&session, args, output, env, io)).await,
-        Command::Start(args) => boxed(|| commands::start::run(&session, args, output, io)).await,
-        Command::Cancel(args) => {
-            boxed(|| commands::cancel::run(&session, args, output, env, io)).await
-        }
+        Command::Report(args) => boxed(|| report::run(&session, args, io)).await,
+        Command::Add(args) => boxed(|| add::run(&session, args, io)).await,
+        Command::Reset(args) => boxed(|| remove::reset::run(&session, args, io)).await,
+        Command::Rollback(args) => boxed(|| rollback::run(&session, args, io)).await,
+        Command::Start(args) => boxed(|| commands::start::run(&session, args, io)).await,
+        Command::Cancel(args) => boxed(|| commands::cancel::run(&session, args, io)).await,
         Command::Why {
             machine,
             all_namespaces,
         } => {
             let machine = machine.as_ref();
-            let explained = boxed(|| why::run(&session, machine, *all_namespaces, output, io));
+            let explained = boxed(|| why::run(&session, machine, *all_namespaces, io));
             explained.await.map_err(why::suggest_restore)
         }
         Command::Plan { action, machine } => {
@@ -222,16 +219,16 @@ pub async fn dispatch(
                 machine: machine.clone().unwrap_or_default(),
             };
             let action = action.as_ref().unwrap_or(&default);
-            boxed(|| plan_command::run(&session, action, output, env, io)).await
+            boxed(|| plan_command::run(&session, action, io)).await
         }
         Command::Remove(args) if args.cancel => {
-            boxed(|| remove::cancel(&session, &args.write, output, env, io)).await
+            boxed(|| remove::cancel(&session, &args.write, io)).await
         }
         Command::Remove(args) => {
             let (write, overridden) = (&args.write, args.override_);
-            boxed(|| remove::run(&session, write, overridden, output, env, io)).await
+            boxed(|| remove::run(&session, write, overridden, io)).await
         }
-        Command::Replace(args) => boxed(|| replace::run(&session, args, output, env, io)).await,
+        Command::Replace(args) => boxed(|| replace::run(&session, args, io)).await,
         Command::Reboot {
             selection,
             mode,
@@ -239,40 +236,39 @@ pub async fn dispatch(
         } => {
             let (selection, action) = (Selection::new(selection)?, NodeAction::Reboot);
             let mode = (*mode == Mode::Powercycle).then_some(RebootMode::PowerCycle);
-            boxed(|| operate::run(&session, selection, *how, action, mode, output, io)).await
+            boxed(|| operate::run(&session, selection, *how, action, mode, io)).await
         }
         Command::Shutdown { machine, how } => {
             let selection = Selection::Names(std::slice::from_ref(machine));
             let action = NodeAction::Shutdown;
-            boxed(|| operate::run(&session, selection, *how, action, None, output, io)).await
+            boxed(|| operate::run(&session, selection, *how, action, None, io)).await
         }
         Command::Upgrade(args) => {
-            boxed(|| commands::upgrade::run(&session, &args.write, args.override_, output, env, io))
-                .await
+            boxed(|| commands::upgrade::run(&session, &args.write, args.override_, io)).await
         }
         Command::Extensions { action } => {
-            boxed(|| commands::extensions::run(&session, action, output, env, io)).await
+            boxed(|| commands::extensions::run(&session, action, io)).await
         }
-        Command::Pause(args) => boxed(|| pause::run(&session, args, output, env, io)).await,
-        Command::Resume(args) => boxed(|| resume::run(&session, args, output, env, io)).await,
+        Command::Pause(args) => boxed(|| pause::run(&session, args, io)).await,
+        Command::Resume(args) => boxed(|| resume::run(&session, args, io)).await,
         Command::Approve(args) => {
             let action = Action::Approve;
             let args = &cli::GatedArgs {
                 replace_member: args.replace_member,
                 ..args.gated.clone()
             };
-            boxed(|| approve::run(&session, action, args, output, env, io)).await
+            boxed(|| approve::run(&session, action, args, io)).await
         }
         Command::Reject(args) => {
             let action = Action::Reject;
-            boxed(|| approve::run(&session, action, args, output, env, io)).await
+            boxed(|| approve::run(&session, action, args, io)).await
         }
         Command::UpdatePatch(args)
         | Command::Config {
             action: ConfigAction::UpdatePatch(args),
         } => {
             let (write, overridden) = (&args.write, args.override_);
-            boxed(|| update_patch::run(&session, write, overridden, output, env, io)).await
+            boxed(|| update_patch::run(&session, write, overridden, io)).await
         }
         Command::DeletePatch(args)
         | Command::Config {
@@ -280,12 +276,10 @@ pub async fn dispatch(
         } => {
             let args = args.write.gated(args.override_);
             let action = Action::DeletePatch;
-            boxed(|| approve::run(&session, action, &args, output, env, io)).await
+            boxed(|| approve::run(&session, action, &args, io)).await
         }
-        Command::Override { action } => {
-            boxed(|| override_::run(&session, action, output, env, io)).await
-        }
-        Command::Where(args) => boxed(|| where_::run(&session, args, output, env, io)).await,
+        Command::Override { action } => boxed(|| override_::run(&session, action, io)).await,
+        Command::Where(args) => boxed(|| where_::run(&session, args, io)).await,
         Command::Drain {
             action,
             name,
@@ -295,23 +289,23 @@ pub async fn dispatch(
                 Some(DrainAction::Status { name, watch }) => (name.as_str(), watch),
                 None => (name.as_deref().unwrap_or_default(), watch),
             };
-            boxed(|| drain::run(&session, name, *watch, output, io)).await
+            boxed(|| drain::run(&session, name, *watch, io)).await
         }
-        Command::Removal { action } => boxed(|| removal::run(&session, action, output, io)).await,
+        Command::Removal { action } => boxed(|| removal::run(&session, action, io)).await,
         Command::Export { cluster, only } => {
-            boxed(|| export::run(&session, cluster.as_deref(), only, output, io)).await
+            boxed(|| export::run(&session, cluster.as_deref(), only, io)).await
         }
-        Command::History(args) => boxed(|| history::run(&session, args, output, io)).await,
-        Command::Version(_) => version::run(&session, output, io).await,
+        Command::History(args) => boxed(|| history::run(&session, args, io)).await,
+        Command::Version(_) => version::run(&session, io).await,
         Command::Config {
             action: ConfigAction::Diff { machine },
-        } => boxed(|| config::diff(&session, machine.as_deref(), output, io)).await,
+        } => boxed(|| config::diff(&session, machine.as_deref(), io)).await,
         Command::Config {
             action: ConfigAction::Apply { machine },
-        } => boxed(|| config::apply(&session, machine, output, io)).await,
+        } => boxed(|| config::apply(&session, machine, io)).await,
         Command::Config {
             action: ConfigAction::Plan(args),
-        } => boxed(|| config::plan::run(&session, args, output, io)).await,
+        } => boxed(|| config::plan::run(&session, args, io)).await,
         Command::Config {
             action: ConfigAction::Import(_) | ConfigAction::Render(_) | ConfigAction::CleanBase(_),
         }
@@ -319,7 +313,7 @@ pub async fn dispatch(
         | Command::Complete { .. } => Ok(exit::DONE),
     };
     if let Err(error) = &outcome {
-        output::blocked(io, output, error);
+        output::blocked(io, error);
     }
     let outcome = match outcome {
         Err(error) => Err(access::explained(&session, error).await),

@@ -55,7 +55,7 @@ struct Blocked<'a> {
 
 /// With `-o json` or `-o yaml`, prints a document if a rule or the state of the cluster stopped
 /// the request. Other errors print none: a missing permission to watch does not stop the work.
-pub fn blocked(io: &mut Io<'_>, output: Option<Output>, error: &Error) {
+pub fn blocked(io: &mut Io<'_>, error: &Error) {
     let is_decision = error.rule().is_some()
         || matches!(
             error,
@@ -75,7 +75,7 @@ pub fn blocked(io: &mut Io<'_>, output: Option<Output>, error: &Error) {
         rule: error.rule(),
         message: error.message(),
     };
-    if let Some(form) = output.filter(|form| DOCUMENTS.contains(form))
+    if let Some(form) = io.output.filter(|form| DOCUMENTS.contains(form))
         && let Ok(text) = serialize(form, &result)
     {
         print_serialized(io, form, &text);
@@ -143,13 +143,12 @@ pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> 
 /// Reports a change to `object`: as `line`, as its name, or as a record with `line` as the notice.
 pub async fn changed<K: Resource<DynamicType = ()>>(
     session: &Session,
-    output: Option<Output>,
     action: &str,
     object: &K,
     line: &str,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    match output {
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             let mut record = record(session, action, &K::kind(&()), name_of(object.meta())).await;
             record.notice = Some(line.to_owned());

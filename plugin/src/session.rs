@@ -27,7 +27,7 @@ use tower::{BoxError, Service};
 use crate::cli::{ConnectionFlags, Timeout};
 use crate::error::{Error, Request};
 use crate::format::Format;
-use crate::io::Io;
+use crate::io::{Env, Io};
 use crate::kubeconfig::Resolved;
 use crate::percent::encode;
 
@@ -63,6 +63,8 @@ pub struct Session {
     pub namespace: String,
     /// The connection flags of this run.
     pub given: Given,
+    /// The environment of this run.
+    pub env: Env,
     /// Identifies the cluster by its context or server address.
     pub place: String,
     limit: Option<Duration>,
@@ -119,6 +121,7 @@ impl Session {
             given: crate::format::given(&ConnectionFlags::default(), &namespace),
             place,
             namespace,
+            env: Env::default(),
             limit: timeout.0,
             journal,
         }

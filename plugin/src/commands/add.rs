@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::approve;
 use crate::cli::{AddArgs, DryRun, GatedArgs, GatedWriteArgs, Output};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::propose::{self, Outcome};
 use crate::resources::{self, name_of};
 use crate::session::Session;
@@ -33,7 +33,6 @@ use crate::{access, output};
 struct Add<'a> {
     session: &'a Session,
     args: &'a AddArgs,
-    env: &'a Env,
     machine: TalosMachine,
     manifest: Value,
 }
@@ -70,15 +69,9 @@ struct Document {
 }
 
 /// Runs `add`.
-pub async fn run(
-    session: &Session,
-    args: &AddArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "add")?;
-    io.lines_to_stderr = output.is_some();
+pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "add")?;
+    io.lines_to_stderr = io.output.is_some();
     let cluster = resources::named_or_only_cluster(session, args.of.as_deref(), "status").await;
     let cluster = cluster.map_err(|error| match error {
         Error::Usage(text) => Error::Usage(format!("{text}\nUse --of CLUSTER.")),
@@ -90,13 +83,12 @@ pub async fn run(
     let this = Add {
         session,
         args,
-        env,
         manifest: manifest(&machine),
         machine,
     };
     let exists = this.exists().await?;
     if args.dry_run == DryRun::Client {
-        match output {
+        match io.output {
             Some(Output::Name) => output::name(io, &this.machine),
             Some(form) => output::document(io, form, &this.manifest)?,
             None => io.out(&ichor_yaml_edit::manifest(&this.manifest)),
@@ -108,15 +100,16 @@ pub async fn run(
     let approves =
         args.dry_run == DryRun::None && !args.no_approve && (added.is_live || args.watch);
     if approves && !args.yes && !io.in_is_terminal {
-        this.print(&added, output, io).await?;
+        this.print(&added, io.output, io).await?;
         return Err(Error::Usage(format!(
             "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
             args.name
         )));
     }
     // The approval prints the result. Only a change in Git has a record of its own.
-    let own_output =
-        output.filter(|form| !approves || (added.git.is_some() && *form != Output::Name));
+    let own_output = io
+        .output
+        .filter(|form| !approves || (added.git.is_some() && *form != Output::Name));
     this.print(&added, own_output, io).await?;
     if args.dry_run == DryRun::Server {
         return Ok(exit::DONE);
@@ -132,7 +125,7 @@ pub async fn run(
     } else if args.no_approve {
         io.note(&format!("To approve the machine:\n  {approve}"));
     } else {
-        io.lines_to_stderr &= output != Some(Output::Name);
+        io.lines_to_stderr &= io.output != Some(Output::Name);
         let approval = GatedArgs {
             start: false,
             write: GatedWriteArgs {
@@ -144,15 +137,7 @@ pub async fn run(
             replace_member: false,
             now: false,
         };
-        return Box::pin(approve::run(
-            session,
-            Action::Approve,
-            &approval,
-            output,
-            env,
-            io,
-        ))
-        .await;
+        return Box::pin(approve::run(session, Action::Approve, &approval, io)).await;
     }
     Ok(exit::DONE)
 }
@@ -287,20 +272,13 @@ impl Add<'_> {
         if exists && !self.args.override_ {
             return self.create(exists).await;
         }
-        let read = Gathered::read(
-            session,
-            self.env,
-            Action::Upgrade,
-            name,
-            self.args.override_,
-        )
-        .await;
+        let read = Gathered::read(session, Action::Upgrade, name, self.args.override_).await;
         let cluster = if let Ok(cluster) = read {
             cluster
         } else {
             // Asking admission who manages the cluster needs permission to change it.
             let object = resources::object(session, "talosclusters", "TalosCluster", name).await?;
-            let cluster = Gathered::about(session, self.env, name, object).await?;
+            let cluster = Gathered::about(session, name, object).await?;
             if matches!(cluster.tracking, TrackingDecision::CannotTell(_))
                 && cluster.gitops().is_none()
             {
@@ -419,7 +397,6 @@ impl Add<'_> {
     ) -> Result<Option<Outcome>, propose::Error> {
         let addition = Addition {
             session: self.session,
-            env: self.env,
             cluster,
             machine: &self.machine,
             manifest: &self.manifest,

@@ -1,10 +1,10 @@
 //! The `approve`, `reject` and `delete-patch` commands.
 
-use crate::cli::{DryRun, GatedArgs, Output};
+use crate::cli::{DryRun, GatedArgs};
 use crate::commands::join;
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::session::Session;
 use crate::start::WithPatch;
 use crate::write::Joining;
@@ -18,12 +18,10 @@ pub async fn run(
     session: &Session,
     action: Action,
     args: &GatedArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let mut interrupt = std::pin::pin!(interrupt::pressed());
-    run_until(session, action, args, output, env, io, interrupt.as_mut()).await
+    run_until(session, action, args, io, interrupt.as_mut()).await
 }
 
 /// Like [`run`], but stops when `interrupt` completes.
@@ -31,12 +29,10 @@ pub async fn run_until(
     session: &Session,
     action: Action,
     args: &GatedArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
     mut interrupt: Interrupt<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, words(action).command)?;
+    output::only(io.output, &output::CHANGES, words(action).command)?;
     let mut code = exit::DONE;
     crate::write::flow::check_now(args.now, args.start, args.override_)?;
     for (index, name) in args.write.names.iter().enumerate() {
@@ -46,7 +42,6 @@ pub async fn run_until(
         };
         let shown = Shown {
             action,
-            output,
             fingerprint_only: false,
             silent: args.write.yes,
             dry_run: args.write.dry_run != DryRun::None,
@@ -90,11 +85,11 @@ pub async fn run_until(
             override_asked: args.override_,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
-            ..Call::new(session, env, action, name)
+            ..Call::new(session, action, name)
         };
         let mut ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
         if action == Action::Approve && fingerprint.is_none() && ended.completed && !shown.dry_run {
-            let wait = output.is_none() && (args.write.yes || io.in_is_terminal);
+            let wait = io.output.is_none() && (args.write.yes || io.in_is_terminal);
             let needed = tokio::select! {
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
                 () = interrupt.as_mut() => Err(Error::Interrupted),
@@ -129,7 +124,7 @@ pub async fn run_until(
         if let Some(fingerprint) = &fingerprint
             && ended.completed
             && !shown.dry_run
-            && output.is_none()
+            && io.output.is_none()
         {
             let followed = join::follow(session, name, fingerprint, io).await?;
             code = if code == exit::DONE { followed } else { code };

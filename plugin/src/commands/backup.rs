@@ -29,22 +29,17 @@ struct Report<'a> {
 }
 
 /// Runs a subcommand.
-pub async fn run(
-    session: &Session,
-    action: &BackupAction,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, action: &BackupAction, io: &mut Io<'_>) -> Result<u8, Error> {
     match action {
         BackupAction::Create { target, watch } => {
-            output::only(output, &output::CHANGES, "backup create")?;
+            output::only(io.output, &output::CHANGES, "backup create")?;
             let cluster = select(session, target.name.as_deref(), "backup create").await?;
-            create(session, name_of(&cluster.metadata), *watch, output, io).await
+            create(session, name_of(&cluster.metadata), *watch, io).await
         }
         BackupAction::List(target) => {
-            output::only(output, &output::TABLES, "backup list")?;
+            output::only(io.output, &output::TABLES, "backup list")?;
             let cluster = select(session, target.name.as_deref(), "backup list").await?;
-            list(session, &cluster, output, io).await
+            list(session, &cluster, io).await
         }
     }
 }
@@ -67,18 +62,13 @@ async fn select(
     ))
 }
 
-async fn list(
-    session: &Session,
-    cluster: &TalosCluster,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
     let (name, status) = (
         name_of(&cluster.metadata),
         cluster.backup_status().cloned().unwrap_or_default(),
     );
     let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
-    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
         let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
         output::document(io, form, &report)?;
         return Ok(exit::DONE);
@@ -89,7 +79,7 @@ async fn list(
             "The agent has reported no verified backup of {name}. To take one:\n  {create}"
         ));
     } else {
-        let table = backup::table(&status.verified, clock, output.is_some());
+        let table = backup::table(&status.verified, clock, io.output.is_some());
         io.out_lines(table.folded(session.format(io).width));
         let machines = resources::machines(session, Some(&session.namespace), Some(name))
             .await
@@ -122,10 +112,9 @@ async fn create(
     session: &Session,
     cluster: &str,
     watch: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    io.lines_to_stderr = output.is_some();
+    io.lines_to_stderr = io.output.is_some();
     let spec = TalosOperationSpec {
         cluster_ref: ClusterReference {
             name: cluster.to_owned(),
@@ -150,7 +139,7 @@ async fn create(
         return Err(error);
     }
     let status = operation.status.clone().unwrap_or_default();
-    match output {
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             let report = Report {
                 record: output::record(session, "backup", "TalosCluster", cluster).await,

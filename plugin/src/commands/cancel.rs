@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::{remove, upgrade};
 use crate::changes::{self, Change, Filter, Work};
-use crate::cli::{CancelArgs, DryRun, Output, RemoveWriteArgs};
+use crate::cli::{CancelArgs, DryRun, RemoveWriteArgs};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::target::Found;
@@ -19,14 +19,8 @@ use crate::write::plan::Action;
 use crate::{output, propose};
 
 /// Cancels the named change, or the only unfinished one.
-pub async fn run(
-    session: &Session,
-    args: &CancelArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "cancel")?;
+pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "cancel")?;
     let filter = Filter::named(session, args.name.as_ref()).await?;
     let change = Box::pin(find(session, &filter)).await?;
     let question = format!(
@@ -40,8 +34,8 @@ pub async fn run(
     match change.work {
         Work::Patch { .. } => Err(filter.refuse_patch(session, "cancel", &change)),
         _ if asks && !io.confirm(&question) => Err(Error::declined()),
-        Work::Operation(own) => operation(session, &own, args.dry_run, output, io).await,
-        Work::Join(own) => Box::pin(join(session, &own, args, output, env, io)).await,
+        Work::Operation(own) => operation(session, &own, args.dry_run, io).await,
+        Work::Join(own) => Box::pin(join(session, &own, args, io)).await,
         Work::Removal => {
             let args = RemoveWriteArgs {
                 machines: vec![change.name],
@@ -54,7 +48,7 @@ pub async fn run(
                 before_replacement: false,
                 reset: false,
             };
-            Box::pin(remove::cancel(session, &args, output, env, io)).await
+            Box::pin(remove::cancel(session, &args, io)).await
         }
     }
 }
@@ -102,7 +96,6 @@ async fn operation(
     session: &Session,
     operation: &TalosOperation,
     dry_run: DryRun,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     if dry_run != DryRun::Client {
@@ -136,7 +129,7 @@ async fn operation(
                 .to_owned(),
         );
     }
-    output::changed(session, output, "cancel", operation, &lines.join("\n"), io).await?;
+    output::changed(session, "cancel", operation, &lines.join("\n"), io).await?;
     Ok(exit::DONE)
 }
 
@@ -144,8 +137,6 @@ async fn join(
     session: &Session,
     machine: &TalosMachine,
     args: &CancelArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, dry_run) = (name_of(&machine.metadata), args.dry_run != DryRun::None);
@@ -180,7 +171,7 @@ async fn join(
             override_asked: args.override_,
             dry_run,
         };
-        return Box::pin(request.submit(session, None, output, env, io)).await;
+        return Box::pin(request.submit(session, None, io)).await;
     }
     if args.dry_run != DryRun::Client {
         // The agent records its request in the status before it sends the configuration.
@@ -192,6 +183,6 @@ async fn join(
         "The join of {name} is canceled{}. The machine joins only after a new approval.",
         suffix(args.dry_run)
     );
-    output::changed(session, output, "cancel", machine, &line, io).await?;
+    output::changed(session, "cancel", machine, &line, io).await?;
     Ok(exit::DONE)
 }

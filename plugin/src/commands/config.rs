@@ -13,7 +13,6 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use super::removal::find;
-use crate::cli::Output;
 use crate::error::{Error, Request, exit};
 use crate::io::Io;
 use crate::output;
@@ -81,13 +80,8 @@ async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io
 }
 
 /// Exits with 4 if a machine differs from its patches.
-pub async fn diff(
-    session: &Session,
-    name: Option<&str>,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "config diff")?;
+pub async fn diff(session: &Session, name: Option<&str>, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config diff")?;
     let namespace = &session.namespace;
     let one = match name {
         Some(name) => Some(find(session, name).await?),
@@ -128,7 +122,7 @@ pub async fn diff(
     } else {
         exit::WAIT
     };
-    if let Some(form) = output {
+    if let Some(form) = io.output {
         output::document(io, form, &report)?;
         return Ok(code);
     }
@@ -162,20 +156,15 @@ pub async fn diff(
 }
 
 /// Asks the agent to overwrite settings that were changed outside Ichor.
-pub async fn apply(
-    session: &Session,
-    name: &str,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "config apply")?;
+pub async fn apply(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "config apply")?;
     let machine = find(session, name).await;
     session.tell(io);
     let machine = machine?;
     let (name, namespace) = (name_of(&machine.metadata), &session.namespace);
     let Some(conflict) = machine.conflict() else {
         let message = format!("{name} is unchanged: the agent has reported no drift to overwrite.");
-        output::changed(session, output, "config-apply", &machine, &message, io).await?;
+        output::changed(session, "config-apply", &machine, &message, io).await?;
         return Ok(exit::DONE);
     };
     let patch = json!({"metadata": {
@@ -190,6 +179,6 @@ pub async fn apply(
         .await?;
     session.tell(io);
     let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
-    output::changed(session, output, "config-apply", &machine, &message, io).await?;
+    output::changed(session, "config-apply", &machine, &message, io).await?;
     Ok(exit::DONE)
 }

@@ -6,7 +6,6 @@ use ichor_diagnosis::{findings, objects};
 use serde_json::json;
 
 use super::removal::{Around, find};
-use crate::cli::Output;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
@@ -35,7 +34,6 @@ pub async fn accept_loss(
     session: &Session,
     name: &str,
     yes: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let machine = find(session, name).await?;
@@ -51,7 +49,7 @@ pub async fn accept_loss(
     let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});
     resources::patch(session, &machine, patch).await?;
     let line = format!("The loss of {name} is accepted, and no longer blocks other machines.");
-    output::changed(session, output, "accept-loss", &machine, &line, io).await?;
+    output::changed(session, "accept-loss", &machine, &line, io).await?;
     Ok(exit::DONE)
 }
 

@@ -16,9 +16,8 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::cli::Output;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::{self, namespace_of};
 use crate::session::Session;
@@ -28,18 +27,12 @@ const POLL: Duration = Duration::from_secs(2);
 
 /// Returns 0 if every check passes or only warns, else 4. Waits up to `timeout` for components that
 /// are starting.
-pub async fn run(
-    session: &Session,
-    timeout: Duration,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "doctor")?;
+pub async fn run(session: &Session, timeout: Duration, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
     let checks = loop {
-        let found = Box::pin(gather(session, env)).await;
+        let found = Box::pin(gather(session)).await;
         session.tell(io);
         let checks = doctor::checks(&found?, session.clock());
         let waited = started.elapsed();
@@ -52,7 +45,7 @@ pub async fn run(
         }
         tokio::time::sleep(POLL).await;
     };
-    match output {
+    match io.output {
         Some(form) => output::document(io, form, &checks)?,
         None => io.out_lines(doctor::lines(&checks)),
     }
@@ -78,7 +71,7 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
     }
 }
 
-async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
+async fn gather(session: &Session) -> Result<Found, Error> {
     const TALOS: &str = "/apis/talos.dev/v1alpha1/serviceaccounts";
     let shipped = doctor::shipped().into_iter().map(async |shipped| {
         let there = seen(cluster_wide(session, &shipped).await)?;
@@ -118,7 +111,7 @@ async fn gather(session: &Session, env: &Env) -> Result<Found, Error> {
     }))
     .await;
     let machines = seen(machines)?;
-    let mut evidence = Box::pin(evidence::gather(session, env, &clusters, &machines)).await;
+    let mut evidence = Box::pin(evidence::gather(session, &clusters, &machines)).await;
     if let Some(own) = clusters
         .iter()
         .flatten()

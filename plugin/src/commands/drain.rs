@@ -17,23 +17,17 @@ use crate::session::Session;
 use crate::view::drain;
 
 /// Runs `drain`.
-pub async fn run(
-    session: &Session,
-    name: &str,
-    watch: bool,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::TABLES, "drain status")?;
+pub async fn run(session: &Session, name: &str, watch: bool, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::TABLES, "drain status")?;
     let found = resources::find_machine(session, name).await;
     session.tell(io);
     let machine = found?;
     let around = Around::of(session, &machine).await;
     if watch {
-        return follow_drain(session, &machine, around, output, io).await;
+        return follow_drain(session, &machine, around, io).await;
     }
     let group = around.group(&machine);
-    match output {
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &drain::report(&machine, &group))?;
         }
@@ -46,7 +40,6 @@ async fn follow_drain(
     session: &Session,
     machine: &TalosMachine,
     mut around: Around,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata).to_owned();
@@ -58,6 +51,7 @@ async fn follow_drain(
         .map(|change| change.map(Either::change));
     let (mut known_machines, mut known_operations) = (Known(None), Known(None));
     let mut was_draining = false;
+    let output = io.output;
     follow::run(session, io, changes, |change, format| {
         match change {
             Some(Change::Applied(Either::Machines(change))) => known_machines.take(*change),

@@ -28,10 +28,9 @@ pub async fn run(
     session: &Session,
     cluster: Option<&str>,
     only: &[Exported],
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "export")?;
+    output::only(io.output, &output::DOCUMENTS, "export")?;
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));
     let (mut objects, mut selected) = (Vec::new(), BTreeSet::new());
@@ -90,7 +89,7 @@ pub async fn run(
         .into_iter()
         .map(|object| clean(object, &selected))
         .collect();
-    if output == Some(Output::Json) {
+    if io.output == Some(Output::Json) {
         output::document(
             io,
             Output::Json,

@@ -16,10 +16,10 @@ use ichor_upgrade::extensions::has_booted;
 use ichor_upgrade::{FactoryRepository, GENERIC, Installer, Version, running};
 
 use self::edit::Verb;
-use crate::cli::{ExtensionsAction, ExtensionsScope, Output};
+use crate::cli::{ExtensionsAction, ExtensionsScope};
 use crate::commands::removal::find;
 use crate::error::Error;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 
@@ -27,18 +27,16 @@ use crate::session::Session;
 pub async fn run(
     session: &Session,
     action: &ExtensionsAction,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (verb, args) = match action {
         ExtensionsAction::List { scope, available } => {
-            return Box::pin(list::run(session, scope, *available, output, env, io)).await;
+            return Box::pin(list::run(session, scope, *available, io)).await;
         }
         ExtensionsAction::Add(args) => (Verb::Add, args),
         ExtensionsAction::Remove(args) => (Verb::Remove, args),
     };
-    Box::pin(edit::run(session, verb, args, output, env, io)).await
+    Box::pin(edit::run(session, verb, args, io)).await
 }
 
 /// A cluster, and the machines that a command is about.

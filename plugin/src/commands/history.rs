@@ -5,7 +5,7 @@ use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
-use crate::cli::{HistoryArgs, Kind, Named, Output};
+use crate::cli::{HistoryArgs, Kind, Named};
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
@@ -14,13 +14,8 @@ use crate::session::Session;
 use crate::view::history::{Timeline, report, table};
 
 /// Runs `history`.
-pub async fn run(
-    session: &Session,
-    args: &HistoryArgs,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::TABLES, "history")?;
+pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::TABLES, "history")?;
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     // Read first: in objects that are older than the history, work would seem to start again.
     let stored = resources::histories(session, namespace, None).await;
@@ -72,7 +67,7 @@ pub async fn run(
         .iter()
         .map(|group| Timeline::of(group, &stored, patches.as_deref(), format.clock))
         .collect();
-    let form = output.filter(|form| output::DOCUMENTS.contains(form));
+    let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
     let machine = args
         .name
         .as_ref()
@@ -112,7 +107,7 @@ pub async fn run(
             &entries,
             &TimeZone::system(),
             &format,
-            output.is_some(),
+            io.output.is_some(),
         ));
     }
     Ok(exit::DONE)

@@ -12,13 +12,8 @@ use crate::io::{Env, Io};
 use crate::output;
 
 /// Prints the manifests. Prints none on failure, because the output may be piped to `kubectl apply`.
-pub fn run(
-    args: &ImportArgs,
-    format: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(format, &output::DOCUMENTS, "config import")?;
+pub fn run(args: &ImportArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config import")?;
     let options = Options {
         files: &args.files,
         rendered: args.rendered.as_deref(),
@@ -58,7 +53,7 @@ pub fn run(
         &manifests.plain_text,
         io,
     );
-    print(manifests, format, io)?;
+    print(manifests, io)?;
     if args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
     }
@@ -156,7 +151,7 @@ fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) ->
     Ok(())
 }
 
-fn print(manifests: Manifests, format: Option<Output>, io: &mut Io<'_>) -> Result<(), Error> {
+fn print(manifests: Manifests, io: &mut Io<'_>) -> Result<(), Error> {
     let generated = count(manifests.patches.len(), "TalosConfigPatch");
     let mut objects = manifests.secrets;
     if !objects.is_empty() {
@@ -164,7 +159,7 @@ fn print(manifests: Manifests, format: Option<Output>, io: &mut Io<'_>) -> Resul
         io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
     }
     objects.extend(manifests.patches);
-    if format == Some(Output::Json) {
+    if io.output == Some(Output::Json) {
         output::document(
             io,
             Output::Json,

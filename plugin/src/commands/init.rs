@@ -26,10 +26,13 @@ pub async fn run(
     session: &Session,
     args: &InitArgs,
     namespace: Option<&str>,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml, Output::Name], "init")?;
+    output::only(
+        io.output,
+        &[Output::Json, Output::Yaml, Output::Name],
+        "init",
+    )?;
     let mut declared = if args.only_namespace {
         init::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
     } else {
@@ -58,20 +61,20 @@ pub async fn run(
         if args.apply {
             place.create(session, object.clone()).await?;
         }
-        match output {
+        match io.output {
             Some(Output::Name) => io.out(&format!("{}\n", place.reference)),
             Some(Output::Json) => items.push(object),
             None if args.apply => {}
             _ => output::document(io, Output::Yaml, &object)?,
         }
-        if args.apply && output != Some(Output::Name) {
+        if args.apply && io.output != Some(Output::Name) {
             io.out_lines([format!("{} created", place.title)]);
         }
         if args.apply && place.resource == TALOS_ACCOUNTS {
             account = Some(place);
         }
     }
-    if output == Some(Output::Json) {
+    if io.output == Some(Output::Json) {
         let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
         output::document(io, Output::Json, &list)?;
     }

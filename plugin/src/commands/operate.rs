@@ -58,11 +58,10 @@ pub async fn run(
     mut args: OperateArgs,
     action: NodeAction,
     mode: Option<RebootMode>,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, &verb(action))?;
-    io.lines_to_stderr = output.is_some();
+    output::only(io.output, &output::CHANGES, &verb(action))?;
+    io.lines_to_stderr = io.output.is_some();
     args.queue |= args.wait_for_storage;
     let machines = selection.machines(session, selection.reboot()).await?;
     let request = selection.request(session, &machines, action, mode, args.override_)?;
@@ -76,7 +75,7 @@ pub async fn run(
     };
     let existing = this.existing().await?;
     if args.dry_run != DryRun::None {
-        return Box::pin(this.dry_run(existing, output, io)).await;
+        return Box::pin(this.dry_run(existing, io)).await;
     }
     let created = existing.is_none();
     let mut operation = if let Some(operation) = existing {
@@ -103,7 +102,7 @@ pub async fn run(
             operation = this.cancel_if_blocked(operation).await?;
         }
     }
-    this.print_result(&operation, created, output, io).await?;
+    this.print_result(&operation, created, io).await?;
     let advice = this.quorum_advice().await;
     if args.watch {
         return follow(session, operation, &this.machines, advice, io).await;
@@ -259,7 +258,6 @@ impl Operate<'_> {
         &self,
         operation: &TalosOperation,
         created: bool,
-        output: Option<Output>,
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
         let name = name_of(&operation.metadata);
@@ -268,7 +266,7 @@ impl Operate<'_> {
         if let Some(notice) = &notice {
             io.note(notice);
         }
-        match output {
+        match io.output {
             Some(form @ (Output::Json | Output::Yaml)) => {
                 let report = self.report(Some(operation), created, notice).await;
                 output::document(io, form, &report)?;

@@ -26,7 +26,6 @@ pub(super) struct Submission<'a> {
     pub machines: &'a [TalosMachine],
     pub watch: bool,
     pub dry_run: DryRun,
-    pub output: Option<Output>,
 }
 
 impl Submission<'_> {
@@ -79,7 +78,7 @@ impl Submission<'_> {
         for machine in self.machines {
             let name = name_of(&machine.metadata);
             let line = format!("The {verb} of {name} would be requested ({kind}).");
-            output::changed(self.session, self.output, &verb, machine, &line, io).await?;
+            output::changed(self.session, &verb, machine, &line, io).await?;
         }
         Ok(exit::DONE)
     }
@@ -108,7 +107,7 @@ impl Submission<'_> {
         let name = name_of(&operation.metadata).to_owned();
         session.tell(io);
         let line = format!("TalosOperation {name} {result}.");
-        output::changed(session, self.output, &verb, &operation, &line, io).await?;
+        output::changed(session, &verb, &operation, &line, io).await?;
         if self.dry_run != DryRun::None {
             return Ok(exit::DONE);
         }
@@ -151,7 +150,6 @@ pub async fn status(
     session: &Session,
     name: &str,
     watch: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let namespace = session.namespace.as_str();
@@ -163,17 +161,17 @@ pub async fn status(
     session.tell(io);
     let mut display = Display::default();
     display.has_all_rows = !watch;
-    let form = output.filter(|form| output::DOCUMENTS.contains(form));
+    let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
     if !watch || operation.phase().is_over() {
         operation.metadata.managed_fields = None;
         match form {
             Some(form) => output::document(io, form, &operation)?,
-            None if output == Some(Output::Name) => output::name(io, &operation),
+            None if io.output == Some(Output::Name) => output::name(io, &operation),
             None => print(session, &operation, &machines, display, io).await,
         }
         return Ok(exit::DONE);
     }
-    output::only(output, &output::TABLES, "status --watch")?;
+    output::only(io.output, &output::TABLES, "status --watch")?;
     let changes = follow::named::<TalosOperation>(session, name);
     let mut known: Known<TalosOperation> = Known(None);
     Box::pin(explain::follow(

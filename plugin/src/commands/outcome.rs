@@ -20,8 +20,6 @@ use crate::{access, output};
 pub(crate) struct Shown {
     /// The action to perform.
     pub action: Action,
-    /// `-o`.
-    pub output: Option<Output>,
     /// Whether the write only adds the fingerprint to an approval that was already reported.
     pub fingerprint_only: bool,
     /// Whether to skip prompts.
@@ -62,7 +60,7 @@ impl Shown {
         let mut has_warned = false;
         let warn = |warning: &str| {
             // A document contains the forecast, and the approval has already shown it.
-            if self.output.is_some() || self.fingerprint_only {
+            if io.output.is_some() || self.fingerprint_only {
                 return Response::None;
             }
             io.note(warning);
@@ -122,7 +120,7 @@ impl Shown {
         io.in_is_terminal
             && io.err_is_terminal
             && io.out_is_terminal
-            && self.output.is_none()
+            && io.output.is_none()
             && !self.silent
             && !self.dry_run
     }
@@ -171,8 +169,8 @@ impl Shown {
         match ended {
             Ok(finished) => self.finished(finished, name, io),
             Err(failed) => {
-                self.patch(failed.patch.as_deref(), io);
-                output::blocked(io, self.output, &failed.error);
+                Self::patch(failed.patch.as_deref(), io);
+                output::blocked(io, &failed.error);
                 match &failed.state {
                     Some(state) => io.note(state),
                     None => io.note(&failed.error.render()),
@@ -183,11 +181,11 @@ impl Shown {
     }
 
     /// Prints a patch to stdout, or to stderr if `-o` is set.
-    fn patch(self, patch: Option<&str>, io: &mut Io<'_>) {
+    fn patch(patch: Option<&str>, io: &mut Io<'_>) {
         let Some(patch) = patch.filter(|patch| !patch.is_empty()) else {
             return;
         };
-        if self.output.is_none() {
+        if io.output.is_none() {
             io.out_verbatim(patch);
         } else {
             io.note_verbatim(patch);
@@ -197,11 +195,11 @@ impl Shown {
     fn finished(self, finished: &Finished, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
         let words = words(self.action);
         let object = format!("{}.{}", words.singular, names::GROUP);
-        match self.output {
+        match io.output {
             Some(form @ (Output::Json | Output::Yaml)) => {
                 let (record, report) = (&finished.record, &finished.report);
                 output::document(io, form, &Document { record, report })?;
-                self.patch(finished.patch.as_deref(), io);
+                Self::patch(finished.patch.as_deref(), io);
                 return Ok(finished.exit_code());
             }
             Some(Output::Name) => io.out_lines([format!("{object}/{name}")]),
@@ -226,10 +224,10 @@ impl Shown {
                 io.out_lines([format!("{object} {name:?} {said}{dry}")]);
             }
         }
-        self.patch(finished.patch.as_deref(), io);
+        Self::patch(finished.patch.as_deref(), io);
         if let Some(outcome) = &finished.proposal {
             let said = in_git(finished, outcome);
-            if matches!(self.output, None | Some(Output::Wide)) {
+            if matches!(io.output, None | Some(Output::Wide)) {
                 io.out_lines([said]);
             } else {
                 io.note(&said);

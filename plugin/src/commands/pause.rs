@@ -9,10 +9,10 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::changes::{self, Change, Filter, Work};
-use crate::cli::{Output, PauseArgs};
+use crate::cli::PauseArgs;
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
 use crate::target::Found;
@@ -23,18 +23,12 @@ use crate::write::words::{Words, words};
 use crate::{interrupt, output};
 
 /// Pauses the target. Repeating the command changes nothing.
-pub async fn run(
-    session: &Session,
-    args: &PauseArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "pause")?;
+pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "pause")?;
     let target = match Filter::named(session, args.target.as_ref()).await? {
         Filter::Object(Found::Cluster(cluster)) => {
             let name = name_of(&cluster.metadata);
-            let route = route(session, &cluster, Action::Pause, args.override_, env).await?;
+            let route = route(session, &cluster, Action::Pause, args.override_).await?;
             let mut rollouts = match resources::operations(session, Some(&session.namespace)).await
             {
                 Err(error) if cluster.rollout().paused && !error.is_not_found() => {
@@ -46,7 +40,7 @@ pub async fn run(
             if cluster.rollout().paused {
                 end_starts(session, &cluster, &rollouts).await?;
             }
-            let code = set_paused(session, &cluster, Action::Pause, route, output, env, io).await?;
+            let code = set_paused(session, &cluster, Action::Pause, route, io).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
@@ -64,7 +58,7 @@ pub async fn run(
             }
             resources::patch(session, &operation, patch).await?;
             let line = format!("talosoperation.{} {name:?} paused", names::GROUP);
-            output::changed(session, output, "pause", &operation, &line, io).await?;
+            output::changed(session, "pause", &operation, &line, io).await?;
             name.to_owned()
         }
     };
@@ -149,14 +143,13 @@ pub(super) async fn route(
     cluster: &TalosCluster,
     action: Action,
     overridden: bool,
-    env: &Env,
 ) -> Result<Route, Error> {
     let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
     // A repeated override opens a pull request that failed earlier.
     if cluster.rollout().paused == paused && !overridden {
         return Ok(Route::Direct);
     }
-    let tracking = Box::pin(Gathered::read(session, env, action, name, false))
+    let tracking = Box::pin(Gathered::read(session, action, name, false))
         .await?
         .tracking;
     if matches!(&tracking, TrackingDecision::Known(by) if !by.is_managed()) {
@@ -183,15 +176,12 @@ pub(super) async fn set_paused(
     cluster: &TalosCluster,
     action: Action,
     route: Route,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
     if route == Route::Override {
         let shown = Shown {
             action,
-            output,
             fingerprint_only: false,
             silent: true,
             dry_run: false,
@@ -199,7 +189,7 @@ pub(super) async fn set_paused(
         let mut call = Call {
             override_asked: true,
             interactive: io.is_interactive(),
-            ..Call::new(session, env, action, name)
+            ..Call::new(session, action, name)
         };
         let ended =
             Box::pin(shown.perform(&mut call, io, std::pin::pin!(interrupt::pressed()))).await?;
@@ -230,7 +220,7 @@ pub(super) async fn set_paused(
         });
     }
     let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
-    output::changed(session, output, command, cluster, &line, io).await?;
+    output::changed(session, command, cluster, &line, io).await?;
     Ok(exit::DONE)
 }
 

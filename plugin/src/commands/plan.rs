@@ -9,7 +9,7 @@ use crate::cli::{Output, PlanAction};
 use crate::commands::operate::Selection;
 use crate::commands::{removal, replace, upgrade};
 use crate::error::Error;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::plan::gather;
 use crate::plan::render;
@@ -18,42 +18,29 @@ use crate::plan::snapshot::Snapshot;
 use crate::session::Session;
 
 /// Prints the plan. The exit code gives its verdict.
-pub async fn run(
-    session: &Session,
-    action: &PlanAction,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::TABLES, "plan")?;
-    let (format, wide) = (session.format(io), output == Some(Output::Wide));
+pub async fn run(session: &Session, action: &PlanAction, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::TABLES, "plan")?;
+    let (format, wide) = (session.format(io), io.output == Some(Output::Wide));
     let (machine, action) = match action {
         PlanAction::Remove { machine } => (machine, None),
         PlanAction::Upgrade(args) => {
-            return Box::pin(upgrade::plan(session, args, output, env, io)).await;
+            return Box::pin(upgrade::plan(session, args, io)).await;
         }
         PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
         PlanAction::Reboot(args) => match Selection::new(args)? {
             Selection::Names([machine]) => (machine, Some(NodeAction::Reboot)),
             selection => {
                 let plan = Box::pin(rollout(session, selection)).await?;
-                print(&plan, plan.lines(&format, wide), &plan.unseen, output, io)?;
+                print(&plan, plan.lines(&format, wide), &plan.unseen, io)?;
                 return Ok(plan.exit_code());
             }
         },
         PlanAction::Replace { machine, with } => {
-            let report = Box::pin(replace::plan::gather(
-                session,
-                machine,
-                with.as_deref(),
-                env,
-            ))
-            .await?;
+            let report = Box::pin(replace::plan::gather(session, machine, with.as_deref())).await?;
             print(
                 &report,
                 report.lines(&format, wide),
                 &report.plan.unseen,
-                output,
                 io,
             )?;
             return Ok(report.plan.exit_code());
@@ -67,7 +54,7 @@ pub async fn run(
     if action.is_some() {
         lines.splice(1..1, crate::plan::storage::warning(session, &machine).await);
     }
-    print(&plan, lines, &plan.unseen, output, io)?;
+    print(&plan, lines, &plan.unseen, io)?;
     Ok(plan.exit_code())
 }
 
@@ -87,10 +74,9 @@ fn print<'a>(
     plan: &impl Serialize,
     lines: Vec<String>,
     unseen: impl IntoIterator<Item = &'a String>,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let Some(form @ (Output::Json | Output::Yaml)) = output else {
+    let Some(form @ (Output::Json | Output::Yaml)) = io.output else {
         io.out_lines(lines);
         return Ok(());
     };

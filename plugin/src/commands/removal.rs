@@ -17,14 +17,9 @@ use crate::session::Session;
 use crate::view::{history, removal};
 
 /// Runs `removal status`.
-pub async fn run(
-    session: &Session,
-    action: &RemovalAction,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, action: &RemovalAction, io: &mut Io<'_>) -> Result<u8, Error> {
     let RemovalAction::Status { machine, watch } = action;
-    show(session, machine, *watch, output, io).await
+    show(session, machine, *watch, io).await
 }
 
 /// Prints or watches the status of one machine.
@@ -32,10 +27,9 @@ pub async fn show(
     session: &Session,
     name: &str,
     watch: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::TABLES, "status MACHINE")?;
+    output::only(io.output, &output::TABLES, "status MACHINE")?;
     let found = resources::find_machine(session, name).await;
     if let Err(Error::NotFound { .. }) = found
         && let Some(became) = became(session, name).await
@@ -45,7 +39,7 @@ pub async fn show(
             session,
             name,
             format!("TalosMachine {name} no longer exists. {became}"),
-            output,
+            io.output,
             io,
         )
         .await?;
@@ -54,7 +48,7 @@ pub async fn show(
     session.tell(io);
     let found = found?;
     if watch {
-        Box::pin(watch_machine(session, &found, output, io)).await?;
+        Box::pin(watch_machine(session, &found, io.output, io)).await?;
         return Ok(exit::DONE);
     }
     let (around, leaderless_since) = tokio::join!(
@@ -66,7 +60,7 @@ pub async fn show(
         leaderless_since,
         ..around.group(&found)
     };
-    match output {
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &removal::report(&found, &group, &format))?;
         }

@@ -18,7 +18,7 @@ pub(super) use self::writes::admitted;
 use crate::cli::{DryRun, Output, RemoveWriteArgs};
 use crate::commands::removal::{Around, find, follow_removal};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::plan::{self, gather, render};
 use crate::resources::{self, name_of};
@@ -38,8 +38,8 @@ const RESUME: &str = "resume-removal";
 type Annotations = Vec<(&'static str, String)>;
 
 /// Whether Argo CD or Flux would recreate the TalosMachine.
-pub async fn is_in_git(session: &Session, env: &Env, machine: &TalosMachine) -> bool {
-    let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
+pub async fn is_in_git(session: &Session, machine: &TalosMachine) -> bool {
+    let argocd = session.env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
     let tracked = track(&session.reader(), &Subject::of(machine), argocd).await;
     matches!(tracked, TrackingDecision::Known(by) if by.is_managed())
 }
@@ -63,8 +63,6 @@ struct Remove<'a> {
     /// The PersistentVolumeClaims whose data loss the user has accepted.
     accepted: Vec<String>,
     overridden: bool,
-    output: Option<Output>,
-    env: &'a Env,
 }
 
 /// Removes the machines in turn, and stops at the first failure. `overridden` is `--override`.
@@ -72,8 +70,6 @@ pub async fn run(
     session: &Session,
     args: &RemoveWriteArgs,
     overridden: bool,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     require_confirmation(
@@ -96,8 +92,6 @@ pub async fn run(
             name: name_of(&machine.metadata).to_owned(),
             accepted: args.accept_data_loss.clone(),
             overridden,
-            output,
-            env,
         };
         let code = Box::pin(remove.one(machine, io)).await?;
         if code != exit::DONE {
@@ -111,8 +105,6 @@ pub async fn run(
 pub async fn cancel(
     session: &Session,
     args: &RemoveWriteArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     for name in &args.machines {
@@ -122,8 +114,6 @@ pub async fn cancel(
             name: name.clone(),
             accepted: Vec::new(),
             overridden: false,
-            output,
-            env,
         };
         remove.cancel(io).await?;
     }
@@ -146,7 +136,7 @@ impl Remove<'_> {
             if code != exit::DONE {
                 return Ok(code);
             }
-            if self.is_for_programs() {
+            if io.document_format().is_some() {
                 return self.follow(&machine, io).await;
             }
         }
@@ -174,11 +164,6 @@ impl Remove<'_> {
         )
     }
 
-    /// Whether the output is a JSON or YAML document.
-    fn is_for_programs(&self) -> bool {
-        matches!(self.output, Some(Output::Json | Output::Yaml))
-    }
-
     fn dry(&self) -> bool {
         self.args.dry_run == DryRun::Server
     }
@@ -194,7 +179,7 @@ impl Remove<'_> {
 
     /// Prints the result as text or as a name.
     fn done(&self, io: &mut Io<'_>, what: &str) {
-        io.out_lines([match self.output {
+        io.out_lines([match io.output {
             Some(Output::Name) => format!("talosmachine.{}/{}", names::GROUP, self.name),
             _ => self.result_line(what),
         }]);
@@ -209,7 +194,7 @@ impl Remove<'_> {
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
         let line = self.result_line(what);
-        output::changed(self.session, self.output, action, machine, &line, io).await
+        output::changed(self.session, action, machine, &line, io).await
     }
 
     /// Prints the plan. Returns an error if its verdict stops the command.
@@ -234,8 +219,8 @@ impl Remove<'_> {
             plan = rules.into_iter().fold(plan, plan::Plan::without);
         }
         let format = self.session.format(io);
-        let lines = render::answer(&plan, &format, self.output == Some(Output::Wide));
-        if self.output == Some(Output::Name) || self.is_for_programs() {
+        let lines = render::answer(&plan, &format, io.output == Some(Output::Wide));
+        if io.output == Some(Output::Name) || io.document_format().is_some() {
             io.note(&lines.join("\n"));
         } else {
             io.out_lines(&lines);
@@ -356,7 +341,7 @@ impl Remove<'_> {
     async fn follow(&self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         if self.args.watch {
             let before = io.lines_to_stderr;
-            io.lines_to_stderr |= self.output == Some(Output::Name);
+            io.lines_to_stderr |= io.output == Some(Output::Name);
             let code = follow_removal(self.session, machine, io).await;
             io.lines_to_stderr = before;
             return code;
@@ -375,7 +360,7 @@ impl Remove<'_> {
             .condition(REMOVAL_CONDITION)
             .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str());
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
-            let is_text = matches!(self.output, None | Some(Output::Wide));
+            let is_text = matches!(io.output, None | Some(Output::Wide));
             if !is_text {
                 self.report(
                     &machine,
@@ -486,7 +471,7 @@ impl Remove<'_> {
         if self.dry() {
             return Ok(exit::DONE);
         }
-        if is_in_git(self.session, self.env, &machine).await {
+        if is_in_git(self.session, &machine).await {
             io.note(&format!("{} is managed from Git. Close any pull request that deletes the machine, because merging it would restart the removal.", self.name));
         }
         self.follow(&machine, io).await

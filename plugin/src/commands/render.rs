@@ -5,20 +5,15 @@ use ichor_text::{count, printable};
 use serde_json::json;
 
 use super::config_files::{self, create_private, failure, unreadable};
-use crate::cli::{Output, RenderArgs};
+use crate::cli::RenderArgs;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::output;
 use crate::view::config::base;
 
 /// Writes files instead of printing, because the configurations contain the cluster's keys.
-pub fn run(
-    args: &RenderArgs,
-    format: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(format, &output::DOCUMENTS, "config render")?;
+pub fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config render")?;
     let mut objects = Vec::new();
     for path in &args.filename {
         let documents = config_files::read(path, io)?;
@@ -76,8 +71,8 @@ pub fn run(
         contents.push((path, text));
     }
     create_private(&contents)?;
-    if let Some(format) = format {
-        output::document(io, format, &json!({"files": files}))?;
+    if let Some(form) = io.output {
+        output::document(io, form, &json!({"files": files}))?;
     }
     io.note(&format!(
         "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",

@@ -16,11 +16,11 @@ use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, Output, RemoveWriteArgs, ReplaceArgs};
+use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, RemoveWriteArgs, ReplaceArgs};
 use crate::commands::removal::{Around, became, find};
 use crate::commands::{add, approve, remove};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::plan::render::warnings;
 use crate::resources::{self, name_of};
@@ -28,15 +28,9 @@ use crate::session::Session;
 use crate::view::removal;
 
 /// Replaces the machine and watches each step.
-pub async fn run(
-    session: &Session,
-    args: &ReplaceArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "replace")?;
-    io.lines_to_stderr = output.is_some();
+pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "replace")?;
+    io.lines_to_stderr = io.output.is_some();
     remove::require_confirmation(args.yes, &args.machine, io)?;
     let old = find(session, &args.machine).await;
     session.tell(io);
@@ -44,32 +38,35 @@ pub async fn run(
         .as_ref()
         .map_or(args.machine.as_str(), |old| name_of(&old.metadata))
         .to_owned();
+    // The steps print no documents of their own.
+    let output = io.output.take();
     let code = match (old, args.with.as_deref()) {
-        (Ok(old), None) => Box::pin(reinstall(session, old, args, env, io)).await?,
-        (Ok(old), Some(new)) => Box::pin(exchange(session, old, new, args, env, io)).await?,
+        (Ok(old), None) => Box::pin(reinstall(session, old, args, io)).await,
+        (Ok(old), Some(new)) => Box::pin(exchange(session, old, new, args, io)).await,
         // The old machine has been removed, so only the join remains.
         (Err(error), Some(new))
             if error.is_not_found() && became(session, &name).await.is_some() =>
         {
-            join(session, new, args.yes, env, io).await?
+            join(session, new, args.yes, io).await
         }
-        (Err(error), _) => return Err(error),
+        (Err(error), _) => Err(error),
     };
+    io.output = output;
+    let code = code?;
     let new_name = args.with.as_deref().unwrap_or(&name);
-    // The steps print no documents of their own.
     let stopped = format!(
         "the replacement of {name} has stopped. To see why:\n  {}",
         session.suggest("kubectl ichor why", new_name, "")
     );
     match code {
-        exit::WAIT => output::blocked(io, output, &Error::WouldWait(stopped)),
-        exit::REFUSED => output::blocked(io, output, &Error::Refused(stopped)),
+        exit::WAIT => output::blocked(io, &Error::WouldWait(stopped)),
+        exit::REFUSED => output::blocked(io, &Error::Refused(stopped)),
         _ => {}
     }
     if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
         Box::pin(patches::wait(session, new_name, None, io)).await?;
     }
-    if code == exit::DONE && output.is_some() {
+    if code == exit::DONE && io.output.is_some() {
         let new = resources::machine(session, new_name).await?;
         let state = if is_ready(&new) {
             "is Ready"
@@ -77,7 +74,7 @@ pub async fn run(
             "is not Ready yet"
         };
         let notice = format!("{new_name}, the replacement for {name}, {state}");
-        output::changed(session, output, "replace", &new, &notice, io).await?;
+        output::changed(session, "replace", &new, &notice, io).await?;
     }
     Ok(code)
 }
@@ -88,7 +85,6 @@ async fn exchange(
     old: TalosMachine,
     with: &str,
     args: &ReplaceArgs,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let new = add::replacement(session, with, &old).await?;
@@ -102,10 +98,10 @@ async fn exchange(
                 "{with} has already joined the cluster. Only the removal of {name} remains."
             ));
         } else if dead {
-            Box::pin(preflight::before_dead_removal(session, &old, with, env, io)).await?;
+            Box::pin(preflight::before_dead_removal(session, &old, with, io)).await?;
         }
         if !yes {
-            let report = Box::pin(plan::gather(session, name, Some(with), env)).await;
+            let report = Box::pin(plan::gather(session, name, Some(with))).await;
             let plans = report.as_ref().map(|r| std::slice::from_ref(&r.plan));
             for line in warnings("replacement", plans) {
                 io.note(&line);
@@ -138,14 +134,14 @@ async fn exchange(
     if !dead {
         // The agent may not have noticed a failure yet.
         let joined = tokio::select! {
-            joined = join(session, with, yes, env, io) => Some(joined),
+            joined = join(session, with, yes, io) => Some(joined),
             () = dies(session, &old) => None,
         };
         match joined {
             Some(Ok(exit::DONE)) => {
                 require_joined(session, name, with).await?;
                 Box::pin(patches::wait(session, with, Some(name), io)).await?;
-                return Box::pin(remove::run(session, &removal_args, false, None, env, io)).await;
+                return Box::pin(remove::run(session, &removal_args, false, io)).await;
             }
             Some(stopped) => {
                 io.note(&format!(
@@ -153,16 +149,16 @@ async fn exchange(
                 ));
                 return stopped;
             }
-            None => Box::pin(preflight::before_dead_removal(session, &old, with, env, io)).await?,
+            None => Box::pin(preflight::before_dead_removal(session, &old, with, io)).await?,
         }
     }
     removal_args.watch = false;
     removal_args.before_replacement = !old.is_being_deleted();
-    let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;
+    let code = Box::pin(remove::run(session, &removal_args, false, io)).await?;
     if code != exit::DONE {
         return Ok(code);
     }
-    let code = join(session, with, yes, env, io).await?;
+    let code = join(session, with, yes, io).await?;
     if code == exit::DONE
         && let Ok(left) = find(session, name).await
     {
@@ -233,7 +229,6 @@ async fn reinstall(
     session: &Session,
     machine: TalosMachine,
     args: &ReplaceArgs,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
@@ -254,14 +249,14 @@ async fn reinstall(
             ]);
             return Ok(exit::DONE);
         } else {
-            let code = Box::pin(wipe(session, &machine, args, env, io)).await?;
+            let code = Box::pin(wipe(session, &machine, args, io)).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
         }
         wait_for_maintenance(session, &machine, io).await?;
     }
-    let code = join(session, name, args.yes, env, io).await?;
+    let code = join(session, name, args.yes, io).await?;
     if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
         return Err(Error::WouldWait(format!(
             "{name} has not joined the cluster yet. To watch:\n  {}",
@@ -272,13 +267,9 @@ async fn reinstall(
 }
 
 /// Fails if Git manages the machine, which then cannot be reinstalled.
-async fn require_unmanaged(
-    session: &Session,
-    machine: &TalosMachine,
-    env: &Env,
-) -> Result<(), Error> {
+async fn require_unmanaged(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
     let name = name_of(&machine.metadata);
-    if remove::is_in_git(session, env, machine).await {
+    if remove::is_in_git(session, machine).await {
         return Err(Error::Refused(format!(
             "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
             session.suggest("kubectl ichor replace", name, "--with NEW")
@@ -292,11 +283,10 @@ async fn wipe(
     session: &Session,
     machine: &TalosMachine,
     args: &ReplaceArgs,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
-    require_unmanaged(session, machine, env).await?;
+    require_unmanaged(session, machine).await?;
     // The agent checks a removal that has already started.
     if !machine.is_being_deleted() {
         preflight::can_join(session, machine, name, io).await?;
@@ -321,7 +311,7 @@ async fn wipe(
                 .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
         reset: false,
     };
-    let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;
+    let code = Box::pin(remove::run(session, &removal_args, false, io)).await?;
     if code == exit::DONE && powers_off(machine) {
         io.note(&format!("{name} is powered off. Power it on to continue."));
     }
@@ -400,13 +390,7 @@ async fn was_wiped(session: &Session, machine: &TalosMachine) -> Result<bool, Er
     }))
 }
 
-async fn join(
-    session: &Session,
-    name: &str,
-    yes: bool,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn join(session: &Session, name: &str, yes: bool, io: &mut Io<'_>) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
     let args = GatedArgs {
         start: false,
@@ -421,7 +405,7 @@ async fn join(
             .is_ok_and(|m| in_maintenance(&m) && m.identity().etcd_member_id.is_some()),
     };
     let action = crate::write::plan::Action::Approve;
-    Box::pin(approve::run(session, action, &args, None, env, io)).await
+    Box::pin(approve::run(session, action, &args, io)).await
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {

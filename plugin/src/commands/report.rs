@@ -41,13 +41,8 @@ struct Missing {
 }
 
 /// Writes the archive. A part that cannot be read is reported, and does not fail the command.
-pub async fn run(
-    session: &Session,
-    args: &ReportArgs,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "report")?;
+pub async fn run(session: &Session, args: &ReportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "report")?;
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     let parts = Box::pin(collect::parts(session, namespace)).await?;
     let now = session.clock().now;
@@ -79,7 +74,7 @@ pub async fn run(
         files: files.into_iter().map(|(name, _)| name).collect(),
         missing,
     };
-    match output {
+    match io.output {
         Some(form) => output::document(io, form, &summary)?,
         None => io.out_lines([format!(
             "Wrote {} to {}.",

@@ -10,28 +10,19 @@ use serde_json::{Value, json};
 
 use super::{resume_cluster, skip};
 use crate::changes::{self, Change, Filter};
-use crate::cli::{Output, ResumeArgs, Target};
+use crate::cli::{ResumeArgs, Target};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 
 /// Resumes the cluster, operation or machine that `args` names.
-pub async fn run(
-    session: &Session,
-    args: &ResumeArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "resume")?;
+pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "resume")?;
     match (&args.target, &args.skip[..]) {
         (Some(Target::Work(name)), _) if args.accept_loss => {
-            Box::pin(super::consent::accept_loss(
-                session, name, args.yes, output, io,
-            ))
-            .await
+            Box::pin(super::consent::accept_loss(session, name, args.yes, io)).await
         }
         _ if args.accept_loss => Err(Error::Usage(
             "--accept-loss applies only to a machine".to_owned(),
@@ -48,34 +39,29 @@ pub async fn run(
             if !args.yes {
                 crate::start::confirm(&format!("Resume TalosOperation {name} ({title})?"), io)?;
             }
-            Box::pin(work(session, name, output, io)).await
+            Box::pin(work(session, name, io)).await
         }
         (Some(Target::Cluster(name)), []) => {
-            Box::pin(resume_cluster::run(session, name, args, output, env, io)).await
+            Box::pin(resume_cluster::run(session, name, args, io)).await
         }
         (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::Usage(
             "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch"
                 .to_owned(),
         )),
-        (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, output, io)).await,
-        (Some(Target::Work(name)), []) => Box::pin(work(session, name, output, io)).await,
+        (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, io)).await,
+        (Some(Target::Work(name)), []) => Box::pin(work(session, name, io)).await,
         (target, machines) => {
             let name = match target {
                 Some(Target::Work(name)) => Some(name.as_str()),
                 _ => None,
             };
-            Box::pin(skip::run(session, name, machines, args.yes, output, io)).await
+            Box::pin(skip::run(session, name, machines, args.yes, io)).await
         }
     }
 }
 
 /// Repeats the failed trials of a patch.
-async fn patch(
-    session: &Session,
-    name: &str,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
     let mut machines = resources::machines(session, Some(&session.namespace), None).await?;
     machines.retain(|machine| {
         let mut entries = ichor_machine_config::on_record(machine).iter();
@@ -97,17 +83,12 @@ async fn patch(
         "TalosConfigPatch {name} will be tried again on {}.",
         tried.join(", ")
     );
-    output::changed(session, output, "resume", last, &line, io).await?;
+    output::changed(session, "resume", last, &line, io).await?;
     Ok(exit::DONE)
 }
 
 /// Resumes the work of the machine or operation called `name`.
-async fn work(
-    session: &Session,
-    name: &str,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
     let here = session.given.at(&session.namespace);
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let named = operations.iter().find(|o| name_of(&o.metadata) == name);
@@ -133,7 +114,7 @@ async fn work(
         let line = format!(
             "The configuration change that failed on {name} and was reverted will be tried again. To reboot machines with it:\n  {reboot}"
         );
-        output::changed(session, output, "resume", machine, &line, io).await?;
+        output::changed(session, "resume", machine, &line, io).await?;
         return Ok(exit::DONE);
     }
     if let Some(operation) = paused_at_machine.or(named)
@@ -145,7 +126,7 @@ async fn work(
             names::GROUP,
             name_of(&operation.metadata)
         );
-        output::changed(session, output, "resume", operation, &line, io).await?;
+        output::changed(session, "resume", operation, &line, io).await?;
 
         return Ok(exit::DONE);
     }
@@ -170,7 +151,7 @@ async fn work(
             "nothing to resume: {name} has no paused operation and no reverted configuration"
         ),
         (None, None) if super::config::patch::get(session, name).await.is_ok() => {
-            return Box::pin(patch(session, name, output, io)).await;
+            return Box::pin(patch(session, name, io)).await;
         }
         (None, None) => {
             let command = session.suggest("kubectl ichor resume", &format!("tcl/{name}"), "");

@@ -10,9 +10,9 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::pause::{Route, route, set_paused};
-use crate::cli::{Output, ResumeArgs};
+use crate::cli::ResumeArgs;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
@@ -23,8 +23,6 @@ pub async fn run(
     session: &Session,
     name: &str,
     args: &ResumeArgs,
-    format: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let cluster = resources::cluster(session, name).await?;
@@ -32,7 +30,7 @@ pub async fn run(
     let hold = objects::hold(&cluster);
     let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
     if let Some(token) = cluster.restore_hold() {
-        let code = Box::pin(release(session, &cluster, token, args.yes, format, io)).await?;
+        let code = Box::pin(release(session, &cluster, token, args.yes, io)).await?;
         if is_stopped {
             io.note("Automatic rollouts remain paused or canceled. To resume them too, run this command again after the agent has cleared the hold.");
         }
@@ -40,7 +38,7 @@ pub async fn run(
     }
     // Releasing a hold alone changes nothing that Git defines.
     let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
-    let route = route(session, &cluster, Action::Resume, overridden, env).await?;
+    let route = route(session, &cluster, Action::Resume, overridden).await?;
     if !is_stopped && route == Route::Direct {
         return Err(Error::Failed {
             what: format!("TalosCluster {name} is not paused and has no held work to resume"),
@@ -77,7 +75,7 @@ pub async fn run(
         let patch = json!({"metadata": {"annotations": {key: token}}});
         resources::patch(session, &cluster, patch).await?;
     }
-    set_paused(session, &cluster, Action::Resume, route, format, env, io).await
+    set_paused(session, &cluster, Action::Resume, route, io).await
 }
 
 /// Lists the held work, asks for confirmation, and acknowledges this hold's token.
@@ -86,7 +84,6 @@ async fn release(
     cluster: &TalosCluster,
     token: &str,
     yes: bool,
-    format: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, here) = (
@@ -120,7 +117,7 @@ async fn release(
         });
     }
     let line = format!("TalosCluster {name} resumed.");
-    output::changed(session, format, "resume", &cluster, &line, io).await?;
+    output::changed(session, "resume", &cluster, &line, io).await?;
     Ok(exit::DONE)
 }
 

@@ -16,9 +16,9 @@ use ichor_upgrade::{Installer, Version};
 use self::checks::{Ignored, ignore, ignored_checks};
 use super::operate::Selection;
 use super::operation::Submission;
-use crate::cli::{self, DryRun, Named, Output, RollbackArgs};
+use crate::cli::{self, DryRun, Named, RollbackArgs};
 use crate::error::Error;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{render, rollout};
 use crate::resources::{self, name_of};
@@ -31,15 +31,9 @@ const MOST_NAMES: usize = 256;
 const HOLD: &str = "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them.";
 
 /// Lists the machines and their images, asks for confirmation, and requests the operation.
-pub async fn run(
-    session: &Session,
-    args: &RollbackArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "rollback")?;
-    io.lines_to_stderr = output.is_some();
+pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "rollback")?;
+    io.lines_to_stderr = io.output.is_some();
     let asks = !args.yes && args.dry_run == DryRun::None;
     if asks && !io.in_is_terminal {
         return Err(Error::Usage("a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes".to_owned()));
@@ -57,13 +51,10 @@ pub async fn run(
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
     if args.revert {
-        return Box::pin(revert::run(
-            session, &cluster, &machines, args, output, env, io,
-        ))
-        .await;
+        return Box::pin(revert::run(session, &cluster, &machines, args, io)).await;
     }
     machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
-    let submission = submission(session, &cluster, &machines, selection, args, output);
+    let submission = submission(session, &cluster, &machines, selection, args);
     if let Some(existing) = submission.existing().await? {
         if args.dry_run != DryRun::None {
             io.out_lines(preview(&machines));
@@ -155,7 +146,6 @@ fn submission<'a>(
     machines: &'a [TalosMachine],
     selection: Selection<'_>,
     args: &RollbackArgs,
-    output: Option<Output>,
 ) -> Submission<'a> {
     // A selector would also reach machines that are upgraded while the user reads the prompt.
     let selection = if machines.len() <= MOST_NAMES {
@@ -176,7 +166,6 @@ fn submission<'a>(
         machines,
         watch: args.watch,
         dry_run: args.dry_run,
-        output,
     }
 }
 

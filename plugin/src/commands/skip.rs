@@ -8,7 +8,6 @@ use ichor_text::shell::Command;
 use super::pause::require_rollout;
 use super::removal::find;
 use super::resume::resume_patch;
-use crate::cli::Output;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
@@ -24,7 +23,6 @@ pub(super) async fn run(
     target: Option<&str>,
     skip: &[String],
     yes: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let mut machines = Vec::new();
@@ -69,7 +67,7 @@ pub(super) async fn run(
         session,
         operation,
         &machines,
-        !yes && output.is_none() && io.out_is_terminal,
+        !yes && io.output.is_none() && io.out_is_terminal,
         io,
     ))
     .await?;
@@ -80,7 +78,7 @@ pub(super) async fn run(
         names::GROUP,
         skipped.join(", ")
     );
-    output::changed(session, output, "skip", operation, &line, io).await?;
+    output::changed(session, "skip", operation, &line, io).await?;
     Ok(exit::DONE)
 }
 

@@ -11,7 +11,7 @@ use ichor_diagnosis::objects::is_paused_by_user;
 use ichor_text::{abridged, printable};
 
 use crate::changes::{self, Change, Filter, Work};
-use crate::cli::{DryRun, Output, StartArgs};
+use crate::cli::{DryRun, StartArgs};
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::resources::{self, is_active_rollout, name_of};
@@ -20,14 +20,9 @@ use crate::start::{self, LIFETIME, Scope};
 use crate::{access, output};
 
 /// Lists everything that would start, asks for confirmation, and stores the markers.
-pub async fn run(
-    session: &Session,
-    args: &StartArgs,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "start")?;
-    io.lines_to_stderr = output.is_some();
+pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "start")?;
+    io.lines_to_stderr = io.output.is_some();
     let change = Box::pin(find(session, args)).await?;
     let (name, operation) = (&change.cluster, change.operation());
     let scope = &Scope::read(session, resources::cluster(session, name).await?).await?;
@@ -91,12 +86,12 @@ pub async fn run(
             point(&marker.expires)
         )
     };
-    let line = match output {
+    let line = match io.output {
         Some(_) => format!("{}\n{line}", listed.join("\n")),
         None => line,
     };
     let Some(operation) = operation else {
-        output::changed(session, output, "start", cluster, &line, io).await?;
+        output::changed(session, "start", cluster, &line, io).await?;
         return Ok(exit::DONE);
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
@@ -105,7 +100,7 @@ pub async fn run(
     if args.dry_run != DryRun::Client {
         resources::try_patch(session, operation, Start::patch(Some(&marker)), is_dry).await?;
     }
-    output::changed(session, output, "start", operation, &line, io).await?;
+    output::changed(session, "start", operation, &line, io).await?;
     Ok(exit::DONE)
 }
 

@@ -22,12 +22,7 @@ use crate::view::status;
 const LEASE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Runs `status`.
-pub async fn run(
-    session: &Session,
-    args: &StatusArgs,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
     let view = patch::View::Status { watch: args.watch };
     if let Some(Named {
@@ -36,41 +31,38 @@ pub async fn run(
     }) = &args.name
     {
         let found = patch::get(session, name).await?;
-        return Box::pin(patch::show(session, &found, view, output, io)).await;
+        return Box::pin(patch::show(session, &found, view, io)).await;
     }
     if let Some(Named { name, .. }) = &args.name
         && !is_cluster(session, name, namespace.as_deref()).await?
     {
-        let shown = removal::show(session, name, args.watch, output, io).await;
+        let shown = removal::show(session, name, args.watch, io).await;
         if matches!(shown, Err(Error::NotFound { .. }))
             && let Ok(found) = patch::get(session, name).await
         {
-            return Box::pin(patch::show(session, &found, view, output, io)).await;
+            return Box::pin(patch::show(session, &found, view, io)).await;
         }
         if matches!(shown, Err(Error::NotFound { .. }))
             && resources::operation(session, name).await.is_ok()
         {
-            return Box::pin(super::operation::status(
-                session, name, args.watch, output, io,
-            ))
-            .await;
+            return Box::pin(super::operation::status(session, name, args.watch, io)).await;
         }
         return shown;
     }
     if args.watch {
-        output::only(output, &output::TABLES, "status --watch")?;
-        return Box::pin(watch(session, args, namespace.as_deref(), output, io)).await;
+        output::only(io.output, &output::TABLES, "status --watch")?;
+        return Box::pin(watch(session, args, namespace.as_deref(), io)).await;
     }
     let only = args.name.as_ref().map(|named| named.name.as_str());
     // List concurrently, so that the command takes one round trip.
     let (histories, objects) = tokio::join!(
-        histories(session, namespace.as_deref(), only, output),
+        histories(session, namespace.as_deref(), only, io.output),
         Objects::read(session, namespace.as_deref(), only),
     );
     session.tell(io);
     let objects = objects?;
     let groups = objects.groups(only);
-    match output {
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             output::document(io, form, &status::report(&groups, session.clock()))?;
         }
@@ -84,7 +76,7 @@ pub async fn run(
             }
         }
         _ => {
-            let wide = output == Some(Output::Wide);
+            let wide = io.output == Some(Output::Wide);
             io.out_lines(status::lines(
                 &groups,
                 &histories,
@@ -196,7 +188,6 @@ async fn watch(
     session: &Session,
     args: &StatusArgs,
     namespace: Option<&str>,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let only = args.name.as_ref().map(|named| named.name.as_str());
@@ -214,6 +205,7 @@ async fn watch(
     let mut known_machines = Known(None);
     let mut known_operations = Known(None);
     // The shipped roles can get the Lease, but not watch it.
+    let output = io.output;
     let unwatched = || {
         let histories = histories(session, namespace, only, output);
         futures::future::join(resources::leaderless_since(session), histories)

@@ -9,10 +9,10 @@ use ichor_machine_config::{ParsedPatch, wait_for_boot};
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
-use crate::cli::{DryRun, Output, UpdatePatchWriteArgs};
+use crate::cli::{DryRun, UpdatePatchWriteArgs};
 use crate::commands::outcome::{Ended, Shown};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::start::WithPatch;
@@ -31,18 +31,14 @@ pub async fn run(
     session: &Session,
     args: &UpdatePatchWriteArgs,
     overridden: bool,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "update-patch")?;
+    output::only(io.output, &output::CHANGES, "update-patch")?;
     crate::write::flow::check_now(args.now, args.start, overridden)?;
     let update = Update {
         session,
         args,
         overridden,
-        output,
-        env,
     };
     match &args.filename {
         Some(file) => update.by_file(file, io).await,
@@ -58,8 +54,6 @@ struct Update<'a> {
     session: &'a Session,
     args: &'a UpdatePatchWriteArgs,
     overridden: bool,
-    output: Option<Output>,
-    env: &'a Env,
 }
 
 impl Update<'_> {
@@ -93,7 +87,6 @@ impl Update<'_> {
     ) -> Result<Ended, Error> {
         let shown = Shown {
             action: ACTION,
-            output: self.output,
             fingerprint_only: false,
             silent: silent || self.args.yes,
             dry_run: self.args.dry_run != DryRun::None,
@@ -120,7 +113,7 @@ impl Update<'_> {
             override_asked: self.overridden,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
-            ..Call::new(self.session, self.env, ACTION, &self.args.name)
+            ..Call::new(self.session, ACTION, &self.args.name)
         };
         if !shown.silent
             && let Some(reach) = self.reach(&content.text).await
@@ -171,7 +164,7 @@ impl Update<'_> {
         let object = resources::object(self.session, ACTION.resource(), ACTION.kind(), name).await;
         self.session.tell(io);
         let object = object?;
-        let draft = Draft::new(self.env, self.session, name)?;
+        let draft = Draft::new(self.session, name)?;
         let mut edit = Edit {
             shown: content::editable(&object),
             live: content::text_of(&object).to_owned(),
@@ -205,7 +198,7 @@ impl Update<'_> {
             &editor::header(&self.session.namespace, name, reason),
             &edit.shown,
         )?;
-        opened_with(self.env, draft).await?;
+        opened_with(&self.session.env, draft).await?;
         let edited = draft.read()?;
         if edited.trim().is_empty() {
             return Ok(Some(edit.cancelled("saved file was empty", draft, io)));

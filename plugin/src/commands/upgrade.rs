@@ -25,18 +25,12 @@ use crate::write::plan::Action;
 use crate::{interrupt, output};
 
 /// Prints the plan. The exit code tells whether the upgrade is blocked.
-pub async fn plan(
-    session: &Session,
-    args: &VersionsArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn plan(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let cluster = with_targets(session, args).await?;
-    let preview = preview(session, &cluster, factories(args, env)).await?;
-    match output {
+    let preview = preview(session, &cluster, factories(args, &session.env)).await?;
+    match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
-        _ => io.out_lines(preview.lines(output == Some(Output::Wide))),
+        _ => io.out_lines(preview.lines(io.output == Some(Output::Wide))),
     }
     Ok(if preview.is_blocked() || !preview.obstacles.is_empty() {
         exit::WAIT
@@ -50,21 +44,19 @@ pub async fn run(
     session: &Session,
     args: &UpgradeWriteArgs,
     override_asked: bool,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "upgrade")?;
+    output::only(io.output, &output::CHANGES, "upgrade")?;
     let cluster = with_targets(session, &args.versions).await?;
     let (name, changes) = (
         name_of(&cluster.metadata),
         requested(&args.versions).map(change).collect::<Vec<_>>(),
     );
     if changes.is_empty() {
-        output::only(output, &[], "upgrade without a version")?;
+        output::only(io.output, &[], "upgrade without a version")?;
         return Box::pin(watch::run(session, name, &args.versions, io)).await;
     }
-    let preview = preview(session, &cluster, factories(&args.versions, env)).await?;
+    let preview = preview(session, &cluster, factories(&args.versions, &session.env)).await?;
     let request = Request {
         action: Action::Upgrade,
         name,
@@ -80,12 +72,12 @@ pub async fn run(
         summary: "",
         dry_run: args.dry_run != DryRun::None,
     };
-    let code = Box::pin(request.submit(session, Some(&preview), output, env, io)).await?;
+    let code = Box::pin(request.submit(session, Some(&preview), io)).await?;
     if code != exit::DONE || request.dry_run {
         return Ok(code);
     }
     if args.watch {
-        io.lines_to_stderr = output.is_some();
+        io.lines_to_stderr = io.output.is_some();
         return Box::pin(watch::run(session, name, &args.versions, io)).await;
     }
     if !preview.plan.is_up_to_date() {
@@ -119,8 +111,6 @@ impl Request<'_> {
         self,
         session: &Session,
         preview: Option<&Preview>,
-        output: Option<Output>,
-        env: &Env,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         let Self {
@@ -144,7 +134,7 @@ impl Request<'_> {
                     reasons: reasons.into_iter().map(Into::into).collect(),
                     message: preview.lines(false).join("\n"),
                 };
-                output::blocked(io, output, &blocked);
+                output::blocked(io, &blocked);
                 return Ok(exit::WAIT);
             }
             if !self.yes
@@ -161,7 +151,6 @@ impl Request<'_> {
         }
         let shown = Shown {
             action,
-            output,
             fingerprint_only: false,
             silent: self.yes,
             dry_run,
@@ -173,7 +162,7 @@ impl Request<'_> {
             override_asked: self.override_asked,
             dry_run,
             interactive: io.is_interactive(),
-            ..Call::new(session, env, action, name)
+            ..Call::new(session, action, name)
         };
         let ended = shown
             .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))

@@ -57,20 +57,19 @@ fn client() -> Client {
 }
 
 /// Prints only the plugin's version.
-pub fn client_only(output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+pub fn client_only(io: &mut Io<'_>) -> Result<u8, Error> {
     show(
         &Versions {
             client_version: client(),
             agent: None,
             server_version: None,
         },
-        output,
         io,
     )
 }
 
 /// Prints the versions of the plugin, the agent and the API server.
-pub async fn run(session: &Session, output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+pub async fn run(session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
     let namespace = ichor_api::names::AGENT_NAMESPACE;
     let name = ichor_api::names::AGENT_APP;
     let (server, agent) = tokio::join!(session.get::<Info>("/version"), resources::agent(session),);
@@ -100,14 +99,13 @@ pub async fn run(session: &Session, output: Option<Output>, io: &mut Io<'_>) -> 
                 git_version: server?.git_version,
             }),
         },
-        output,
         io,
     )
 }
 
-fn show(versions: &Versions, output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "version")?;
-    if let Some(form) = output {
+fn show(versions: &Versions, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &[Output::Json, Output::Yaml], "version")?;
+    if let Some(form) = io.output {
         output::document(io, form, versions)?;
         return Ok(exit::DONE);
     }

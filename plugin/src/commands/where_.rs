@@ -3,9 +3,9 @@
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
-use crate::cli::{Object, Output, WhereArgs};
+use crate::cli::{Object, WhereArgs};
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::session::Session;
 use crate::table::Table;
 use crate::write::gather::Gathered;
@@ -38,34 +38,23 @@ pub struct Whereabouts {
 }
 
 /// Reads the object, its GitOps manager and its source.
-pub(crate) async fn gather(
-    session: &Session,
-    env: &Env,
-    object: &Object,
-) -> Result<Gathered, Error> {
+pub(crate) async fn gather(session: &Session, object: &Object) -> Result<Gathered, Error> {
     let found = resources::object(session, object.plural, object.kind, &object.name).await?;
-    Gathered::about(session, env, &object.name, found).await
+    Gathered::about(session, &object.name, found).await
 }
 
 /// Runs `where`.
-pub async fn run(
-    session: &Session,
-    args: &WhereArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "where")?;
+pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "where")?;
     let found = find(
         session,
-        env,
         &crate::target::declared(session, &args.object).await,
         io.in_is_terminal && io.err_is_terminal,
     )
     .await;
     session.tell(io);
     let found = found?;
-    if let Some(form) = output {
+    if let Some(form) = io.output {
         output::document(io, form, &found)?;
         return Ok(exit::DONE);
     }
@@ -93,13 +82,8 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-async fn find(
-    session: &Session,
-    env: &Env,
-    object: &Object,
-    interactive: bool,
-) -> Result<Whereabouts, Error> {
-    let gathered = gather(session, env, object).await?;
+async fn find(session: &Session, object: &Object, interactive: bool) -> Result<Whereabouts, Error> {
+    let gathered = gather(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
         manager: None,
@@ -170,7 +154,7 @@ async fn find(
         why: String::new(),
     };
     let look = async {
-        let checkout = git::open(session, env, interactive, &gathered, &request).await?;
+        let checkout = git::open(session, interactive, &gathered, &request).await?;
         let (sources, object) = (git::sources(&gathered, &request), git::object(&gathered));
         let place = checkout.find(&sources, &object).await?;
         Ok::<_, propose::Error>((checkout.remote.page(), checkout.branch, place))

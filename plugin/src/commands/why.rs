@@ -5,7 +5,7 @@ use ichor_diagnosis::advice;
 use ichor_diagnosis::{Finding, Group, findings, operation};
 
 use super::explain::explained;
-use crate::cli::{Kind, Named, Output};
+use crate::cli::{Kind, Named};
 use crate::commands::config::patch::{self, View};
 use crate::commands::removal;
 use crate::error::{Error, exit};
@@ -38,17 +38,16 @@ pub async fn run(
     session: &Session,
     subject: Option<&Named>,
     all_namespaces: bool,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "why")?;
+    output::only(io.output, &output::DOCUMENTS, "why")?;
     if let Some(Named {
         name,
         kind: Some(Kind::Patch),
     }) = subject
     {
         let found = patch::get(session, name).await?;
-        return Box::pin(patch::show(session, &found, View::Why, output, io)).await;
+        return Box::pin(patch::show(session, &found, View::Why, io)).await;
     }
     let name = subject.map(|subject| subject.name.as_str());
     // A removed machine may still have leftovers to explain.
@@ -111,7 +110,7 @@ pub async fn run(
                 matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
             }
         }
-        if output.is_none() {
+        if io.output.is_none() {
             matters = findings::merged(&matters, &group);
         }
         let explained = explained(session, matters, &group, &format).await;
@@ -135,11 +134,11 @@ pub async fn run(
     }
     if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
         return match patch::get(session, name.unwrap_or_default()).await {
-            Ok(found) => Box::pin(patch::show(session, &found, View::Why, output, io)).await,
+            Ok(found) => Box::pin(patch::show(session, &found, View::Why, io)).await,
             Err(_) => Err(missing),
         };
     }
-    match (output, name) {
+    match (io.output, name) {
         (Some(form), _) => output::document(io, form, &report)?,
         _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
         (None, Some(name)) if machine.is_some_and(is_under_pressure) => io.out_lines([format!(

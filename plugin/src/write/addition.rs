@@ -8,7 +8,6 @@ use super::gather::Gathered;
 use super::git;
 use super::markdown::escape;
 use super::plan::PullRequest;
-use crate::io::Env;
 use crate::propose::{Change, Description, Error, Object, Outcome, Proposal, Work};
 use crate::resources::name_of;
 use crate::session::Session;
@@ -18,8 +17,6 @@ use crate::session::Session;
 pub struct Addition<'a> {
     /// The connection.
     pub session: &'a Session,
-    /// The caller's environment.
-    pub env: &'a Env,
     /// The TalosCluster and its GitOps state.
     pub cluster: &'a Gathered,
     /// The new machine.
@@ -52,7 +49,7 @@ impl Addition<'_> {
     /// If that is impossible, or Git has a different machine with this name.
     pub async fn propose(&self, request: &PullRequest) -> Result<Proposed, Error> {
         let (session, cluster) = (self.session, self.cluster);
-        let checkout = git::open(session, self.env, self.interactive, cluster, request).await?;
+        let checkout = git::open(session, self.interactive, cluster, request).await?;
         let sources = git::sources(cluster, request);
         let object = Object {
             group: names::GROUP.to_owned(),

@@ -19,7 +19,6 @@ use super::words::{Words, is_deletion, words};
 use super::{Wanted, git, wanted};
 use crate::access;
 use crate::error::{Error, exit};
-use crate::io::Env;
 use crate::propose::{Change, Checkout, Error as GitError, Outcome};
 use crate::session::Session;
 use crate::write::plan::{self, Action, Edit, WritePlan, plan_write};
@@ -34,8 +33,6 @@ pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 pub struct Call<'a> {
     /// The connection.
     pub session: &'a Session,
-    /// The caller's environment.
-    pub env: &'a Env,
     /// The action to perform.
     pub action: Action,
     /// Name of the object.
@@ -64,10 +61,9 @@ pub struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// The request without content or flags.
-    pub fn new(session: &'a Session, env: &'a Env, action: Action, name: &'a str) -> Self {
+    pub fn new(session: &'a Session, action: Action, name: &'a str) -> Self {
         Self {
             session,
-            env,
             action,
             name,
             content: None,
@@ -268,15 +264,9 @@ impl<'a> Run<'a> {
     /// If the object cannot be read, or its state does not allow the action.
     pub async fn begin(call: &'a Call<'a>) -> Result<Self, Box<Failed>> {
         let boxed = |error: Error| Box::new(Failed::from(error));
-        let gathered = Gathered::read(
-            call.session,
-            call.env,
-            call.action,
-            call.name,
-            call.override_asked,
-        )
-        .await
-        .map_err(boxed)?;
+        let gathered = Gathered::read(call.session, call.action, call.name, call.override_asked)
+            .await
+            .map_err(boxed)?;
         let flags = call.session.given.at(&gathered.namespace);
         let wanted = wanted(
             call.action,
@@ -347,8 +337,7 @@ impl<'a> Run<'a> {
             && self.call.action != Action::DeletePatch
         {
             let (call, gathered) = (self.call, &self.gathered);
-            let opened =
-                git::open(call.session, call.env, call.interactive, gathered, request).await;
+            let opened = git::open(call.session, call.interactive, gathered, request).await;
             if let Ok(checkout) = opened {
                 let (sources, object) = (git::sources(gathered, request), git::object(gathered));
                 let found = checkout.find(&sources, &object).await.ok();

@@ -12,7 +12,6 @@ use serde_json::Value;
 
 use super::{admission, variables};
 use crate::error::Error;
-use crate::io::Env;
 use crate::propose::source::{self, Origin};
 use crate::resources;
 use crate::session::Session;
@@ -71,13 +70,12 @@ impl Gathered {
     /// If the object itself cannot be read. Other read failures are recorded in the result.
     pub async fn read(
         session: &Session,
-        env: &Env,
         action: Action,
         name: &str,
         override_asked: bool,
     ) -> Result<Self, Error> {
         let object = resources::object(session, action.resource(), action.kind(), name).await?;
-        let mut gathered = Self::about(session, env, name, object).await?;
+        let mut gathered = Self::about(session, name, object).await?;
         // An override does not need to know the manager: it saves a patch and reports that.
         if let TrackingDecision::CannotTell(why) = &gathered.tracking
             && !override_asked
@@ -96,12 +94,7 @@ impl Gathered {
     ///
     /// # Errors
     /// If `object` is not a valid Kubernetes object.
-    pub async fn about(
-        session: &Session,
-        env: &Env,
-        name: &str,
-        object: Value,
-    ) -> Result<Self, Error> {
+    pub async fn about(session: &Session, name: &str, object: Value) -> Result<Self, Error> {
         let reader = session.reader();
         let namespace = session.namespace.clone();
         let subject = Subject::from_json(&object).map_err(|error| Error::Failed {
@@ -109,7 +102,7 @@ impl Gathered {
             next: "Check that you are using the right cluster: kubectl config current-context"
                 .to_owned(),
         })?;
-        let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
+        let argocd = session.env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
         let (cluster, (tracking, owner)) = futures::join!(cluster(session, &object), async {
             let tracking = track(&reader, &subject, argocd).await;
             let owner = forecast::look_up(&reader, &tracking, argocd).await;

@@ -13,7 +13,6 @@ use serde_json::{Map, Value, json};
 use super::gather::Gathered;
 use super::{Write, content, diff};
 use crate::error::Request;
-use crate::io::Env;
 use crate::propose::source::{self, Files, Source};
 use crate::propose::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
 use crate::session::Session;
@@ -43,7 +42,6 @@ pub fn object(gathered: &Gathered) -> Object {
 /// Builds the caller's access to the repository of a cluster in `namespace`.
 pub async fn access(
     session: &Session,
-    env: &Env,
     interactive: bool,
     namespace: &str,
     gitops: Option<&GitOpsSpec>,
@@ -53,7 +51,7 @@ pub async fn access(
     let declared =
         gitops.filter(|g| ichor_gitops::repository::same_repository(repository, &g.repository));
     Access {
-        env: env.clone(),
+        env: session.env.clone(),
         interactive,
         provider: declared.and_then(|gitops| gitops.provider),
         secret: match gitops {
@@ -106,14 +104,13 @@ async fn secret(
 /// If the repository cannot be checked out.
 pub async fn open(
     session: &Session,
-    env: &Env,
     interactive: bool,
     gathered: &Gathered,
     request: &PullRequest,
 ) -> Result<Checkout, Error> {
     let (namespace, gitops) = (&gathered.namespace, gathered.gitops());
     let repository = &request.repository;
-    let access = access(session, env, interactive, namespace, gitops, repository).await;
+    let access = access(session, interactive, namespace, gitops, repository).await;
     Checkout::open(access, repository, request.branch.as_deref()).await
 }
 

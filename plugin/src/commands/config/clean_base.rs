@@ -16,16 +16,16 @@ use crate::output;
 const NO_BASE: &str =
     "expected Talos machine configurations, such as controlplane.yaml and worker.yaml";
 
-pub fn run(args: &CleanBaseArgs, format: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(format, &output::DOCUMENTS, "config clean-base")?;
+pub fn run(args: &CleanBaseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config clean-base")?;
     match &args.output_dir {
-        Some(directory) => clean_directory(args, directory, format, io)?,
+        Some(directory) => clean_directory(args, directory, io)?,
         None if args.input.is_dir() => {
             return Err(Error::Usage(
                 "a directory requires --output-dir DIR".to_owned(),
             ));
         }
-        None => clean_secret(args, format, io)?,
+        None => clean_secret(args, io)?,
     }
     Ok(exit::DONE)
 }
@@ -56,7 +56,6 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
 fn clean_directory(
     CleanBaseArgs { input, also, .. }: &CleanBaseArgs,
     directory: &Path,
-    format: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let paths = input.read_dir().and_then(|entries| {
@@ -90,12 +89,12 @@ fn clean_directory(
         return Err(unreadable(input, NO_BASE));
     }
     create_private(&files)?;
-    if let Some(format) = format {
+    if let Some(form) = io.output {
         let paths: Vec<_> = files
             .iter()
             .map(|(path, _)| json!({"path": path.to_string_lossy()}))
             .collect();
-        output::document(io, format, &json!({"files": paths}))?;
+        output::document(io, form, &json!({"files": paths}))?;
     }
     io.note(&printable(&format!(
         "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",
@@ -107,7 +106,6 @@ fn clean_directory(
 
 fn clean_secret(
     CleanBaseArgs { input, also, .. }: &CleanBaseArgs,
-    format: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let secret: Option<Secret> = match &config_files::read(input, io)?.objects[..] {
@@ -128,5 +126,5 @@ fn clean_secret(
     if !has_base {
         return Err(unreadable(input, NO_BASE));
     }
-    output::document(io, format.unwrap_or(Output::Yaml), &secret)
+    output::document(io, io.output.unwrap_or(Output::Yaml), &secret)
 }

@@ -58,7 +58,6 @@ pub async fn show(
     session: &Session,
     patch: &TalosConfigPatch,
     view: View,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let namespace = Some(session.namespace.as_str());
@@ -72,7 +71,7 @@ pub async fn show(
     let has_warned = super::warn_if_stale(session, &objects.machines, io).await
         | warn_if_reverted(session, name_of(&patch.metadata), &group, io);
     if view == (View::Status { watch: true }) {
-        return Box::pin(watch(session, patch, &objects.machines, output, io)).await;
+        return Box::pin(watch(session, patch, &objects.machines, io)).await;
     }
     let (format, here) = (session.format(io), session.given.at(&session.namespace));
     let timeline = Timeline::of(&group, &stored, Some(group.patches), format.clock);
@@ -81,7 +80,7 @@ pub async fn show(
         report.add_state(present, &group, &format);
     }
     let needs_attention = has_warned || report.needs_attention;
-    match output {
+    match io.output {
         Some(form) if view == View::Why => {
             let document = json!({"needsAttention": needs_attention, "items": [report]});
             output::document(io, form, &document)?;
@@ -100,14 +99,13 @@ async fn watch(
     session: &Session,
     patch: &TalosConfigPatch,
     machines: &[TalosMachine],
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
     let here = session.given.at(namespace);
-    output::only(output, &output::TABLES, "status --watch")?;
+    output::only(io.output, &output::TABLES, "status --watch")?;
     let changes = follow::named::<TalosConfigPatch>(session, name);
-    let form = output.filter(|form| *form != Output::Wide);
+    let form = io.output.filter(|form| *form != Output::Wide);
     let mut known = Known(None);
     // The patch's status does not change when a machine has a loss.
     let cluster = form.is_none().then(|| Topic {

@@ -11,7 +11,7 @@ use ichor_machine_config::{
 };
 
 use super::proposed::Input;
-use crate::cli::{ConfigPlanArgs, Output};
+use crate::cli::ConfigPlanArgs;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
@@ -20,13 +20,8 @@ use crate::session::Session;
 use crate::view::config::plan::{Action, Change, Patch, Report};
 
 /// Exits with 3 if a patch is invalid or refused. It only reads, and prints no values.
-pub async fn run(
-    session: &Session,
-    args: &ConfigPlanArgs,
-    output: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "config plan")?;
+pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config plan")?;
     let input = Input::read(&args.filename, io)?;
     let namespace = Some(session.namespace.as_str());
     let (clusters, machines, stored) = tokio::join!(
@@ -71,7 +66,7 @@ pub async fn run(
     {
         add_changes(&mut report, &all, &replaced, machine);
     }
-    match output {
+    match io.output {
         Some(form) => output::document(io, form, &report)?,
         None => io.out_lines(report.lines(session.format(io).width)),
     }

@@ -16,7 +16,6 @@ use serde_json::Value;
 
 use crate::commands::override_::rows;
 use crate::error::Request;
-use crate::io::Env;
 use crate::resources::{self, namespace_of};
 use crate::session::Session;
 use crate::view::doctor::{
@@ -31,7 +30,6 @@ struct Object {
 
 pub(super) async fn gather(
     session: &Session,
-    env: &Env,
     clusters: &Seen<Vec<TalosCluster>>,
     machines: &Seen<Vec<TalosMachine>>,
 ) -> Evidence {
@@ -94,7 +92,7 @@ pub(super) async fn gather(
         evidence.changes.extend(Box::pin(changes).await);
         evidence
             .paused_syncs
-            .extend(Box::pin(paused_syncs(session, env, cluster)).await);
+            .extend(Box::pin(paused_syncs(session, cluster)).await);
         let secret = &cluster.spec.talos.credentials_secret_ref.name;
         if needs_credentials(cluster, session.clock())
             && let Some(at) = last_write(session, namespace, secret).await
@@ -110,11 +108,11 @@ pub(super) async fn gather(
     evidence
 }
 
-async fn paused_syncs(session: &Session, env: &Env, cluster: &TalosCluster) -> Vec<PausedSync> {
-    let mut all = rows::read(session, env, cluster).await;
+async fn paused_syncs(session: &Session, cluster: &TalosCluster) -> Vec<PausedSync> {
+    let mut all = rows::read(session, cluster).await;
     if all.iter().any(|row| row.paused().next().is_some()) {
         // A failed lookup counts as not merged.
-        let _ = rows::add_pull_requests(session, env, false, cluster, &mut all).await;
+        let _ = rows::add_pull_requests(session, false, cluster, &mut all).await;
     }
     let paused = all.iter().filter_map(|row| {
         Some(PausedSync {

@@ -13,12 +13,12 @@ use serde_json::json;
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
 use super::{Selection, from_factory};
-use crate::cli::{DryRun, ExtensionsArgs, Output};
+use crate::cli::{DryRun, ExtensionsArgs};
 use crate::commands::upgrade::{Request, preview};
 use crate::error::{Error, exit};
 use crate::factory::{Factories, Factory, Schematic};
 use crate::format::escaped;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::propose::Change;
 use crate::resources::name_of;
 use crate::session::Session;
@@ -46,17 +46,15 @@ pub(super) async fn run(
     session: &Session,
     verb: Verb,
     args: &ExtensionsArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     if args.dry_run == DryRun::Client {
-        output::only(output, &[], "extensions --dry-run=client")?;
+        output::only(io.output, &[], "extensions --dry-run=client")?;
     }
-    output::only(output, &output::CHANGES, "extensions")?;
+    output::only(io.output, &output::CHANGES, "extensions")?;
     let factories = Factories {
         flag: args.scope.factory.as_deref(),
-        env,
+        env: &session.env,
     };
     let selection = Selection::read(session, &args.scope).await?;
     let repositories = selection.selected().map(|m| selection.repository(m));
@@ -84,7 +82,7 @@ pub(super) async fn run(
     }
 
     if is_changed {
-        Box::pin(check_permission(session, env, &selection, args.override_)).await?;
+        Box::pin(check_permission(session, &selection, args.override_)).await?;
     }
     let mut assignments = Vec::new();
     for group in &groups {
@@ -127,7 +125,7 @@ pub(super) async fn run(
         override_asked: args.override_ && (preview.is_some() || was_overridden),
         dry_run: args.dry_run == DryRun::Server,
     };
-    let code = Box::pin(request.submit(session, preview.as_ref(), output, env, io)).await?;
+    let code = Box::pin(request.submit(session, preview.as_ref(), io)).await?;
     if code == exit::DONE && !request.dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
         io.note(&format!(
             "To watch the installation, once the cluster has the change:\n  {}",
@@ -181,13 +179,12 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<()
 /// Admission would refuse the write only after the upload and the prompt.
 async fn check_permission(
     session: &Session,
-    env: &Env,
     selection: &Selection,
     overridden: bool,
 ) -> Result<(), Error> {
     let (action, name) = (Action::Extensions, name_of(&selection.cluster.metadata));
     if !overridden && selection.cluster.spec.gitops.is_some() {
-        let gathered = Gathered::read(session, env, action, name, false).await?;
+        let gathered = Gathered::read(session, action, name, false).await?;
         match plan_write(&gathered.snapshot(action, None, false)) {
             WritePlan::Refused {
                 reason: Reason::CannotTell,

@@ -14,7 +14,7 @@ use super::{Selection, from_factory};
 use crate::cli::{ExtensionsScope, Output};
 use crate::error::{Error, exit};
 use crate::factory::Factories;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::name_of;
 use crate::session::Session;
@@ -47,15 +47,21 @@ pub(super) async fn run(
     session: &Session,
     scope: &ExtensionsScope,
     available: bool,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::TABLES, "extensions list")?;
+    output::only(io.output, &output::TABLES, "extensions list")?;
     let selection = Selection::read(session, scope).await?;
     if available {
         let flag = scope.factory.as_deref();
-        offered(&selection, Factories { flag, env }, output, io).await?;
+        offered(
+            &selection,
+            Factories {
+                flag,
+                env: &session.env,
+            },
+            io,
+        )
+        .await?;
         return Ok(exit::DONE);
     }
     let members = selection.selected().filter(|m| may_be_member(m));
@@ -68,11 +74,15 @@ pub(super) async fn run(
             extensions: states(&selection.cluster, machine),
         })
         .collect();
-    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
         output::document(io, form, &all)?;
         return Ok(exit::DONE);
     }
-    let shown = if output.is_some() { usize::MAX } else { SHOWN };
+    let shown = if io.output.is_some() {
+        usize::MAX
+    } else {
+        SHOWN
+    };
     let (mut rows, mut unknown) = (BTreeMap::<_, Vec<&str>>::new(), Vec::<&str>::new());
     for listed in &all {
         unknown.extend(listed.extensions.is_none().then_some(listed.machine));
@@ -137,7 +147,6 @@ fn states<'m>(
 async fn offered(
     selection: &Selection,
     factories: Factories<'_>,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let version = selection.version()?;
@@ -148,14 +157,14 @@ async fn offered(
     let factory = factories.of(from_factory(&repository, machine)?.factory)?;
     let mut offered = factory.extensions(&version).await?;
     offered.sort_by(|a, b| a.name.cmp(&b.name));
-    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
         return output::document(io, form, &offered);
     }
     io.note(&format!(
         "{} offers these extensions for Talos {version}:",
         factory.url
     ));
-    let mut table = Table::new(["NAME"].into_iter().chain(output.map(|_| "DESCRIPTION")));
+    let mut table = Table::new(["NAME"].into_iter().chain(io.output.map(|_| "DESCRIPTION")));
     for extension in offered {
         let summary = extension
             .description
@@ -163,7 +172,11 @@ async fn offered(
             .next()
             .unwrap_or_default()
             .to_owned();
-        table.row([extension.name].into_iter().chain(output.map(|_| summary)));
+        table.row(
+            [extension.name]
+                .into_iter()
+                .chain(io.output.map(|_| summary)),
+        );
     }
     io.out_lines(table.lines());
     Ok(())

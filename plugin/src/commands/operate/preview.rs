@@ -45,12 +45,11 @@ impl Operate<'_> {
     pub(super) async fn dry_run(
         &self,
         existing: Option<TalosOperation>,
-        output: Option<Output>,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         io.out_lines(self.preview().await);
         if let Some(operation) = existing {
-            self.print_result(&operation, false, output, io).await?;
+            self.print_result(&operation, false, io).await?;
             return Ok(exit::DONE);
         }
         if !self.args.watch {
@@ -70,7 +69,7 @@ impl Operate<'_> {
             verb(self.action),
             self.scope()
         );
-        match output {
+        match io.output {
             Some(form @ (Output::Json | Output::Yaml)) => {
                 output::document(io, form, &self.report(None, true, Some(notice)).await)?;
             }

@@ -5,10 +5,10 @@ use ichor_gitops::forecast::{Change, Forecast, InGit, Outcome, forecast};
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
-use crate::cli::{Object, Output};
+use crate::cli::Object;
 use crate::commands::where_;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::session::Session;
 use crate::write::plan::AccessReview;
 use crate::{access, output};
@@ -47,16 +47,14 @@ struct Checked {
 pub(super) async fn run(
     session: &Session,
     object: Option<&Object>,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "override check")?;
+    output::only(io.output, &output::DOCUMENTS, "override check")?;
     let object = futures::future::OptionFuture::from(
         object.map(|own| crate::target::declared(session, own)),
     )
     .await;
-    let checked = check(session, object.as_ref(), env).await;
+    let checked = check(session, object.as_ref()).await;
     session.tell(io);
     let (checked, review) = checked?;
     let code = if checked.may {
@@ -64,7 +62,7 @@ pub(super) async fn run(
     } else {
         exit::REFUSED
     };
-    if let Some(form) = output {
+    if let Some(form) = io.output {
         output::document(io, form, &checked)?;
         return Ok(code);
     }
@@ -140,12 +138,11 @@ pub(super) async fn run(
 async fn check(
     session: &Session,
     object: Option<&Object>,
-    env: &Env,
 ) -> Result<(Checked, AccessReview), Error> {
     let resource = object.map_or("talosmachines", |object| object.plural);
     let name = object.map(|object| object.name.clone()).unwrap_or_default();
     let gathered = match object {
-        Some(object) => Some(where_::gather(session, env, object).await?),
+        Some(object) => Some(where_::gather(session, object).await?),
         None => None,
     };
     let review = access::override_of(session, resource, &name);

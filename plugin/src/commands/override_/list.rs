@@ -4,32 +4,24 @@
 use ichor_api::overrides::OverrideState;
 
 use super::rows::{self, Row};
-use crate::cli::Output;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::session::Session;
 use crate::table::Table;
 use crate::{output, resources};
 
 /// Runs `override list`.
-pub(super) async fn run(
-    session: &Session,
-    all: bool,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::DOCUMENTS, "override list")?;
+pub(super) async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "override list")?;
     let namespace = (!all).then(|| session.namespace.clone());
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     session.tell(io);
     let mut listed = Vec::new();
     let clusters = clusters?;
     for cluster in &clusters {
-        let mut rows = Box::pin(rows::read(session, env, cluster)).await;
+        let mut rows = Box::pin(rows::read(session, cluster)).await;
         let found = Box::pin(rows::add_pull_requests(
             session,
-            env,
             io.is_interactive(),
             cluster,
             &mut rows,
@@ -44,7 +36,7 @@ pub(super) async fn run(
         listed.extend(rows);
     }
     listed.sort_by_key(|row| std::cmp::Reverse(row.time.0));
-    if let Some(form) = output {
+    if let Some(form) = io.output {
         output::document(io, form, &listed)?;
         return Ok(exit::DONE);
     }

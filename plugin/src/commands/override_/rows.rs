@@ -14,7 +14,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
 use super::machines::Fleet;
-use crate::io::Env;
 use crate::propose::{self, Error, Object};
 use crate::resources::{name_of, namespace_of};
 use crate::session::Session;
@@ -145,7 +144,7 @@ impl Row {
 }
 
 /// One row for each record of `cluster`, in the same order. A failed read leaves its columns unknown.
-pub async fn read(session: &Session, env: &Env, cluster: &TalosCluster) -> Vec<Row> {
+pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
     let Some(status) = cluster
         .status
         .as_ref()
@@ -154,7 +153,7 @@ pub async fn read(session: &Session, env: &Env, cluster: &TalosCluster) -> Vec<R
         return Vec::new();
     };
     let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
-    let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
+    let argocd = session.env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
     let last: BTreeMap<_, _> = status
         .overrides
         .iter()
@@ -214,7 +213,6 @@ pub async fn read(session: &Session, env: &Env, cluster: &TalosCluster) -> Vec<R
 /// Completes the `rows` that [`read`] returned, up to the first failure.
 pub async fn add_pull_requests(
     session: &Session,
-    env: &Env,
     interactive: bool,
     cluster: &TalosCluster,
     rows: &mut [Row],
@@ -228,15 +226,7 @@ pub async fn add_pull_requests(
         return Ok(());
     };
     let (namespace, repository) = (namespace_of(&cluster.metadata), &gitops.repository);
-    let access = git::access(
-        session,
-        env,
-        interactive,
-        namespace,
-        Some(gitops),
-        repository,
-    )
-    .await;
+    let access = git::access(session, interactive, namespace, Some(gitops), repository).await;
     let host = propose::requests(access, repository)
         .await?
         .ok_or_else(|| Error::Failed {

@@ -4,24 +4,18 @@ use ichor_api::operation::{NodeAction, NodeOperation};
 use ichor_api::{TalosMachine, TalosOperationSpec};
 
 use super::{Remove, replaced, require_confirmation};
-use crate::cli::{DryRun, Output, ResetArgs};
+use crate::cli::{DryRun, ResetArgs};
 use crate::commands::operation::Submission;
 use crate::commands::removal::find;
 use crate::error::Error;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 
 /// Wipes a machine and leaves its TalosMachine unapproved. Repeating the command resumes a reset.
-pub async fn run(
-    session: &Session,
-    args: &ResetArgs,
-    output: Option<Output>,
-    env: &Env,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "reset")?;
+pub async fn run(session: &Session, args: &ResetArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "reset")?;
     require_confirmation(args.yes || args.dry_run != DryRun::None, &args.machine, io)?;
     // Without a prompt, do not accept a Node name, because names are reused.
     let machine = if args.yes {
@@ -36,14 +30,12 @@ pub async fn run(
         name: name_of(&machine.metadata).to_owned(),
         accepted: args.accept_data_loss.clone(),
         overridden: false,
-        output,
-        env,
     };
     if machine.is_being_deleted() && machine.reset().is_some() {
         return Box::pin(remove.go_on(machine, io)).await;
     }
     require_member(session, &machine)?;
-    io.lines_to_stderr = output.is_some();
+    io.lines_to_stderr = io.output.is_some();
     Box::pin(request(remove, machine, io)).await
 }
 
@@ -78,7 +70,6 @@ async fn request(
         machines: std::slice::from_ref(&machine),
         watch: args.watch,
         dry_run: args.dry_run,
-        output: remove.output,
     };
     if let Some(existing) = submission.existing().await? {
         return Box::pin(submission.attach(existing, io)).await;

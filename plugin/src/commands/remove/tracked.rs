@@ -23,14 +23,13 @@ impl Remove<'_> {
             override_asked: overridden,
             dry_run: self.dry(),
             interactive: io.in_is_terminal && io.err_is_terminal,
-            ..Call::new(self.session, self.env, ACTION, &self.name)
+            ..Call::new(self.session, ACTION, &self.name)
         }
     }
 
     fn shown(&self) -> Shown {
         Shown {
             action: ACTION,
-            output: self.output,
             fingerprint_only: false,
             silent: self.args.yes,
             dry_run: self.args.dry_run != DryRun::None,
@@ -55,7 +54,7 @@ impl Remove<'_> {
             return Err(replaced(&self.name));
         }
         let plan = Box::pin(run.plan()).await;
-        if !matches!(plan, WritePlan::Direct) || self.is_for_programs() {
+        if !matches!(plan, WritePlan::Direct) || io.document_format().is_some() {
             run.identify().await;
         }
         let role = match machine.spec.role {
@@ -104,7 +103,7 @@ impl Remove<'_> {
                 run.check_permissions().await?;
                 let warning = run
                     .imminent_revert()
-                    .filter(|_| !confirmed && self.output.is_none());
+                    .filter(|_| !confirmed && io.output.is_none());
                 if let Some(warning) = &warning {
                     io.note(warning);
                 }
@@ -141,7 +140,7 @@ impl Remove<'_> {
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         let machine = self.mark_and_delete(machine, io).await?;
-        if self.is_for_programs() {
+        if io.document_format().is_some() {
             let finished = Ok(run.written(Written::Direct));
             self.shown().show(&finished, &self.name, io)?;
         } else if self.dry() {
@@ -193,7 +192,7 @@ impl Remove<'_> {
         let mut run = begun.map_err(|failed| failed.error)?;
         let ended = match run.plan().await {
             // The machine is not managed from Git, so there is nothing to propose.
-            WritePlan::Direct if !self.is_for_programs() => return Ok(exit::DONE),
+            WritePlan::Direct if io.document_format().is_none() => return Ok(exit::DONE),
             WritePlan::Direct | WritePlan::PullRequest(_) => {
                 run.identify().await;
                 Ok(run.written(Written::Already))

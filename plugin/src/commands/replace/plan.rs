@@ -13,7 +13,6 @@ use crate::commands::removal::find;
 use crate::commands::remove::is_in_git;
 use crate::error::Error;
 use crate::format::Format;
-use crate::io::Env;
 use crate::plan::gather::plan_in;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{Plan, PlanCheck, render};
@@ -42,7 +41,6 @@ pub(crate) async fn gather(
     session: &Session,
     old: &str,
     with: Option<&str>,
-    env: &Env,
 ) -> Result<Report, Error> {
     let old = find(session, old).await?;
     let name = name_of(&old.metadata);
@@ -53,9 +51,9 @@ pub(crate) async fn gather(
         Some(with) => {
             start = start.flag("--with", with);
             let new = crate::commands::add::replacement(session, with, &old).await?;
-            Box::pin(exchange(session, &snapshot, &old, &new, &mut plan, env)).await?
+            Box::pin(exchange(session, &snapshot, &old, &new, &mut plan)).await?
         }
-        None => Box::pin(reinstall(session, &old, env)).await?,
+        None => Box::pin(reinstall(session, &old)).await?,
     };
     if !steps.contains(&Step::Remove) {
         plan = Plan::new(name, Vec::new(), Vec::new(), Vec::new());
@@ -98,11 +96,7 @@ pub(crate) async fn gather(
 /// The remaining steps, and what blocks them besides the rules of a removal.
 type Forecast = (&'static [Step], Option<PlanCheck>);
 
-async fn reinstall(
-    session: &Session,
-    machine: &TalosMachine,
-    env: &Env,
-) -> Result<Forecast, Error> {
+async fn reinstall(session: &Session, machine: &TalosMachine) -> Result<Forecast, Error> {
     if !machine.is_being_deleted() {
         if in_maintenance(machine)
             || (machine.condition(JOINING).is_some() && !is_ready(machine))
@@ -116,7 +110,7 @@ async fn reinstall(
     }
     Ok((
         &[Step::Remove, Step::Join],
-        refusal(require_unmanaged(session, machine, env).await)?,
+        refusal(require_unmanaged(session, machine).await)?,
     ))
 }
 
@@ -126,7 +120,6 @@ async fn exchange(
     old: &TalosMachine,
     new: &TalosMachine,
     plan: &mut Plan,
-    env: &Env,
 ) -> Result<Forecast, Error> {
     let (name, with) = (name_of(&old.metadata), name_of(&new.metadata));
     let refused = refusal(check_pair(session, old, new).await)?;
@@ -144,8 +137,8 @@ async fn exchange(
         } else if new.spec.rejected {
             Some("has spec.rejected set")
         } else if in_maintenance(new)
-            && is_in_git(session, env, new).await
-            && !is_in_git(session, env, old).await
+            && is_in_git(session, new).await
+            && !is_in_git(session, old).await
         {
             Some("is managed from Git, so Ichor cannot check before the removal that it can join")
         } else {

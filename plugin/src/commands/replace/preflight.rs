@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::in_maintenance;
 use crate::commands::remove::{admitted, is_in_git};
 use crate::error::Error;
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 
@@ -27,7 +27,6 @@ pub(super) async fn before_dead_removal(
     session: &Session,
     old: &TalosMachine,
     with: &str,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let name = name_of(&old.metadata);
@@ -50,12 +49,12 @@ pub(super) async fn before_dead_removal(
                 printable(&new.spec.address)
             )));
         }
-    } else if is_in_git(session, env, &new).await {
+    } else if is_in_git(session, &new).await {
         // Annotating a Git-managed object would be an override.
         let cause = format!(
             "Ichor cannot check in advance that the replacement {with} can join: the check annotates its TalosMachine, which only Git may change"
         );
-        if !is_in_git(session, env, old).await {
+        if !is_in_git(session, old).await {
             return Err(refusal(session, name, &cause));
         }
         io.note(&format!(

@@ -81,7 +81,8 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
 async fn versions(session: &Session) -> Result<Content, Error> {
     let mut out = Vec::new();
     let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-    version::run(session, Some(Output::Json), &mut io).await?;
+    io.output = Some(Output::Json);
+    version::run(session, &mut io).await?;
     drop(io);
     Ok(Content::Objects(
         serde_json::from_slice(&out).unwrap_or_default(),
@@ -94,7 +95,7 @@ async fn explanation(session: &Session, namespace: Option<&str>) -> Result<Conte
     session.given = Given::default();
     let mut out = Vec::new();
     let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-    why::run(&session, None, namespace.is_none(), None, &mut io).await?;
+    why::run(&session, None, namespace.is_none(), &mut io).await?;
     drop(io);
     Ok(Content::Text(String::from_utf8_lossy(&out).into_owned()))
 }

@@ -6,11 +6,11 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::revert::{self, Refusal, Revert};
 
-use crate::cli::{DryRun, Output, RollbackArgs};
+use crate::cli::{DryRun, RollbackArgs};
 use crate::commands::operate::Selection;
 use crate::commands::upgrade;
 use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::io::Io;
 use crate::output;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
@@ -28,8 +28,6 @@ pub(super) async fn run(
     cluster: &TalosCluster,
     selected: &[TalosMachine],
     args: &RollbackArgs,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, is_dry) = (name_of(&cluster.metadata), args.dry_run != DryRun::None);
@@ -50,10 +48,10 @@ pub(super) async fn run(
         let line = format!(
             "Nothing to revert: no machine of {name} runs an upgrade that Ichor can undo, and none is pending."
         );
-        output::changed(session, output, "rollback", cluster, &line, io).await?;
+        output::changed(session, "rollback", cluster, &line, io).await?;
         return Ok(exit::DONE);
     }
-    let submission = super::submission(session, cluster, &machines, ALL, args, output);
+    let submission = super::submission(session, cluster, &machines, ALL, args);
     let mut rollback = submission
         .existing()
         .await?
@@ -87,7 +85,6 @@ pub(super) async fn run(
     if is_dry {
         output::changed(
             session,
-            output,
             "rollback",
             cluster,
             "Nothing was changed (dry run).",
@@ -102,7 +99,7 @@ pub(super) async fn run(
     if let Some((operation, _)) = &rollback {
         Box::pin(super::ignore(session, cluster, operation, ignored, io)).await?;
     }
-    let code = Box::pin(withdraw(session, name, &upgrades, &plan, output, env, io))
+    let code = Box::pin(withdraw(session, name, &upgrades, &plan, io))
         .await
         .unwrap_or_else(|error| {
             io.note(&error.render());
@@ -209,8 +206,6 @@ async fn withdraw(
     name: &str,
     upgrades: &[TalosOperation],
     plan: &Revert<'_>,
-    output: Option<Output>,
-    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     for upgrade in upgrades {
@@ -235,5 +230,5 @@ async fn withdraw(
         override_asked: false,
         dry_run: false,
     };
-    Box::pin(request.submit(session, None, output, env, io)).await
+    Box::pin(request.submit(session, None, io)).await
 }

@@ -46,9 +46,9 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Creates an empty file in the temporary directory.
-    pub fn new(env: &Env, session: &Session, name: &str) -> Result<Self, Error> {
+    pub fn new(session: &Session, name: &str) -> Result<Self, Error> {
         let namespace = &session.namespace;
-        let folder = patch_file::temporary(env);
+        let folder = patch_file::temporary(&session.env);
         let stem = format!("ichor-edit-{namespace}-{name}");
         let path = patch_file::create(&folder, &stem, "yaml", "").map_err(|error| {
             failed(&format!(

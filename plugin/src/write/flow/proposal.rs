@@ -86,7 +86,7 @@ impl Run<'_> {
         let checkout = if let Some(checkout) = &self.checkout {
             checkout
         } else {
-            opened = git::open(call.session, call.env, call.interactive, gathered, request)
+            opened = git::open(call.session, call.interactive, gathered, request)
                 .await
                 .map_err(|error| (error, None))?;
             &opened
@@ -251,7 +251,7 @@ impl Run<'_> {
             namespace, name, ..
         } = &self.gathered;
         let stem = format!("ichor-{verb}-{namespace}-{name}");
-        match patch_file::leave(self.call.env, &stem, ending, &text) {
+        match patch_file::leave(&self.call.session.env, &stem, ending, &text) {
             Ok(path) => Saved {
                 message: format!("Saved the change to {}.", path.display()),
                 path: Some(path.display().to_string()),

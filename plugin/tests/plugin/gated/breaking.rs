@@ -257,21 +257,14 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
         .unwrap();
     let code = runtime.block_on(async {
         let resolved = kubeconfig::resolve(&flags, &env, false).await.unwrap();
-        let session = Session::connect(resolved, Timeout::default(), 0).unwrap();
+        let mut session = Session::connect(resolved, Timeout::default(), 0).unwrap();
+        session.env = env.clone();
         let mut io = Io::new(&mut out, &mut err, std::io::empty());
         let mut interrupt = std::pin::pin!(interrupt);
         let action = kubectl_ichor::write::plan::Action::Approve;
-        approve::run_until(
-            &session,
-            action,
-            &args,
-            None,
-            &env,
-            &mut io,
-            interrupt.as_mut(),
-        )
-        .await
-        .unwrap()
+        approve::run_until(&session, action, &args, &mut io, interrupt.as_mut())
+            .await
+            .unwrap()
     });
     (code, String::from_utf8(err).unwrap())
 }
