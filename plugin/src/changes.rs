@@ -187,7 +187,7 @@ impl Filter {
 
     /// Explains that `verb` does not apply to the patch `change`, and prints what does.
     pub fn refuse_patch(&self, session: &Session, verb: &str, change: &Change) -> Error {
-        let here = session.given.at(&session.namespace);
+        let here = session.here();
         let undo = match &change.work {
             Work::Patch {
                 patch: Some(patch), ..
@@ -200,7 +200,7 @@ impl Filter {
         );
         let next = format!(
             "{}\nTo hold only its restarts, and those of all other automatic changes:\n  {}",
-            Vec::from_iter(undo.lines()).join("\n"),
+            undo.lines().collect::<Vec<_>>().join("\n"),
             session.suggest(
                 "kubectl ichor pause",
                 &format!("tcl/{}", change.cluster),
@@ -228,7 +228,7 @@ pub async fn only(
     mut changes: Vec<Change>,
     applies: impl Fn(&Change) -> bool,
 ) -> Result<Change, Error> {
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     if !changes.iter().any(&applies) {
         let clusters = resources::clusters(session, Some(&session.namespace), None).await?;
         if clusters.is_empty() {

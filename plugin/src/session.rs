@@ -268,7 +268,12 @@ impl Session {
     /// A suggested command about `name`, with the namespace and connection flags of this run.
     pub fn suggest(&self, words: &'static str, name: &str, flags: &'static str) -> String {
         let command = Command::new(words).arg(name).words(flags);
-        format!("{command}{}", self.given.at(&self.namespace))
+        format!("{command}{}", self.here())
+    }
+
+    /// The namespace and connection flags of this run, for a suggested command.
+    pub fn here(&self) -> String {
+        self.given.at(&self.namespace)
     }
 
     /// The output format for `io`.

@@ -13,6 +13,21 @@ use crate::record::OverrideUse;
 use crate::review::Request;
 
 impl Judge {
+    /// Refuses a `change` outside Git, unless the user has the verb `override` on the object.
+    pub async fn require_override(
+        &self,
+        request: &Request,
+        rule: &'static str,
+        change: &str,
+    ) -> Result<OverrideUse, Refusal> {
+        if self.may_override(request).await? {
+            return Ok(OverrideUse::of(rule));
+        }
+        let permission = override_permission(request, &request.resource.resource, request.name());
+        let message = format!("{change} outside Git requires {permission}");
+        Err(Refusal::rule(rule, message))
+    }
+
     /// Whether the caller has the verb `override` on the request's object.
     ///
     /// Errors: the SubjectAccessReview failed, so the request must be denied.

@@ -4,7 +4,6 @@ use ichor_api::rules_version::CURRENT;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_fleet::requests;
 use ichor_rules::legacy::Capability;
-use kube::ResourceExt as _;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -32,11 +31,7 @@ pub async fn record(
 
 /// The release that introduced automatic resumes also added users to the history of upgrades.
 async fn names_its_user(ctx: &Context, operation: &TalosOperation) -> Result<bool, PassError> {
-    let namespace = operation.namespace().unwrap_or_default();
-    let cluster: Option<TalosCluster> = ctx
-        .reader
-        .get(&namespace, &operation.spec.cluster_ref.name)
-        .await?;
+    let cluster = ctx.reader.cluster_of(operation).await?;
     let status = cluster.as_ref().and_then(TalosCluster::upgrade_status);
     let mut history = status.iter().flat_map(|status| &status.history);
     Ok(history.any(|record| {

@@ -5,6 +5,7 @@ mod scan;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ichor_api::{TalosCluster, TalosOperation};
 use k8s_openapi::ClusterResourceScope;
 use kube::Client;
 use kube::api::{Api, ListParams};
@@ -295,6 +296,15 @@ impl DirectReader {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("{} {namespace}/{name}", K::kind(&()));
         Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
+    }
+
+    /// The TalosCluster of `operation`, or `None` if it does not exist.
+    pub async fn cluster_of(
+        &self,
+        operation: &TalosOperation,
+    ) -> Result<Option<TalosCluster>, ReadError> {
+        let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
+        self.get(namespace, &operation.spec.cluster_ref.name).await
     }
 
     /// The cluster-scoped object, or `None` if it does not exist.

@@ -156,7 +156,7 @@ pub(super) async fn replacement(
             .flag("--role", old.spec.role.as_str())
             .flag("--of", &old.spec.cluster_ref.name)
             .words("--no-approve");
-        let here = session.given.at(&session.namespace);
+        let here = session.here();
         *hint = Some(format!("To create it:\n  {add}{here}"));
     }
     found

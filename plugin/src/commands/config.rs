@@ -5,6 +5,7 @@ pub(crate) mod patch;
 pub(crate) mod plan;
 mod proposed;
 
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::{ParsedPatch, differences};
@@ -43,11 +44,7 @@ pub(super) async fn patches(session: &Session) -> Result<Vec<ParsedPatch>, Error
 
 /// Whether upgrades own the Kubernetes images, so that the agent ignores them in patches.
 fn manages_kubernetes(cluster: &TalosCluster) -> bool {
-    cluster
-        .spec
-        .kubernetes
-        .as_ref()
-        .is_some_and(|kubernetes| kubernetes.version.is_some())
+    cluster.target_version(Component::Kubernetes).is_some()
 }
 
 /// Warns if the agent has stopped reporting on the cluster of one of `machines`, or cannot read them.

@@ -201,17 +201,15 @@ impl Operate<'_> {
         } else {
             return Ok(Some(other));
         };
-        Err(Error::Failed {
-            what: format!(
+        Err(Error::advising(
+            format!(
                 "a {} of {} is already pending {difference}",
                 verb(self.action),
                 self.subject().1
             ),
-            next: format!(
-                "Cancel that operation, then run this command again:\n  {}",
-                self.cancel_command(name_of(&other.metadata))
-            ),
-        })
+            "Cancel that operation, then run this command again:",
+            &self.cancel_command(name_of(&other.metadata)),
+        ))
     }
 
     async fn create(&self) -> Result<TalosOperation, Error> {

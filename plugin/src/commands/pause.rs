@@ -166,7 +166,7 @@ pub(super) async fn route(
     Err(Error::Refused(format!(
         "cannot {verb} TalosCluster {name} ({}).\nSet spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:\n  {command}{}",
         printable(&tracking.to_string()),
-        session.given.at(&session.namespace)
+        session.here()
     )))
 }
 

@@ -66,7 +66,7 @@ async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutP
     let start = selection
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     Ok(RolloutPlan::new(&machines, plans, &snapshot, start, &here))
 }
 

@@ -158,10 +158,7 @@ impl Remove<'_> {
         let command = command
             .words(if self.overridden { "--override" } else { "" })
             .words(flags);
-        format!(
-            "{command}{}",
-            self.session.given.at(&self.session.namespace)
-        )
+        format!("{command}{}", self.session.here())
     }
 
     fn dry(&self) -> bool {
@@ -528,7 +525,7 @@ fn too_late(machine: &TalosMachine, session: &Session) -> String {
     format!(
         "cannot cancel the removal of {name}: {what} (step {}). To reuse the machine after the removal:\n  {add}{}",
         step(machine),
-        session.given.at(&session.namespace)
+        session.here()
     )
 }
 

@@ -89,7 +89,7 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Err
 
 /// Resumes the work of the machine or operation called `name`.
 async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let named = operations.iter().find(|o| name_of(&o.metadata) == name);
     let machine = match resources::find_machine(session, name).await {

@@ -44,7 +44,7 @@ pub async fn run(
             what: format!("TalosCluster {name} is not paused and has no held work to resume"),
             next: format!(
                 "To see what is blocked:\n  kubectl ichor why{}",
-                session.given.at(&session.namespace)
+                session.here()
             ),
         });
     }
@@ -86,10 +86,7 @@ async fn release(
     yes: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, here) = (
-        name_of(&cluster.metadata),
-        session.given.at(&session.namespace),
-    );
+    let (name, here) = (name_of(&cluster.metadata), session.here());
     io.note(&summary(cluster, &here).join("\n"));
     if !yes {
         if !io.in_is_terminal {

@@ -82,7 +82,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     if machines.is_empty() {
         return Err(Error::Refused(format!(
             "no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines. To list the upgrades:\n  kubectl ichor history{}",
-            session.given.at(&session.namespace)
+            session.here()
         )));
     }
     submission.check_admission(io).await?;

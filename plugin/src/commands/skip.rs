@@ -40,7 +40,7 @@ pub(super) async fn run(
         None => resources::operations(session, Some(&session.namespace)).await?,
     };
     candidates.retain(|o| is_active_rollout(o) && machines.iter().all(|m| affects(m, o)));
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     let operation = match &candidates[..] {
         [operation] => operation,
         [] => {

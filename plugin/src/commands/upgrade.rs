@@ -222,7 +222,7 @@ pub(super) async fn preview(
 ) -> Result<Preview, Error> {
     let name = name_of(&cluster.metadata);
     let machines = resources::machines(session, Some(&session.namespace), Some(name)).await?;
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     let mut preview = Preview::new(cluster, &machines, &here);
     let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
     let unchecked = Box::pin(checked).await;

@@ -127,7 +127,7 @@ pub async fn run(
         return Err(Error::Failed {
             what: "no TalosClusters found".to_owned(),
             next: elsewhere.unwrap_or_else(|| {
-                let here = session.given.at(&session.namespace);
+                let here = session.here();
                 format!("To generate one for this Kubernetes cluster:\n  kubectl ichor init{here}")
             }),
         });

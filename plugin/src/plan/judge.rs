@@ -346,10 +346,7 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
 
 /// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
 pub fn is_dead(machine: &TalosMachine) -> bool {
-    machine
-        .condition(READY)
-        .is_some_and(|c| c.reason == MachineReadyReason::NodeUnreachable.as_str())
-        && !is_cut_off(machine)
+    machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable) && !is_cut_off(machine)
 }
 
 /// Runs the rule `local-data`. Also returns the claims whose loss has not been accepted.

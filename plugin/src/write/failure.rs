@@ -31,7 +31,7 @@ pub(super) fn retry_advice(session: &Session, action: Action, name: &str) -> Str
     format!(
         "You can safely run the command again. To check the current state:\n  {}{}",
         get.words("-o yaml"),
-        session.given.at(&session.namespace)
+        session.here()
     )
 }
 

@@ -212,9 +212,9 @@ pub struct AccessReview {
     /// `override`.
     pub verb: &'static str,
     /// `ichor.maesh.dev`.
-    pub group: &'static str,
+    pub group: String,
     /// The plural resource name.
-    pub resource: &'static str,
+    pub resource: String,
     /// Namespace.
     pub namespace: String,
     /// Name.
@@ -312,8 +312,8 @@ pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
     WritePlan::Override {
         review: AccessReview {
             verb: names::OVERRIDE_VERB,
-            group: names::GROUP,
-            resource: snapshot.action.resource(),
+            group: names::GROUP.to_owned(),
+            resource: snapshot.action.resource().to_owned(),
             namespace: snapshot.namespace.to_owned(),
             name: snapshot.name.to_owned(),
         },

@@ -512,8 +512,8 @@ fn override_reviews_the_exact_object_and_deletions_set_allow_delete() {
         };
         let expected = AccessReview {
             verb: "override",
-            group: "ichor.maesh.dev",
-            resource,
+            group: "ichor.maesh.dev".to_owned(),
+            resource: resource.to_owned(),
             namespace: "default".into(),
             name: "m1".into(),
         };

@@ -9,10 +9,8 @@ use ichor_rules::deletion::list;
 use ichor_rules::mode::{self, RULE};
 use kube::ResourceExt as _;
 
-use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
-use crate::record::OverrideUse;
 use crate::review::Request;
 
 /// The rule that requires Git or the verb `override` to leave `Observe` mode.
@@ -93,16 +91,9 @@ pub(super) async fn cluster(
     }
     // Someone may rely on the mode during maintenance, and pending work runs as root.
     if !request.exempt {
-        if !judge.may_override(request).await? {
-            let permission = override_permission(request, "talosclusters", request.name());
-            return Err(Refusal::rule(
-                MODE_GATE,
-                format!(
-                    "leaving Observe mode starts all pending upgrades, patches and joins, so doing that outside Git requires {permission}"
-                ),
-            ));
-        }
-        admitted.crossing = Some(OverrideUse::of(MODE_GATE));
+        let change =
+            "leaving Observe mode starts all pending upgrades, patches and joins, so doing that";
+        admitted.crossing = Some(judge.require_override(request, MODE_GATE, change).await?);
     }
     if let Some(cause) = mode::unknown_effect(old) {
         let warning = format!(

@@ -11,11 +11,9 @@ use ichor_gates::health::{self, Collection};
 use ichor_schedule::window;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
 
-use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
 use crate::policy::NEEDS_OVERRIDE;
-use crate::record::OverrideUse;
 use crate::review::Request;
 
 const WINDOW: &str = "window";
@@ -50,16 +48,12 @@ pub(super) async fn judge(
         admitted.warnings.extend(warning?);
     }
     if after.allow_downtime && !before.allow_downtime && !request.exempt {
-        if !judge.may_override(request).await? {
-            let permission = override_permission(request, "talosclusters", request.name());
-            return Err(Refusal::rule(
-                NEEDS_OVERRIDE,
-                format!(
-                    "spec.rollout.allowDowntime lets the agent reboot the only control plane or the last worker, so enabling it outside Git requires {permission}"
-                ),
-            ));
-        }
-        admitted.crossing = Some(OverrideUse::of(NEEDS_OVERRIDE));
+        let change = "spec.rollout.allowDowntime lets the agent reboot the only control plane or the last worker, so enabling it";
+        admitted.crossing = Some(
+            judge
+                .require_override(request, NEEDS_OVERRIDE, change)
+                .await?,
+        );
     }
     Ok(admitted)
 }

@@ -10,7 +10,6 @@ use super::operation::UPGRADE_GATE;
 use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
-use crate::record::OverrideUse;
 use crate::review::Request;
 
 /// Judges the versions and installers of a TalosCluster.
@@ -23,30 +22,24 @@ pub(super) async fn cluster(
     let mut admitted = Admitted::default();
     // Removing or moving an entry also changes which installer a machine gets.
     if new.installers() != old.map_or(&[][..], TalosCluster::installers) && !request.exempt {
-        if !judge.may_override(request).await? {
-            let permission = override_permission(request, "talosclusters", request.name());
-            return Err(Refusal::rule(
-                UPGRADE_GATE,
-                format!(
-                    "an installer image runs as root on the machines, so changing spec.upgrades.installers outside Git requires {permission}"
-                ),
-            ));
-        }
-        admitted.crossing = Some(OverrideUse::of(UPGRADE_GATE));
+        let change =
+            "an installer image runs as root on the machines, so changing spec.upgrades.installers";
+        admitted.crossing = Some(
+            judge
+                .require_override(request, UPGRADE_GATE, change)
+                .await?,
+        );
     }
     let consent = new.annotation(ALLOW_UNTESTED);
     if consent.is_some() && consent != old.and_then(|old| old.annotation(ALLOW_UNTESTED)) {
         if !request.exempt {
-            if !judge.may_override(request).await? {
-                let permission = override_permission(request, "talosclusters", request.name());
-                return Err(Refusal::rule(
-                    UPGRADE_GATE,
-                    format!(
-                        "Ichor cannot check an untested version, so setting {ALLOW_UNTESTED} outside Git requires {permission}"
-                    ),
-                ));
-            }
-            admitted.crossing = Some(OverrideUse::of(UPGRADE_GATE));
+            let change =
+                &format!("Ichor cannot check an untested version, so setting {ALLOW_UNTESTED}");
+            admitted.crossing = Some(
+                judge
+                    .require_override(request, UPGRADE_GATE, change)
+                    .await?,
+            );
         }
         if let (None, Some(next)) = (untested::permitted(&new), untested::next()) {
             admitted.warnings.push(format!(

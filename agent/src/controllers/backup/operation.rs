@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ichor_api::TalosOperation;
 use ichor_api::backup::{BackupRecord, BackupTrigger};
 use ichor_api::conditions::BackupReason as Reason;
 use ichor_api::operation::OperationPhase as Phase;
-use ichor_api::{TalosCluster, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -82,12 +82,7 @@ async fn attempt(
     state: &State,
     operation: &TalosOperation,
 ) -> Result<Option<Outcome>, PassError> {
-    let namespace = operation.namespace().unwrap_or_default();
-    let Some(cluster) = ctx
-        .reader
-        .get::<TalosCluster>(&namespace, &operation.spec.cluster_ref.name)
-        .await?
-    else {
+    let Some(cluster) = ctx.reader.cluster_of(operation).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
     let schedule = state.schedules.get(&cluster.uid().unwrap_or_default());

@@ -41,9 +41,7 @@ pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<V
     if !operation.spec.is_privileged() {
         return Ok(Verdict::Run);
     }
-    let namespace = operation.namespace().unwrap_or_default();
-    let name = &operation.spec.cluster_ref.name;
-    let cluster = ctx.reader.get::<TalosCluster>(&namespace, name).await?;
+    let cluster = ctx.reader.cluster_of(operation).await?;
     if let Some(user) = cluster.as_ref().and_then(|c| overridden_by(c, operation)) {
         let admission = OperationAdmission::by(user);
         write(&ctx.client, operation, |s| s.admission = Some(admission)).await?;

@@ -269,7 +269,7 @@ impl Advisor<'_> {
                         ichor("remove", first).words("--queue"),
                     ),
                 };
-                last_resort.after(machine.map(|m| super::inspect(m)))
+                last_resort.after(machine.map(super::inspect))
             }
             (Reason::QuorumLost, _) => self.repair_or_restore(Advice::note(format!(
                 "{repair}. Removing members does not restore quorum."

@@ -38,7 +38,7 @@ impl Log<'_, '_> {
                     .findings
                     .iter()
                     .filter(|own| own.on.kind == KIND && own.on.name == name);
-                self.follow(change, self.assess(&Vec::from_iter(own.cloned())));
+                self.follow(change, self.assess(&own.cloned().collect::<Vec<_>>()));
             }
         }
         let Some(status) = self.group.status() else {
@@ -128,7 +128,7 @@ impl Log<'_, '_> {
                 }
                 // The machine's next probe records its identity.
                 Some(machine) if machine.spec.join.is_some() => {
-                    _ = self.follow(change, self.assess(&[]))
+                    _ = self.follow(change, self.assess(&[]));
                 }
                 _ => self.finish(change, ChangeResult::Canceled, None),
             }

@@ -261,6 +261,6 @@ impl<'g> Log<'_, 'g> {
                 _ => is_listed.then(|| finding.clone()),
             }
         });
-        self.assess(&Vec::from_iter(found))
+        self.assess(&found.collect::<Vec<_>>())
     }
 }

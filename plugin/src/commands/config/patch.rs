@@ -39,7 +39,7 @@ fn warn_if_reverted(session: &Session, name: &str, group: &Group<'_>, io: &mut I
     io.note(&format!(
         "Warning: {}. To see the next step:\n  kubectl ichor override list{}",
         ichor_text::printable(&reverted_override(record)),
-        session.given.at(&session.namespace)
+        session.here()
     ));
     true
 }
@@ -73,7 +73,7 @@ pub async fn show(
     if view == (View::Status { watch: true }) {
         return Box::pin(watch(session, patch, &objects.machines, io)).await;
     }
-    let (format, here) = (session.format(io), session.given.at(&session.namespace));
+    let (format, here) = (session.format(io), session.here());
     let timeline = Timeline::of(&group, &stored, Some(group.patches), format.clock);
     let mut report = Report::new(patch, &objects.machines, &here);
     if let Some(present) = timeline.present(patch) {

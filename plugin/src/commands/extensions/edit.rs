@@ -172,7 +172,7 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<()
         "the extensions were not changed, because that would restart an upgrade that is held: {}. Set spec.talos.version and spec.upgrades.installers to what the machines run, or continue that upgrade first:\n  {}{}",
         printable(&hold.message),
         Command::new("kubectl ichor resume").arg(object),
-        session.given.at(&session.namespace)
+        session.here()
     )))
 }
 
@@ -276,7 +276,7 @@ async fn edit(
             list = list.flag(flag, value);
         }
     }
-    let list = format!("{list}{}", session.given.at(&session.namespace));
+    let list = format!("{list}{}", session.here());
     // An extension that the target version has dropped can still be removed.
     let entries = selection
         .selected()

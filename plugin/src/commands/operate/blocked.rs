@@ -9,7 +9,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::reason::Reason;
-use ichor_rules::{Rule, Verdict};
+use ichor_rules::Verdict;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::api::{DeleteParams, Preconditions};
@@ -77,7 +77,7 @@ impl Operate<'_> {
         {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
-        let here = self.session.given.at(&self.session.namespace);
+        let here = self.session.here();
         if let Some(advice) = self.override_advice(&plan) {
             lines.push(advice);
         } else {
@@ -118,7 +118,7 @@ impl Operate<'_> {
             .arg(&plan.machine)
             .words(self.mode_flag())
             .words("--override");
-        let here = self.session.given.at(&self.session.namespace);
+        let here = self.session.here();
         let has_image = blocking.iter().any(|check| check.rule == INSTALLATION);
         let effect = if has_image {
             "that upgrade"
@@ -234,7 +234,7 @@ impl Operate<'_> {
             });
         format!(
             "To queue the {verb}, so that it starts automatically once it is safe:\n  {command}{}",
-            self.session.given.at(&self.session.namespace)
+            self.session.here()
         )
     }
 

@@ -121,12 +121,7 @@ impl Operate<'_> {
         );
         let cluster = cluster.ok().filter(|_| all.is_ok());
         let all = all.as_ref().unwrap_or(&self.machines);
-        let mut notes = rollout::notes(
-            &self.machines,
-            cluster.as_ref(),
-            all,
-            &session.given.at(&session.namespace),
-        );
+        let mut notes = rollout::notes(&self.machines, cluster.as_ref(), all, &session.here());
         if let Some(cluster) = &cluster
             && let Ok(recovery) = storage::read(session, cluster).await
         {

@@ -206,7 +206,7 @@ impl Remove<'_> {
             .arg(format_args!("{key}-"));
         io.note(&format!(
             "Warning: failed to remove the annotation {key}, so {name} is not protected from deletion. To remove the annotation:\n  {command}{}",
-            self.session.given.at(&self.session.namespace)
+            self.session.here()
         ));
     }
 }

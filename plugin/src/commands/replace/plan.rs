@@ -71,7 +71,7 @@ pub(crate) async fn gather(
         .map(|check| check.verdict)
         .max()
         .unwrap_or(Verdict::Proceed);
-    let here = session.given.at(&session.namespace);
+    let here = session.here();
     plan.next = match plan.blocking().first() {
         None if steps.is_empty() => None,
         None => Some(Advice::run("To start the replacement:", start, &here)),

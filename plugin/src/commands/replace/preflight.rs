@@ -93,7 +93,7 @@ pub(super) async fn can_join(
             ),
             next: format!(
                 "Check that the agent is running and is not older than the plugin:\n  kubectl ichor doctor{}",
-                session.given.at(&session.namespace)
+                session.here()
             ),
         }),
     }

@@ -118,7 +118,7 @@ impl Check<'_> {
     /// Adds the patches, the lock and the safety rules that the machine `name` would wait for.
     async fn machine(&mut self, request: &TalosOperation, name: &str) {
         let (session, snapshot) = (self.session, self.snapshot);
-        let all = &Vec::from_iter(snapshot.machines.iter());
+        let all = &snapshot.machines.iter().collect::<Vec<_>>();
         let Some(machine) = all.iter().find(|m| name_of(&m.metadata) == name) else {
             return;
         };
@@ -126,7 +126,11 @@ impl Check<'_> {
             let patches = resources::patches(session, Some(&session.namespace)).await;
             self.unseen
                 .extend(patches.as_ref().err().map(|e| format!("patches: {e}")));
-            let patches = &Vec::from_iter(patches.into_iter().flatten().map(ParsedPatch::new));
+            let patches = &patches
+                .into_iter()
+                .flatten()
+                .map(ParsedPatch::new)
+                .collect::<Vec<_>>();
             let patching = Patching {
                 cluster: self.cluster,
                 patches,
@@ -178,7 +182,7 @@ impl Check<'_> {
                 self.preview.waits.push(wait);
             }
             if change.state == State::NeedsAction {
-                let here = session.given.at(&session.namespace);
+                let here = session.here();
                 let message = format!(
                     "this upgrade has stopped. For the cause and the fix: kubectl ichor why{here}"
                 );
@@ -198,8 +202,8 @@ impl Check<'_> {
         if names.is_empty() {
             return;
         }
-        let (request, here) = (automatic(), session.given.at(&session.namespace));
-        let names = Vec::from_iter(names.iter().map(String::as_str));
+        let (request, here) = (automatic(), session.here());
+        let names = names.iter().map(String::as_str).collect::<Vec<_>>();
         let fleet = snapshot
             .fleet(session, Request::Planned(&request, &names))
             .await;
@@ -271,7 +275,9 @@ fn drain(plan: &Plan, here: &str) -> Option<Obstacle> {
     let (name, mut failed) = (&plan.machine, plan.checks.iter().filter(|c| !c.passes()));
     let check = failed.find(|check| check.rule == DRAIN)?;
     let pods = plan.pods.iter().filter(|pod| pod.blocked_by.is_some());
-    let pods = Vec::from_iter(pods.map(|p| format!("{}/{}: {}", p.namespace, p.name, p.detail)));
+    let pods = pods
+        .map(|p| format!("{}/{}: {}", p.namespace, p.name, p.detail))
+        .collect::<Vec<_>>();
     let cause = match pods[..] {
         [] => check.message.clone(),
         _ => abridged(&pods, 2),
