@@ -88,12 +88,24 @@ impl Filter {
 
     /// The matching changes in the session's namespace.
     pub async fn changes(&self, session: &Session) -> Result<Vec<Change>, Error> {
-        let objects = Box::pin(Objects::read(session, Some(&session.namespace), None)).await?;
-        let all = objects
-            .groups(None)
-            .iter()
-            .flat_map(|group| self.changes_in(group))
-            .collect();
+        let namespace = Some(session.namespace.as_str());
+        let objects = match Box::pin(Objects::read(session, namespace, None)).await {
+            // A role that has only operations can still pause and resume them.
+            Err(error) if error.is_forbidden() => Objects {
+                operations: resources::operations(session, namespace).await?,
+                ..Objects::default()
+            },
+            read => read?,
+        };
+        let mut groups = objects.groups(None);
+        if groups.is_empty() {
+            groups.push(Group {
+                operations: objects.operations.iter().collect(),
+                ..Group::default()
+            });
+        }
+        let mut all: Vec<_> = groups.iter().flat_map(|g| self.changes_in(g)).collect();
+        all.retain(|change| objects.has_patches || !change.is_patch());
         objects.unread.map_or(Ok(all), Err)
     }
 
@@ -154,6 +166,14 @@ impl Filter {
             patches.retain(|name| name == named);
             let is_rebooting = patches.is_empty() && rebooting.contains(&named.as_str());
             operations.retain(|o| is_rebooting && applies_staged(o));
+            // An applied patch may be the one that has damaged a machine.
+            if !is_rebooting
+                && group
+                    .patch(named)
+                    .is_some_and(|p| p.spec.cluster_ref.name == group.name)
+            {
+                patches.insert(named);
+            }
         }
         for operation in operations {
             let work = Work::Operation(operation.clone().into());

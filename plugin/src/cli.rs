@@ -589,9 +589,10 @@ pub enum PlanAction {
 }
 
 /// How far a dry run goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
     /// Make the change
+    #[default]
     None,
     /// Only show the plan
     Client,

@@ -14,9 +14,11 @@ pub struct Objects {
     pub machines: Vec<TalosMachine>,
     pub operations: Vec<TalosOperation>,
     pub patches: Vec<TalosConfigPatch>,
+    /// If not, a patch that is missing may still exist.
+    pub has_patches: bool,
     /// Why the operations or the patches are missing. A report shows the rest.
     pub unread: Option<Error>,
-    leaderless_since: Option<Time>,
+    pub leaderless_since: Option<Time>,
 }
 
 impl Objects {
@@ -40,7 +42,7 @@ impl Objects {
             ..Self::default()
         };
         match patches {
-            Ok(patches) => objects.patches = patches,
+            Ok(patches) => (objects.patches, objects.has_patches) = (patches, true),
             // A role for operations need not include patches.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => objects.unread = Some(error),

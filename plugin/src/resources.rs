@@ -28,24 +28,8 @@ use crate::session::Session;
 pub const MACHINES: &str = "talosmachines.ichor.maesh.dev";
 /// The RBAC resource name for TalosClusters.
 pub const CLUSTERS: &str = "talosclusters.ichor.maesh.dev";
-/// The RBAC resource name for TalosOperations.
-pub const OPERATIONS: &str = "talosoperations.ichor.maesh.dev";
 /// The RBAC resource name for TalosConfigPatches.
 pub const PATCHES: &str = "talosconfigpatches.ichor.maesh.dev";
-
-/// The RBAC resource name for TalosHistories.
-pub const HISTORIES: &str = "taloshistories.ichor.maesh.dev";
-
-/// The RBAC resource name for `plural`.
-pub fn rbac_name(plural: &str) -> &'static str {
-    match plural {
-        "talosmachines" => MACHINES,
-        "talosclusters" => CLUSTERS,
-        "talosoperations" => OPERATIONS,
-        "taloshistories" => HISTORIES,
-        _ => PATCHES,
-    }
-}
 
 /// The metadata fields that the output and the rules need. Decoding skips the rest, notably
 /// `managedFields`, which is often half of an object.
@@ -368,12 +352,8 @@ pub async fn delete(
     operation: &TalosOperation,
     dry_run: bool,
 ) -> Result<(), Error> {
-    let (name, namespace) = (name_of(&operation.metadata), &session.namespace);
-    let uid = operation.metadata.uid.clone();
-    let params = delete_params(uid, dry_run);
-    let api: Api<TalosOperation> = Api::namespaced(session.client(), namespace);
-    let request = Request::one("delete", OPERATIONS, namespace, name);
-    match session.bounded(request, api.delete(name, &params)).await {
+    let params = delete_params(operation.metadata.uid.clone(), dry_run);
+    match session.delete(operation, &params).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }
@@ -390,7 +370,7 @@ pub async fn try_patch<K: Namespaced>(
     patch["metadata"]["uid"] = object.meta().uid.clone().into();
     let api: Api<K> = Api::namespaced(session.client(), namespace);
     let params = patch_params(dry_run);
-    let request = Request::one("patch", rbac_name(&K::plural(&())), namespace, name);
+    let request = Request::of_path("patch", &format!("{}/{name}", api.resource_url()));
     session
         .bounded(request, api.patch(name, &params, &Patch::Merge(patch)))
         .await

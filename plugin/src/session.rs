@@ -10,14 +10,14 @@ use ichor_api::TalosCluster;
 use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::Clock;
-use ichor_k8s::{DirectReader, Object};
+use ichor_k8s::{DirectReader, Namespaced, Object};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;
-use kube::api::PostParams;
+use kube::api::{Api, DeleteParams, PostParams, ResourceExt as _};
 use kube::client::Body;
 use kube::core::ListMeta;
 use serde::de::DeserializeOwned;
@@ -222,6 +222,21 @@ impl Session {
                 .await
         };
         self.bounded(request, call).await
+    }
+
+    /// Deletes `object` from the session's namespace.
+    pub async fn delete<K: Namespaced>(
+        &self,
+        object: &K,
+        params: &DeleteParams,
+    ) -> Result<(), Error> {
+        let (api, name) = (
+            Api::<K>::namespaced(self.client(), &self.namespace),
+            object.name_any(),
+        );
+        let request = Request::of_path("delete", &format!("{}/{name}", api.resource_url()));
+        self.bounded(request, api.delete(&name, params)).await?;
+        Ok(())
     }
 
     /// Asks the API server about a user or a permission.

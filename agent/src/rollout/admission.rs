@@ -65,7 +65,8 @@ impl<'a> Admission<'a> {
         operation: &TalosOperation,
         at: usize,
     ) -> Result<Purpose, Blocked> {
-        self.survey.live.rival = None;
+        // Each machine heeds other losses, which are read together with the storage.
+        (self.survey.live.rival, self.survey.live.storage) = (None, None);
         let (ctx, cluster, mut fleet) = (self.ctx, self.cluster, self.fleet());
         if self.reads == Reads::Cached && matches!(fleet.assess(at).waits[..], [Wait::LastNode(_)])
         {

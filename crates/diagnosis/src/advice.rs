@@ -340,21 +340,19 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
 }
 
 fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
-    let group = advisor.group;
+    use ichor_api::reason::Reason::{self, EtcdUnreachable, NodeUnreachable, QuorumLost};
+    let (group, reason) = (advisor.group, Reason::parse(&matter.on.reason));
+    let is_silent = matches!(reason, Some(EtcdUnreachable | NodeUnreachable | QuorumLost));
     if let Some(advice) = advisor.wait(matter) {
         return advice;
     }
     match matter.subject {
         _ if findings::expected::of_machine(matter, group) => Advice::note(AUTOMATIC),
         Subject::Agent => advisor.doctor(CHECK_THE_AGENT),
-        Subject::Cluster | Subject::Machine(_) if reachability::is_site_cut_off(group) => {
+        Subject::Cluster | Subject::Machine(_) if is_silent && reachability::is_site_cut_off(group) => {
             Advice::run(
                 "The cluster may still be running. Check the site's power, and the agent's route to port 50000. To see whether the control planes respond to you:",
-                talosctl(&advisor.control_plane_addresses().join(","), "version"),
-                "",
-            )
-        }
-        Subject::Cluster
+                talosctl(&advisor.control_plane_addresses().join(","), "version"), "", ).or([advisor.cluster(QuorumLost.as_str()).risky()]) } Subject::Cluster
             if ichor_api::conditions::BackupReason::parse(&matter.on.reason).is_some() =>
         {
             advisor.run(

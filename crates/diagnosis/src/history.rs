@@ -172,10 +172,11 @@ impl<'g> Log<'_, 'g> {
         if let Some(cause) = present.cause.clone() {
             let state = present.state;
             let reason = Reason::parse(&cause.reason);
+            let is_held = |o: &ichor_api::TalosOperation| o.status.iter().any(|s| s.hold.is_some());
             let is_lasting = present.finding.iter().all(|finding| {
-matches!(finding.subject, Subject::Operation(o) if o.status.iter().any(|s| s.hold.is_some()))
-|| finding.on.since.iter().all(|since| self.has_lasted(since))
-});
+                matches!(finding.subject, Subject::Operation(o) if is_held(o))
+                    || finding.on.since.iter().all(|since| self.has_lasted(since))
+            });
             // These reasons only follow from an earlier problem.
             let is_sequel = change.cause.is_some()
                 && matches!(reason, Some(Reason::Complete | Reason::NotRecovered));

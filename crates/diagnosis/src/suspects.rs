@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::conditions::{CONFIG_APPLIED, READY};
 use ichor_api::machine::EntryState;
 use ichor_api::recovery::Recovery;
 use ichor_machine_config::{on_record, title};
@@ -42,6 +42,8 @@ impl<'a> Suspects<'a> {
             .map_or(&record.changed_at, |c| &c.last_transition_time);
         let may_heal =
             Some(changed_at) > loss.on.since.as_ref() && group.age(Some(changed_at)) < HEALING;
+        let can_change = machine.is(READY)
+            && findings::configuration(machine).is_none_or(|change| change.on.moving);
         for changed in record.entries {
             let entry = on_record(machine)
                 .iter()
@@ -49,7 +51,7 @@ impl<'a> Suspects<'a> {
             match entry.filter(|e| !e.patch.is_empty() && e.state != EntryState::TakenBack) {
                 Some(entry) if exists(&entry.patch) => _ = suspects.patches.insert(&entry.patch),
                 deleted => {
-                    suspects.is_undoing |= may_heal || deleted.is_some();
+                    suspects.is_undoing |= may_heal || (deleted.is_some() && can_change);
                     suspects.removed = Some(changed);
                 }
             }

@@ -74,9 +74,9 @@ pub fn request<'m>(
     let mut changes = BTreeMap::<_, BTreeSet<_>>::new();
     for machine in machines {
         if let Some((entry, running)) = cluster.installer_entry(machine).zip(reported(machine))
-&& !has_booted(machine, entry)
-// An entry without a list can have any extensions.
-&& (!entry.extensions.is_empty() || entry.repository.ends_with(EMPTY_SCHEMATIC))
+            && !has_booted(machine, entry)
+            // An entry without a list can have any extensions.
+            && (!entry.extensions.is_empty() || entry.repository.ends_with(EMPTY_SCHEMATIC))
         {
             for added in entry.extensions.iter().filter(|e| !contains(&running, e)) {
                 changes.entry("add").or_default().insert(short(added));

@@ -12,7 +12,7 @@ use super::parse::{
 };
 
 /// What is removed, and how.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct RemoveWriteArgs {
     /// Names of TalosMachines. Node names are accepted except with --yes or --cancel
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
@@ -81,7 +81,7 @@ pub struct RemoveArgs {
 }
 
 /// What a gated write is done to, and how.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct GatedWriteArgs {
     /// TalosMachines, by name or address
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
@@ -95,7 +95,7 @@ pub struct GatedWriteArgs {
 }
 
 /// Arguments of `approve` and `reject`.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct GatedArgs {
     /// What it is done to.

@@ -127,15 +127,13 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     } else {
         io.lines_to_stderr &= io.output != Some(Output::Name);
         let approval = GatedArgs {
-            start: false,
             write: GatedWriteArgs {
                 names: vec![args.name.clone()],
                 yes: args.yes,
                 dry_run: DryRun::None,
             },
             override_: args.override_,
-            replace_member: false,
-            now: false,
+            ..GatedArgs::default()
         };
         return Box::pin(approve::run(session, Action::Approve, &approval, io)).await;
     }

@@ -2,7 +2,6 @@
 
 use crate::cli::{DryRun, GatedArgs};
 use crate::commands::join;
-use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::session::Session;
@@ -40,12 +39,7 @@ pub async fn run_until(
             Action::DeletePatch => name.clone(),
             _ => crate::target::machine_at(session, name).await?,
         };
-        let shown = Shown {
-            action,
-            fingerprint_only: false,
-            silent: args.write.yes,
-            dry_run: args.write.dry_run != DryRun::None,
-        };
+        let (silent, dry_run) = (args.write.yes, args.write.dry_run != DryRun::None);
         let member = if args.replace_member {
             Some(join::old_member(session, name, io).await?)
         } else {
@@ -58,7 +52,7 @@ pub async fn run_until(
             None
         };
         let known = fingerprint.clone();
-        let asks = !shown.silent && !shown.dry_run;
+        let asks = !silent && !dry_run;
         // An earlier marker would start the values of the patches that are yet to be deleted.
         let is_last = index + 1 == args.write.names.len() && code == exit::DONE;
         let start = if args.start && (index == 0 || is_last) {
@@ -83,12 +77,13 @@ pub async fn run_until(
                 member,
             }),
             override_asked: args.override_,
-            dry_run: shown.dry_run,
+            dry_run,
+            silent,
             interactive: io.in_is_terminal && io.err_is_terminal,
             ..Call::new(session, action, name)
         };
-        let mut ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
-        if action == Action::Approve && fingerprint.is_none() && ended.completed && !shown.dry_run {
+        let mut ended = call.perform(io, interrupt.as_mut()).await?;
+        if action == Action::Approve && fingerprint.is_none() && ended.completed && !dry_run {
             let wait = io.output.is_none() && (args.write.yes || io.in_is_terminal);
             let needed = tokio::select! {
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
@@ -102,11 +97,8 @@ pub async fn run_until(
                     fingerprint,
                     member,
                 });
-                let shown = Shown {
-                    fingerprint_only: true,
-                    ..shown
-                };
-                ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
+                call.fingerprint_only = true;
+                ended = call.perform(io, interrupt.as_mut()).await?;
             }
         }
         if code == exit::DONE {
@@ -123,7 +115,7 @@ pub async fn run_until(
         }
         if let Some(fingerprint) = &fingerprint
             && ended.completed
-            && !shown.dry_run
+            && !dry_run
             && io.output.is_none()
         {
             let followed = join::follow(session, name, fingerprint, io).await?;

@@ -15,6 +15,7 @@ use crate::session::Session;
 use crate::target::Found;
 use crate::view::history::title_of;
 use crate::view::rollout::Machines;
+use crate::write::flow::Call;
 use crate::write::plan::Action;
 use crate::{output, propose};
 
@@ -40,13 +41,8 @@ pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Resul
             let args = RemoveWriteArgs {
                 machines: vec![change.name],
                 yes: true,
-                watch: false,
-                wait: false,
-                accept_data_loss: Vec::new(),
                 dry_run: args.dry_run,
-                again: false,
-                before_replacement: false,
-                reset: false,
+                ..RemoveWriteArgs::default()
             };
             Box::pin(remove::cancel(session, &args, io)).await
         }
@@ -160,18 +156,14 @@ async fn join(
                 value: true.into(),
             },
         ];
-        let request = upgrade::Request {
-            action: Action::Reject,
-            name,
-            changes: &changes,
-            base: None,
-            summary: "",
-            yes: args.yes,
-            queue: false,
+        let call = Call {
+            versions: &changes,
+            silent: args.yes,
             override_asked: args.override_,
             dry_run,
+            ..Call::new(session, Action::Reject, name)
         };
-        return Box::pin(request.submit(session, None, io)).await;
+        return Box::pin(upgrade::submit(call, None, false, io)).await;
     }
     if args.dry_run != DryRun::Client {
         // The agent records its request in the status before it sends the configuration.

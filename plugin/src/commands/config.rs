@@ -10,14 +10,13 @@ use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::{ParsedPatch, differences};
 use ichor_text::shell::Command;
-use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use super::removal::find;
-use crate::error::{Error, Request, exit};
+use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, MACHINES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::config::{Machine, Report, Setting, Unchecked};
 
@@ -158,7 +157,7 @@ pub async fn apply(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8,
     let machine = find(session, name).await;
     session.tell(io);
     let machine = machine?;
-    let (name, namespace) = (name_of(&machine.metadata), &session.namespace);
+    let name = name_of(&machine.metadata);
     let Some(conflict) = machine.conflict() else {
         let message = format!("{name} is unchanged: the agent has reported no drift to overwrite.");
         output::changed(session, "config-apply", &machine, &message, io).await?;
@@ -168,12 +167,7 @@ pub async fn apply(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8,
         "resourceVersion": machine.metadata.resource_version,
         "annotations": {names::OVERWRITE_CONFIGURATION: conflict},
     }});
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), namespace);
-    let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-    let request = Request::one("patch", MACHINES, namespace, name);
-    session
-        .bounded(request, api.patch(name, &params, &patch))
-        .await?;
+    resources::patch(session, &machine, patch).await?;
     session.tell(io);
     let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
     output::changed(session, "config-apply", &machine, &message, io).await?;

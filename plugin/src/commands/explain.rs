@@ -229,14 +229,13 @@ async fn advise(
     }
     // The agent's report is from the time of the pause.
     if matter.is_paused()
+        && group.cluster.is_some_and(ichor_api::TalosCluster::is_local)
         && let Some(pod) = blocking_pod(matter)
         && let Some(budget) = lifted(session, pod).await
     {
         matter.on.message = format!(
             "the drain has paused, but PodDisruptionBudget {budget} now allows an eviction"
         );
-        let text = "If the pods can run only on this Node, the next drain stops again.";
-        return Advice::note(text).then_resume(matter, group, format);
     }
     match blocking_pod(matter) {
         Some(pod) => {

@@ -8,7 +8,6 @@ mod selection;
 use ichor_api::names::WAIT_FOR_STORAGE;
 use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
-use kube::api::Api;
 use serde::Serialize;
 
 pub(crate) use self::progress::{first_report, follow, lines};
@@ -141,10 +140,6 @@ fn is_power_cycle(spec: &TalosOperationSpec) -> bool {
 }
 
 impl Operate<'_> {
-    fn api(&self) -> Api<TalosOperation> {
-        Api::namespaced(self.session.client(), &self.session.namespace)
-    }
-
     /// The kind and name of the machine, or of the cluster for a rolling reboot.
     fn subject(&self) -> (&'static str, &str) {
         match &self.request.spec.node {

@@ -7,26 +7,12 @@ use crate::cli::Output;
 use crate::error::Error;
 use crate::io::Io;
 use crate::propose::Outcome;
-use crate::session::Session;
 use crate::write::audit::{AuditRecord, GitOpsReport};
 use crate::write::failure;
 use crate::write::flow::{self, Call, Failed, Finished, Interrupt, Offer, Response, Written};
 use crate::write::plan::{Action, Edit};
 use crate::write::words::words;
 use crate::{access, output};
-
-/// Options for performing one write and printing its result.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
-    /// The action to perform.
-    pub action: Action,
-    /// Whether the write only adds the fingerprint to an approval that was already reported.
-    pub fingerprint_only: bool,
-    /// Whether to skip prompts.
-    pub silent: bool,
-    /// `--dry-run=server`.
-    pub dry_run: bool,
-}
 
 /// The result of one write.
 #[derive(Debug)]
@@ -48,12 +34,11 @@ struct Document<'a> {
     report: &'a GitOpsReport,
 }
 
-impl Shown {
+impl Call<'_> {
     /// Performs the write and prints the result. Repeats the write as an override if the user
     /// accepts that offer.
-    pub async fn perform(
-        self,
-        call: &mut Call<'_>,
+    pub(crate) async fn perform(
+        &mut self,
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Ended, Error> {
@@ -75,31 +60,31 @@ impl Shown {
                 Response::Declined
             }
         };
-        let mut ended = Box::pin(flow::run(call, interrupt.as_mut(), warn)).await;
+        let mut ended = Box::pin(flow::run(self, interrupt.as_mut(), warn)).await;
         if has_warned && let Ok(finished) = &mut ended {
-            finished.omit_warning(call.session);
+            finished.omit_warning(self.session);
         }
-        call.session.tell(io);
-        let mut code = self.show(&ended, call.name, io)?;
-        let flags = call
+        self.session.tell(io);
+        let mut code = self.show(&ended, io)?;
+        let flags = self
             .joining
             .as_ref()
             .and_then(|joining| joining.member)
             .map_or("", |_| " --replace-member");
-        if !call.override_asked
+        if !self.override_asked
             && let Some(offer) = offer_of(&ended)
             && self.may_ask(io)
-            && self.asked(call.session, call.name, flags, offer, io).await
+            && self.asked(flags, offer, io).await
         {
-            call.override_asked = true;
+            self.override_asked = true;
             // The offer has shown the forecast.
-            ended = Box::pin(flow::run(call, interrupt.as_mut(), |_| Response::None)).await;
-            call.session.tell(io);
-            code = self.show(&ended, call.name, io)?;
+            ended = Box::pin(flow::run(self, interrupt.as_mut(), |_| Response::None)).await;
+            self.session.tell(io);
+            code = self.show(&ended, io)?;
         }
-        if let Some(Err(error)) = call
+        if let Some(Err(error)) = self
             .start
-            .map(|start| start.result(call.session, call.name))
+            .map(|start| start.result(self.session, self.name))
         {
             io.note(&error.render());
             code = error.exit_code();
@@ -116,7 +101,7 @@ impl Shown {
     }
 
     /// Whether to prompt: only on a terminal, and only if no flag disables prompts.
-    pub fn may_ask(self, io: &Io<'_>) -> bool {
+    pub(crate) fn may_ask(&self, io: &Io<'_>) -> bool {
         io.in_is_terminal
             && io.err_is_terminal
             && io.out_is_terminal
@@ -126,14 +111,8 @@ impl Shown {
     }
 
     /// Offers an override if the caller has the verb `override`.
-    pub async fn asked(
-        self,
-        session: &Session,
-        name: &str,
-        flags: &str,
-        offer: &Offer,
-        io: &mut Io<'_>,
-    ) -> bool {
+    pub(crate) async fn asked(&self, flags: &str, offer: &Offer, io: &mut Io<'_>) -> bool {
+        let (session, name) = (self.session, self.name);
         let review = access::override_of(session, self.action.resource(), name);
         if !matches!(access::may(session, &review).await, Ok(true)) {
             return false;
@@ -160,14 +139,13 @@ impl Shown {
     }
 
     /// Prints the result and returns the exit code.
-    pub fn show(
-        self,
+    pub(crate) fn show(
+        &self,
         ended: &Result<Finished, Box<Failed>>,
-        name: &str,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         match ended {
-            Ok(finished) => self.finished(finished, name, io),
+            Ok(finished) => self.finished(finished, io),
             Err(failed) => {
                 Self::patch(failed.patch.as_deref(), io);
                 output::blocked(io, &failed.error);
@@ -192,8 +170,8 @@ impl Shown {
         }
     }
 
-    fn finished(self, finished: &Finished, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
-        let words = words(self.action);
+    fn finished(&self, finished: &Finished, io: &mut Io<'_>) -> Result<u8, Error> {
+        let (words, name) = (words(self.action), self.name);
         let object = format!("{}.{}", words.singular, names::GROUP);
         match io.output {
             Some(form @ (Output::Json | Output::Yaml)) => {

@@ -39,11 +39,9 @@ pub async fn run(session: &Session, action: &OverrideAction, io: &mut Io<'_>) ->
         }
     };
     let args = GatedArgs {
-        start: false,
         write: write.clone(),
         override_: true,
-        replace_member: false,
-        now: false,
+        ..GatedArgs::default()
     };
     Box::pin(approve::run(session, action, &args, io)).await
 }

@@ -10,7 +10,6 @@ use serde_json::json;
 
 use crate::changes::{self, Change, Filter, Work};
 use crate::cli::PauseArgs;
-use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::resources::{self, is_active_rollout, name_of};
@@ -180,19 +179,13 @@ pub(super) async fn set_paused(
 ) -> Result<u8, Error> {
     let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
     if route == Route::Override {
-        let shown = Shown {
-            action,
-            fingerprint_only: false,
-            silent: true,
-            dry_run: false,
-        };
         let mut call = Call {
             override_asked: true,
+            silent: true,
             interactive: io.is_interactive(),
             ..Call::new(session, action, name)
         };
-        let ended =
-            Box::pin(shown.perform(&mut call, io, std::pin::pin!(interrupt::pressed()))).await?;
+        let ended = Box::pin(call.perform(io, std::pin::pin!(interrupt::pressed()))).await?;
         // These commands succeed once the cluster has the value, whatever happens in Git.
         return Ok(if ended.completed {
             exit::DONE

@@ -66,6 +66,8 @@ async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutP
     let start = selection
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");
+    // A single reboot passes no gate, but has the same risks to the storage.
+    Box::pin(snapshot.fleet(session, ichor_fleet::Request::Planned(&request, &[]))).await;
     let here = session.here();
     Ok(RolloutPlan::new(&machines, plans, &snapshot, start, &here))
 }

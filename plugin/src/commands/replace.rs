@@ -126,10 +126,7 @@ async fn exchange(
         watch: true,
         wait: true,
         accept_data_loss: args.accept_data_loss.clone(),
-        dry_run: DryRun::None,
-        again: false,
-        before_replacement: false,
-        reset: false,
+        ..RemoveWriteArgs::default()
     };
     if !dead {
         // The agent may not have noticed a failure yet.
@@ -302,14 +299,13 @@ async fn wipe(
         watch: true,
         wait: args.wait,
         accept_data_loss: args.accept_data_loss.clone(),
-        dry_run: DryRun::None,
         again: true,
         // The agent reports the wait for a failed member, which needs no other control plane.
         before_replacement: args.wait
             && machine
                 .condition(READY)
                 .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
-        reset: false,
+        ..RemoveWriteArgs::default()
     };
     let code = Box::pin(remove::run(session, &removal_args, false, io)).await?;
     if code == exit::DONE && powers_off(machine) {
@@ -393,16 +389,14 @@ async fn was_wiped(session: &Session, machine: &TalosMachine) -> Result<bool, Er
 async fn join(session: &Session, name: &str, yes: bool, io: &mut Io<'_>) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
     let args = GatedArgs {
-        start: false,
-        now: false,
         write: GatedWriteArgs {
             names: vec![name.to_owned()],
             yes,
             dry_run: DryRun::None,
         },
-        override_: false,
         replace_member: machine
             .is_ok_and(|m| in_maintenance(&m) && m.identity().etcd_member_id.is_some()),
+        ..GatedArgs::default()
     };
     let action = crate::write::plan::Action::Approve;
     Box::pin(approve::run(session, action, &args, io)).await

@@ -20,7 +20,7 @@ use crate::cli::{self, DryRun, Named, RollbackArgs};
 use crate::error::Error;
 use crate::io::Io;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::{render, rollout};
+use crate::plan::{gather, render, rollout};
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::target::Found;
@@ -182,7 +182,9 @@ async fn warn_of_waits(
         let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
         rollout::plans(session, &snapshot, submission.machines, &request).await
     };
-    let plans = Box::pin(plans).await;
+    let Ok(plans) = tokio::time::timeout(gather::PATIENCE, Box::pin(plans)).await else {
+        return io.note("Not checked: downtime and what may block the rollback, for lack of time");
+    };
     let downtime = plans.iter().flatten().filter_map(|p| p.downtime.clone());
     for line in downtime.chain(render::warnings("rollback", plans.as_deref())) {
         io.note(&line);

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
 use crate::cli::{DryRun, UpdatePatchWriteArgs};
-use crate::commands::outcome::{Ended, Shown};
+use crate::commands::outcome::Ended;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::resources::{self, name_of};
@@ -85,13 +85,8 @@ impl Update<'_> {
         silent: bool,
         io: &mut Io<'_>,
     ) -> Result<Ended, Error> {
-        let shown = Shown {
-            action: ACTION,
-            fingerprint_only: false,
-            silent: silent || self.args.yes,
-            dry_run: self.args.dry_run != DryRun::None,
-        };
-        let (name, asks) = (&self.args.name, !self.args.yes && !shown.dry_run);
+        let (silent, dry_run) = (silent || self.args.yes, self.args.dry_run != DryRun::None);
+        let (name, asks) = (&self.args.name, !self.args.yes && !dry_run);
         let start = if self.args.start {
             Some(
                 Box::pin(WithPatch::prepare(
@@ -111,17 +106,16 @@ impl Update<'_> {
             now: self.args.now,
             content: Some(content),
             override_asked: self.overridden,
-            dry_run: shown.dry_run,
+            dry_run,
+            silent,
             interactive: io.in_is_terminal && io.err_is_terminal,
             ..Call::new(self.session, ACTION, &self.args.name)
         };
-        if !shown.silent
-            && let Some(reach) = self.reach(&content.text).await
-        {
+        if !silent && let Some(reach) = self.reach(&content.text).await {
             io.note(&reach);
         }
         let mut interrupt = std::pin::pin!(interrupt::pressed());
-        shown.perform(&mut call, io, interrupt.as_mut()).await
+        call.perform(io, interrupt.as_mut()).await
     }
 
     /// Describes the machines that the patch would target with this text, if they can be read.

@@ -12,7 +12,6 @@ use ichor_text::printable;
 
 use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
 use crate::commands::extensions::{availability, differences};
-use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::factory::Factories;
 use crate::io::{Env, Io};
@@ -57,23 +56,21 @@ pub async fn run(
         return Box::pin(watch::run(session, name, &args.versions, io)).await;
     }
     let preview = preview(session, &cluster, factories(&args.versions, &session.env)).await?;
-    let request = Request {
-        action: Action::Upgrade,
-        name,
-        changes: &changes,
-        base: None,
-        yes: args.yes,
-        // A Talos target that was already blocked does not hold back this request.
-        queue: args.queue
-            || (preview.plan.kubernetes_is_independent
-                && preview.holds.is_empty()
-                && args.versions.talos.is_none()),
+    // A Talos target that was already blocked does not hold back this request.
+    let queue = args.queue
+        || (preview.plan.kubernetes_is_independent
+            && preview.holds.is_empty()
+            && args.versions.talos.is_none());
+    let dry_run = args.dry_run != DryRun::None;
+    let call = Call {
+        versions: &changes,
+        silent: args.yes,
         override_asked,
-        summary: "",
-        dry_run: args.dry_run != DryRun::None,
+        dry_run,
+        ..Call::new(session, Action::Upgrade, name)
     };
-    let code = Box::pin(request.submit(session, Some(&preview), io)).await?;
-    if code != exit::DONE || request.dry_run {
+    let code = Box::pin(submit(call, Some(&preview), queue, io)).await?;
+    if code != exit::DONE || dry_run {
         return Ok(code);
     }
     if args.watch {
@@ -89,86 +86,49 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// A change to the versions or installers of a cluster.
-#[derive(Clone, Copy)]
-pub(super) struct Request<'a> {
-    pub action: Action,
-    pub name: &'a str,
-    pub changes: &'a [Change],
-    /// See [`Call::base`].
-    pub base: Option<&'a Change>,
-    /// See [`Call::summary`].
-    pub summary: &'a str,
-    pub yes: bool,
-    pub queue: bool,
-    pub override_asked: bool,
-    pub dry_run: bool,
-}
-
-impl Request<'_> {
-    /// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
-    pub(super) async fn submit(
-        self,
-        session: &Session,
-        preview: Option<&Preview>,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        let Self {
-            action,
-            name,
-            dry_run,
-            ..
-        } = self;
-        if let Some(preview) = preview {
-            let what = if action == Action::Upgrade {
-                "versions"
-            } else {
-                "installers"
+/// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
+pub(super) async fn submit(
+    mut call: Call<'_>,
+    preview: Option<&Preview>,
+    queue: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (session, action, name) = (call.session, call.action, call.name);
+    if let Some(preview) = preview {
+        let what = if action == Action::Upgrade {
+            "versions"
+        } else {
+            "installers"
+        };
+        io.note(&preview.lines(false).join("\n"));
+        if preview.is_blocked() && !queue {
+            io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
+            let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
+            let blocked = Error::Blocked {
+                is_refused: false,
+                reasons: reasons.into_iter().map(Into::into).collect(),
+                message: preview.lines(false).join("\n"),
             };
-            io.note(&preview.lines(false).join("\n"));
-            if preview.is_blocked() && !self.queue {
-                io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
-                let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-                let blocked = Error::Blocked {
-                    is_refused: false,
-                    reasons: reasons.into_iter().map(Into::into).collect(),
-                    message: preview.lines(false).join("\n"),
-                };
-                output::blocked(io, &blocked);
-                return Ok(exit::WAIT);
-            }
-            if !self.yes
-                && !dry_run
-                && io.is_interactive()
-                && !io.confirm(&format!(
-                    "\nSet these {what} for TalosCluster {}/{name} ({})?",
-                    session.namespace,
-                    printable(&session.place)
-                ))
-            {
-                return Err(Error::declined());
-            }
+            output::blocked(io, &blocked);
+            return Ok(exit::WAIT);
         }
-        let shown = Shown {
-            action,
-            fingerprint_only: false,
-            silent: self.yes,
-            dry_run,
-        };
-        let mut call = Call {
-            summary: self.summary,
-            versions: self.changes,
-            base: self.base,
-            override_asked: self.override_asked,
-            dry_run,
-            interactive: io.is_interactive(),
-            ..Call::new(session, action, name)
-        };
-        let ended = shown
-            .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))
-            .await?;
-        Ok(ended.code)
+        if !call.silent
+            && !call.dry_run
+            && io.is_interactive()
+            && !io.confirm(&format!(
+                "\nSet these {what} for TalosCluster {}/{name} ({})?",
+                session.namespace,
+                printable(&session.place)
+            ))
+        {
+            return Err(Error::declined());
+        }
     }
+    call.interactive = io.is_interactive();
+    let ended = call
+        .perform(io, std::pin::pin!(interrupt::pressed()))
+        .await?;
+    Ok(ended.code)
 }
 
 fn factories<'a>(args: &'a VersionsArgs, env: &'a Env) -> Factories<'a> {

@@ -39,6 +39,8 @@ use crate::session::Session;
 
 /// How many machines are planned at a time.
 pub const CONCURRENCY: usize = 8;
+/// How long a preview reads the machines' pods. A large cluster must not delay a fix.
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Plans the removal of `machine`, or its part of `request` if one is given.
 pub async fn plan_for(

@@ -141,8 +141,8 @@ pub async fn plans(
     let reached = machines.iter().filter(is_reached);
     let each = stream::iter(reached.clone()).map(|m| plan_in(session, snapshot, m, Some(request)));
     let mut plans: Vec<_> = each.buffered(CONCURRENCY).try_collect().await?;
+    let names: Vec<_> = reached.map(|m| name_of(&m.metadata)).collect();
     if request.is_rollout() {
-        let names: Vec<_> = reached.map(|m| name_of(&m.metadata)).collect();
         let fleet = Box::pin(snapshot.fleet(session, Request::Planned(request, &names))).await;
         for (at, plan) in plans.iter_mut().enumerate() {
             let forecast = fleet.forecast(at);

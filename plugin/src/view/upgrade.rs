@@ -149,6 +149,9 @@ impl Preview {
     pub(crate) fn add_wait(&mut self, wait: &Wait) {
         if let Wait::Closed(closed) = wait {
             self.closed = Some(closed.clone());
+        } else if wait.gate() == Gate::Pause && matches!(self.closed, Some(Closed::Paused(_))) {
+            // The pause of the cluster also holds its operation.
+            return;
         } else if matches!(wait.gate(), Gate::Losses | Gate::HealthChecks) {
             self.notes.push(Obstacle::from(wait).warning());
         }

@@ -1,16 +1,15 @@
 //! Asks the admission webhook who manages an object, for users who lack permission to read the
 //! Argo CD and Flux objects themselves.
 
-use ichor_api::names;
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch};
+use kube::api::Patch;
 use serde_json::{Value, json};
 
 use super::failure;
-use crate::error::{Error, Request};
+use crate::access;
+use crate::error::Error;
 use crate::session::Session;
 use crate::write::plan::Action;
-use crate::{access, resources};
 
 /// Set only in a dry run, so never stored. Admission does not check a write that changes nothing.
 const ASKED: &str = "ichor.maesh.dev/asked-at-admission";
@@ -38,21 +37,12 @@ pub async fn asked(
         }
         return Ok(TrackingDecision::CannotTell(why));
     }
-    let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, action.kind());
-    let resource = ApiResource::from_gvk_with_plural(&kind, action.resource());
-    let api: Api<DynamicObject> =
-        Api::namespaced_with(session.client(), &session.namespace, &resource);
+    let (api, request) = super::flow::Call::new(session, action, name).api("patch");
     let params = crate::resources::patch_params(true);
     let patch = Patch::Merge(json!({"metadata": {
         "uid": object["metadata"]["uid"],
         "annotations": {ASKED: "true"},
     }}));
-    let request = Request::one(
-        "patch",
-        resources::rbac_name(action.resource()),
-        &session.namespace,
-        name,
-    );
     let answer = session.bounded(request, api.patch(name, &params, &patch));
     let Err(error) = answer.await else {
         return Ok(TrackingDecision::Known(Tracking::NotTracked));

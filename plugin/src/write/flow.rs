@@ -57,6 +57,10 @@ pub struct Call<'a> {
     pub dry_run: bool,
     /// Whether Git's credential helper may prompt the user.
     pub interactive: bool,
+    /// Whether to skip prompts.
+    pub silent: bool,
+    /// Whether the write only adds the fingerprint to an approval that was already reported.
+    pub fingerprint_only: bool,
 }
 
 impl<'a> Call<'a> {
@@ -76,6 +80,8 @@ impl<'a> Call<'a> {
             summary: "",
             dry_run: false,
             interactive: false,
+            silent: false,
+            fingerprint_only: false,
         }
     }
 }

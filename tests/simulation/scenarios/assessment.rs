@@ -104,6 +104,7 @@ async fn check_upgrade(world: &World, component: &str, version: &str) -> bool {
     let reason = upgrade.map_or_else(|| cluster.reason("UpToDate"), |o| o.reason("Progressing"));
     for plan in [before, plan().await] {
         assert_eq!(plan["waits"][0]["reason"], reason, "{plan:#}");
+        assert_ne!(plan["waits"][1]["reason"], reason, "{plan:#}");
         assert_eq!(
             plan["startsAt"].is_string(),
             reason == "WindowClosed" && items(&plan["waits"]).len() == 1
@@ -263,12 +264,15 @@ fn the_announced_start_of_a_patch_agrees_with_the_agent() {
             })
             .await;
             let machine = world.object(MACHINE, "worker-1").unwrap();
+            let obstacle = machine["status"]["configurationObstacle"]["message"].as_str();
+            let cause = obstacle.unwrap_or(if has_started {
+                "changes now"
+            } else {
+                "the cluster lock"
+            });
             for printed in [dry_run, printed] {
                 assert_eq!(printed.contains("changes now"), has_started, "{printed}");
-                assert_mentions(
-                    &printed,
-                    &[text(&machine["status"]["configurationObstacle"]["message"])],
-                );
+                assert_mentions(&printed, &[cause]);
             }
         });
     }
@@ -290,5 +294,35 @@ fn the_plan_does_not_count_an_expired_lock() {
         assert_eq!(planned(world, "reboot worker-1", "lock").await.0, 0);
         reboot(world, "planned", "worker-1");
         assert!(world.within(1, || world.calls("Reboot").len() == 2).await);
+    });
+}
+
+#[test]
+fn an_unreachable_worker_delays_its_patch_and_the_reboot_of_the_next_worker() {
+    on_workers(2, async |world| {
+        world.create_patch("edited", "worker-2", &kubelet("v", "1"));
+        world.settle().await;
+        Gate::UnavailableWorker.close(world).await;
+        let delete = "kubectl ichor config delete-patch edited --override --now --dry-run";
+        prints(
+            world,
+            delete,
+            0,
+            &["No machine changes yet: worker-2 is not Ready"],
+        )
+        .await;
+
+        reboot_all(world, "roll", &["worker-1", "cp-1"]);
+        let operation = world.operation_with("MaxUnavailable").await;
+        assert_eq!(
+            operation["status"]["obstacle"]["machines"],
+            json!(["worker-2"])
+        );
+        world.follow_advice("MaxUnavailable").await;
+        assert!(
+            world
+                .within(3, || world.calls("Reboot") == ["worker-1"])
+                .await
+        );
     });
 }

@@ -28,7 +28,8 @@ impl<'g> Log<'_, 'g> {
         let is_lasting = self.has_lasted(since);
         // A running operation hides the losses of an ordinary restart.
         let is_reported = self.findings.iter().any(|found| {
-            matches!(found.subject, Subject::Damaged(_)) && found.on.name == loss.on.name
+            (found.is_root() || matches!(found.subject, Subject::Damaged(_)))
+                && found.on.name == loss.on.name
         });
         let suspects = Suspects::of(machine, self.group, |name| patches.contains_key(name));
         // An edit after the loss is an attempt to fix it.

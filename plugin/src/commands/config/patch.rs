@@ -74,7 +74,8 @@ pub async fn show(
         return Box::pin(watch(session, patch, &objects.machines, io)).await;
     }
     let (format, here) = (session.format(io), session.here());
-    let timeline = Timeline::of(&group, &stored, Some(group.patches), format.clock);
+    let patches = objects.has_patches.then_some(group.patches);
+    let timeline = Timeline::of(&group, &stored, patches, format.clock);
     let mut report = Report::new(patch, &objects.machines, &here);
     if let Some(present) = timeline.present(patch) {
         report.add_state(present, &group, &format);

@@ -14,7 +14,7 @@ use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
 use super::{Selection, from_factory};
 use crate::cli::{DryRun, ExtensionsArgs};
-use crate::commands::upgrade::{Request, preview};
+use crate::commands::upgrade::{self, preview};
 use crate::error::{Error, exit};
 use crate::factory::{Factories, Factory, Schematic};
 use crate::format::escaped;
@@ -22,6 +22,7 @@ use crate::io::Io;
 use crate::propose::Change;
 use crate::resources::name_of;
 use crate::session::Session;
+use crate::write::flow::Call;
 use crate::write::gather::Gathered;
 use crate::write::plan::{Action, Reason, WritePlan, plan_write};
 use crate::{access, output};
@@ -111,22 +112,21 @@ pub(super) async fn run(
         Some(preview)
     };
     let name = name_of(&cluster.metadata);
+    let dry_run = args.dry_run == DryRun::Server;
     // Without a change, an override only opens the pull request that an earlier one could not.
     let mut overrides = cluster.status.iter().flat_map(|status| &status.overrides);
     let was_overridden = overrides.any(|record| record.kind == Action::Extensions.kind());
-    let request = Request {
-        action: Action::Extensions,
-        name,
-        changes: &changes,
+    let call = Call {
+        versions: &changes,
         base: Some(&base),
         summary: &summary(verb, args, &groups),
-        yes: args.yes,
-        queue: args.queue,
+        silent: args.yes,
         override_asked: args.override_ && (preview.is_some() || was_overridden),
-        dry_run: args.dry_run == DryRun::Server,
+        dry_run,
+        ..Call::new(session, Action::Extensions, name)
     };
-    let code = Box::pin(request.submit(session, preview.as_ref(), io)).await?;
-    if code == exit::DONE && !request.dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
+    let code = Box::pin(upgrade::submit(call, preview.as_ref(), args.queue, io)).await?;
+    if code == exit::DONE && !dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
         io.note(&format!(
             "To watch the installation, once the cluster has the change:\n  {}",
             session.suggest("kubectl ichor upgrade", name, "-w")

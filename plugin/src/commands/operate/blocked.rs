@@ -16,10 +16,10 @@ use kube::api::{DeleteParams, Preconditions};
 
 use super::progress::{get, has_report, message};
 use super::{Operate, is_power_cycle, verb};
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, render, rollout};
-use crate::resources::{self, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
 
@@ -200,16 +200,11 @@ impl Operate<'_> {
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.
     async fn delete(&self, operation: &TalosOperation) -> Result<(), Error> {
-        let name = name_of(&operation.metadata);
         let params = DeleteParams::default().preconditions(Preconditions {
             uid: operation.metadata.uid.clone(),
             resource_version: operation.metadata.resource_version.clone(),
         });
-        let request = Request::one("delete", OPERATIONS, &self.session.namespace, name);
-        self.session
-            .bounded(request, self.api().delete(name, &params))
-            .await?;
-        Ok(())
+        self.session.delete(operation, &params).await
     }
 
     fn mode_flag(&self) -> &'static str {

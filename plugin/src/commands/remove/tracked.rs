@@ -5,8 +5,7 @@ use ichor_api::TalosMachine;
 use ichor_api::machine::MachineRole;
 
 use super::{Remove, replaced};
-use crate::cli::DryRun;
-use crate::commands::outcome::{Shown, offer_of};
+use crate::commands::outcome::offer_of;
 use crate::error::{Error, exit};
 use crate::interrupt;
 use crate::io::Io;
@@ -22,17 +21,9 @@ impl Remove<'_> {
         Call {
             override_asked: overridden,
             dry_run: self.dry(),
+            silent: self.args.yes,
             interactive: io.in_is_terminal && io.err_is_terminal,
             ..Call::new(self.session, ACTION, &self.name)
-        }
-    }
-
-    fn shown(&self) -> Shown {
-        Shown {
-            action: ACTION,
-            fingerprint_only: false,
-            silent: self.args.yes,
-            dry_run: self.args.dry_run != DryRun::None,
         }
     }
 
@@ -142,7 +133,7 @@ impl Remove<'_> {
         let machine = self.mark_and_delete(machine, io).await?;
         if io.document_format().is_some() {
             let finished = Ok(run.written(Written::Direct));
-            self.shown().show(&finished, &self.name, io)?;
+            self.call(false, io).show(&finished, io)?;
         } else if self.dry() {
             self.done(io, "would be removed");
         } else {
@@ -163,10 +154,10 @@ impl Remove<'_> {
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         self.session.tell(io);
-        let shown = self.shown();
-        let code = shown.show(&ended, &self.name, io)?;
+        let shown = self.call(false, io);
+        let code = shown.show(&ended, io)?;
         if let Some(offer) = offer_of(&ended).filter(|_| shown.may_ask(io)) {
-            if shown.asked(self.session, &self.name, "", offer, io).await {
+            if shown.asked("", offer, io).await {
                 return Box::pin(self.decided(machine, true, confirmed, io)).await;
             }
             return Ok(code);
@@ -207,6 +198,6 @@ impl Remove<'_> {
             }
         };
         self.session.tell(io);
-        self.shown().show(&ended, &self.name, io)
+        self.call(false, io).show(&ended, io)
     }
 }

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use ichor_api::{TalosMachine, names};
 use ichor_text::shell::Command;
-use kube::api::{Api, Patch};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Annotations, Remove, replaced};
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::interrupt::{self, Listening};
 use crate::io::Io;
-use crate::resources::{self, MACHINES, name_of};
+use crate::resources::{self, name_of};
 
 /// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
 const TRIES: usize = 5;
@@ -56,14 +55,6 @@ pub(super) fn join_again() -> (&'static str, String) {
 }
 
 impl Remove<'_> {
-    fn api(&self) -> Api<TalosMachine> {
-        Api::namespaced(self.session.client(), &self.session.namespace)
-    }
-
-    fn request(&self, verb: &'static str) -> Request {
-        Request::one(verb, MACHINES, &self.session.namespace, &self.name)
-    }
-
     /// Sets the allow-delete annotation and deletes the TalosMachine. A dry run cannot test the
     /// deletion unless the annotation is already stored, and prints a note instead.
     pub(super) async fn mark_and_delete(
@@ -152,11 +143,7 @@ impl Remove<'_> {
                 "annotations": annotations,
             }
         });
-        let params = resources::patch_params(self.dry());
-        let api = self.api();
-        let patch = Patch::Merge(&patch);
-        let call = api.patch(&self.name, &params, &patch);
-        self.session.bounded(self.request("patch"), call).await
+        resources::try_patch(self.session, machine, patch, self.dry()).await
     }
 
     /// Deletes the TalosMachine with this UID. If the response is lost, reads the object again: the
@@ -164,10 +151,8 @@ impl Remove<'_> {
     async fn delete(&self, machine: &TalosMachine) -> Result<(), Error> {
         let uid = machine.metadata.uid.clone();
         let params = resources::delete_params(uid.clone(), self.dry());
-        let api = self.api();
-        let call = api.delete(&self.name, &params);
-        let error = match self.session.bounded(self.request("delete"), call).await {
-            Ok(_) => return Ok(()),
+        let error = match self.session.delete(machine, &params).await {
+            Ok(()) => return Ok(()),
             Err(error) if error.is_conflict() => return Err(replaced(&self.name)),
             Err(error) => error,
         };

@@ -14,6 +14,7 @@ use crate::io::Io;
 use crate::output;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
+use crate::write::flow::Call;
 use crate::write::plan::Action;
 
 const ALL: Selection<'static> = Selection::Matching {
@@ -219,16 +220,11 @@ async fn withdraw(
     if changes.is_empty() {
         return Ok(exit::DONE);
     }
-    let request = upgrade::Request {
-        action: Action::Upgrade,
-        name,
-        changes: &changes,
-        base: None,
+    let call = Call {
+        versions: &changes,
         summary: &format!("Revert Talos to {}", plan.version),
-        yes: true,
-        queue: false,
-        override_asked: false,
-        dry_run: false,
+        silent: true,
+        ..Call::new(session, Action::Upgrade, name)
     };
-    Box::pin(request.submit(session, None, io)).await
+    Box::pin(upgrade::submit(call, None, false, io)).await
 }

@@ -1,7 +1,6 @@
 //! Adds to an upgrade's plan its timing, and the checks that the agent makes before each reboot.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use ichor_api::conditions::ConfigurationReason;
@@ -17,7 +16,7 @@ use ichor_fleet::Request;
 use ichor_fleet::patch::Patching;
 use ichor_fleet::queue::reported_reason;
 use ichor_machine_config::ParsedPatch;
-use ichor_rollout::Wait;
+use ichor_rollout::{Gate, Wait};
 use ichor_rules::verdict::Rule;
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
@@ -30,8 +29,6 @@ use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
 use crate::view::upgrade::{Obstacle, Preview};
 
-/// How long the machines' pods are read. A large cluster must not delay a corrected version.
-const PATIENCE: Duration = Duration::from_secs(15);
 const REBOOTS: &str = "drains and the last worker";
 
 /// A read that fails becomes a note, because the plan must not prevent setting a corrected version.
@@ -55,7 +52,12 @@ pub(super) async fn check(session: &Session, preview: &mut Preview, cluster: &Ta
             Box::pin(check.start(&mut past)).await;
             Box::pin(check.reboots()).await;
         }
-        Err(error) => _ = unseen.insert(format!("what may block the upgrade: {error}")),
+        Err(error) => {
+            unseen.insert(format!("what may block the upgrade: {error}"));
+            if let Err(closed) = ichor_schedule::window::check(cluster, session.clock().now) {
+                preview.add_wait(&Wait::Closed(closed));
+            }
+        }
     }
     preview.add_timing(cluster, Pace::of(&past.changes), session.clock());
     let notes = unseen.iter().map(|what| format!("Not checked: {what}"));
@@ -103,10 +105,13 @@ impl Check<'_> {
         if let Some((at, next)) = fleet.assess_next() {
             self.unseen
                 .extend(next.unchecked.iter().map(|&f| snapshot.unchecked(f)));
-            if operation.phase() != OperationPhase::Running {
-                next.waits
-                    .iter()
-                    .for_each(|wait| self.preview.add_wait(wait));
+            // The machine in flight causes most other waits itself.
+            let is_running = operation.phase() == OperationPhase::Running;
+            let lasts = |wait: &&Wait| !is_running || wait.gate() <= Gate::Window;
+            for wait in next.waits.iter().filter(lasts) {
+                self.preview.add_wait(wait);
+            }
+            if !is_running {
                 Box::pin(self.machine(operation, &fleet.machines[at].name)).await;
             }
         }
@@ -230,7 +235,7 @@ impl Check<'_> {
         let each = stream::iter(rebooted)
             .map(|machine| gather::plan_in(session, snapshot, machine, Some(&request)));
         let each = each.buffered(gather::CONCURRENCY);
-        let plans: Vec<_> = each.take_until(sleep(PATIENCE)).collect().await;
+        let plans: Vec<_> = each.take_until(sleep(gather::PATIENCE)).collect().await;
         let mut unseen = Vec::new();
         if let left @ 1.. = names.len() - plans.len() {
             let left = count(left, "machine");

@@ -1,7 +1,10 @@
 //! Renders the rollout of one TalosConfigPatch for `status` and `why`.
 
+use std::time::Duration;
+
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::{PatchState, PatchedMachine};
+use ichor_api::reason::needs_action;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::advice::{self, Advice, for_patch};
 use ichor_diagnosis::findings::patch::{machines, readiness};
@@ -39,6 +42,13 @@ impl<'a> Report<'a> {
             "the agent has not processed this version of the patch",
         ));
         let name = name_of(&patch.metadata);
+        // A watch has no history from which to add the state.
+        let is_stopped = |target: &PatchedMachine| {
+            let machine = all.iter().find(|m| name_of(&m.metadata) == target.name);
+            let gate = machine.and_then(TalosMachine::configuration_obstacle);
+            target.state != PatchState::Applied
+                && needs_action(gate.map_or(&target.reason, |g| &g.reason), Duration::ZERO)
+        };
         Self {
             namespace: namespace_of(&patch.metadata),
             cluster: &patch.spec.cluster_ref.name,
@@ -49,7 +59,7 @@ impl<'a> Report<'a> {
             needs_attention: !matches!(
                 PatchReason::parse(reason),
                 Some(PatchReason::Applied | PatchReason::Pending)
-            ),
+            ) || machines(patch).iter().any(is_stopped),
             state: None,
             machines: machines(patch),
             advice: for_patch(patch, all, here),

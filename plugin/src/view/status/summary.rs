@@ -162,7 +162,8 @@ fn next(
         let left = [machines.in_flight, machines.remaining].concat();
         let mut item = history::title_of(operation, group);
         if operation.is_rollout() && !left.is_empty() {
-            item.extend([" on ", &abridged(&left, 2)]);
+            let word = operation.spec.reboot.as_ref().map_or(" on ", |_| " of ");
+            item.extend([word, &abridged(&left, 2)]);
         }
         items.push(item + &when_for(operation));
     }

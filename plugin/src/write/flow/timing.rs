@@ -1,11 +1,14 @@
 //! Tells the user when an overridden patch reaches the machines, and what can delay it.
 
 use ichor_api::TalosCluster;
+use ichor_api::conditions::READY;
 use ichor_diagnosis::advice;
 use ichor_diagnosis::findings::obstacles;
 use ichor_fleet::Request;
-use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, settle_time};
-use ichor_machine_config::{self as machine_config, DocumentRules, ParsedPatch};
+use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, is_managed, settle_time};
+use ichor_machine_config::{
+    self as machine_config, DocumentRules, ParsedPatch, changes, on_record, wanted,
+};
 use ichor_rollout::Wait;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -21,8 +24,8 @@ use crate::write::plan::Action;
 #[derive(Default)]
 struct First {
     waits: Vec<Wait>,
-    /// The other work that holds the cluster lock.
-    lock: Option<String>,
+    /// An unhealthy machine, or other work that holds the cluster lock.
+    other: Option<String>,
     /// Whether the waits apply only to the settings that restart a service.
     is_gated: bool,
     unchecked: Vec<String>,
@@ -53,16 +56,20 @@ impl Run<'_> {
         let settle = settle_time(cluster, patches.as_deref().unwrap_or_default(), defaults);
         let settle = SignedDuration::try_from(settle).unwrap_or_default();
         let first = Box::pin(async { self.first(cluster, &patches?).await }).await;
+        let is_started = call.start.is_some_and(|start| start.marker().is_some());
+        let closed = ichor_schedule::window::check(cluster, call.session.clock().now).err();
         let first = first.unwrap_or_else(|error| First {
+            waits: Vec::from_iter(closed.filter(|_| !is_started).map(Wait::Closed)),
+            is_gated: true,
             unchecked: vec![format!("what may delay the change: {error}")],
             ..First::default()
         });
-        let waits = first.waits.iter().map(Wait::to_string).chain(first.lock);
+        let waits = first.waits.iter().map(Wait::to_string).chain(first.other);
         let waits = waits.collect::<Vec<_>>().join("; ");
         finished.note(&if !waits.is_empty() {
             let effect = if first.is_gated { "service restarts" } else { "machine changes" };
             format!("No {effect} yet: {waits}.")
-        } else if call.now || call.start.is_some_and(|start| start.marker().is_some()) {
+        } else if call.now || is_started {
             format!("The first machine changes now, unless another patch changed in the last {settle:#}.")
         } else {
             let skip = match call.action {
@@ -145,9 +152,17 @@ impl Run<'_> {
         let first = candidates.into_iter().min_by_key(|c| c.waits.len());
         let holder = snapshot.lock.holder(cluster, clock).map(|(lock, _)| lock);
         let holder = holder.filter(|lock| !lock.operation.starts_with("configure "));
+        let lock = holder.map(|l| format!("the cluster lock is {}", lock_line(Some(&l), clock)));
+        let unhealthy = all
+            .iter()
+            .filter(|m| first.is_none() && is_managed(m) && !m.is(READY));
+        let mut unhealthy =
+            unhealthy.filter(|m| !changes(&wanted(patches, m), on_record(m)).is_empty());
+        let unhealthy = unhealthy
+            .next()
+            .map(|m| format!("{} is not Ready", name_of(&m.metadata)));
         Ok(First {
-            lock: holder
-                .map(|lock| format!("the cluster lock is {}", lock_line(Some(&lock), clock))),
+            other: unhealthy.or(lock),
             ..first.unwrap_or_default()
         })
     }

@@ -6,7 +6,7 @@ use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch};
 use serde_json::{Value, json};
 
 use super::super::{Write, failure, merge_patch};
-use super::{Finished, Run, Written};
+use super::{Call, Finished, Run, Written};
 use crate::error::{Error, Request};
 use crate::resources;
 
@@ -99,7 +99,7 @@ impl Run<'_> {
 
     async fn patch(&self, patch: &Value) -> Result<(), Error> {
         let params = resources::patch_params(self.call.dry_run);
-        let ((api, request), patch) = (self.api("patch"), Patch::Merge(patch));
+        let ((api, request), patch) = (self.call.api("patch"), Patch::Merge(patch));
         self.call
             .session
             .bounded(request, api.patch(self.call.name, &params, &patch))
@@ -112,26 +112,26 @@ impl Run<'_> {
             self.version()[0].as_str().map(str::to_owned),
             self.call.dry_run,
         );
-        let (api, request) = self.api("delete");
+        let (api, request) = self.call.api("delete");
         self.call
             .session
             .bounded(request, api.delete(self.call.name, &params))
             .await
             .map(drop)
     }
+}
 
-    fn api(&self, verb: &'static str) -> (Api<DynamicObject>, Request) {
-        let (action, namespace) = (self.call.action, &self.gathered.namespace);
-        let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, action.kind());
-        let resource = ApiResource::from_gvk_with_plural(&kind, action.resource());
-        (
-            Api::namespaced_with(self.call.session.client(), namespace, &resource),
-            Request::one(
-                verb,
-                resources::rbac_name(action.resource()),
-                namespace,
-                self.call.name,
-            ),
-        )
+impl Call<'_> {
+    /// The API of the object, and the description of a request with `verb`.
+    pub(crate) fn api(&self, verb: &'static str) -> (Api<DynamicObject>, Request) {
+        let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, self.action.kind());
+        let resource = ApiResource::from_gvk_with_plural(&kind, self.action.resource());
+        let api = Api::<DynamicObject>::namespaced_with(
+            self.session.client(),
+            &self.session.namespace,
+            &resource,
+        );
+        let request = Request::of_path(verb, &format!("{}/{}", api.resource_url(), self.name));
+        (api, request)
     }
 }
