@@ -201,8 +201,13 @@ impl Error {
 
     /// The user declined a confirmation prompt.
     pub fn declined() -> Self {
+        Self::failed("not confirmed; no changes were made")
+    }
+
+    /// A failure for which no command helps.
+    pub fn failed(what: impl Into<String>) -> Self {
         Self::Failed {
-            what: "not confirmed; no changes were made".to_owned(),
+            what: what.into(),
             next: String::new(),
         }
     }

@@ -152,10 +152,7 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Error::Failed {
-            what: format!("failed to start the async runtime: {error}"),
-            next: String::new(),
-        })?;
+        .map_err(|error| Error::failed(format!("failed to start the async runtime: {error}")))?;
     let code = runtime.block_on(connected(cli, env, io));
     // Do not wait for a running credential plugin or DNS lookup.
     runtime.shutdown_background();

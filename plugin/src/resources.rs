@@ -24,10 +24,6 @@ use crate::error::{Error, Request};
 use crate::percent::encode;
 use crate::session::Session;
 
-/// The RBAC resource name for TalosMachines.
-pub const MACHINES: &str = "talosmachines.ichor.maesh.dev";
-/// The RBAC resource name for TalosClusters.
-pub const CLUSTERS: &str = "talosclusters.ichor.maesh.dev";
 /// The RBAC resource name for TalosConfigPatches.
 pub const PATCHES: &str = "talosconfigpatches.ichor.maesh.dev";
 

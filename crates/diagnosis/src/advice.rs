@@ -365,9 +365,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         Subject::Machine(machine) if is_off(machine) => {
             Advice::note("No action is needed. The machine catches up when it is powered on.")
         }
-        Subject::Machine(machine) if findings::is_joining(machine, group) => {
-            Advice::note(AUTOMATIC)
-        }
+        Subject::Machine(machine) if findings::is_joining(machine, group) => advisor.join(machine),
         Subject::Machine(machine) => advisor.unready(machine),
         Subject::PowerOn(machine) => advisor.power_on(machine),
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),

@@ -19,11 +19,11 @@ use self::cluster::clusters_own;
 pub use self::cluster::{
     MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
 };
-pub(crate) use self::machine::gated_configuration;
 pub use self::machine::{
     awaiting_power_on, configuration, control_plane, damage, is_joining, join, since, unready,
     unreported_by,
 };
+pub(crate) use self::machine::{gated_configuration, removal};
 pub use self::upgrade::upgrade_plan;
 use crate::age::Clock;
 use crate::objects::name_of;
@@ -56,7 +56,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             let kept = subject.finding(name, "ForeignFinalizer", message);
             found.push(kept.since(&machine.metadata.deletion_timestamp));
         } else if machine.is_being_deleted() {
-            found.push(machine::removal(machine));
+            found.push(removal(machine));
         } else if group.is_orphaned() && !machine.spec.approved && !machine.spec.rejected {
             // The agent reports this only after the approval.
             let message = format!(

@@ -53,9 +53,8 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
                 "kubectl-ichor",
                 &mut script,
             )
-            .map_err(|error| Error::Failed {
-                what: format!("failed to generate the completion script: {error}"),
-                next: String::new(),
+            .map_err(|error| {
+                Error::failed(format!("failed to generate the completion script: {error}"))
             })?;
         io.out(&String::from_utf8_lossy(&script));
     }

@@ -14,7 +14,7 @@ use crate::cli::{InitArgs, Output};
 use crate::error::{Error, Request, exit};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, CLUSTERS, MACHINES};
+use crate::resources;
 use crate::session::Session;
 use crate::view::init::{self, Declared, Found};
 use crate::view::talos_account::{self, Rejection};
@@ -70,7 +70,7 @@ pub async fn run(
         if args.apply && io.output != Some(Output::Name) {
             io.out_lines([format!("{} created", place.title)]);
         }
-        if args.apply && place.resource == TALOS_ACCOUNTS {
+        if args.apply && place.request("get").resource == TALOS_ACCOUNTS {
             account = Some(place);
         }
     }
@@ -149,8 +149,6 @@ async fn declare(
 /// The API location of an object.
 struct Place {
     api: Api<DynamicObject>,
-    resource: &'static str,
-    namespace: Option<String>,
     name: String,
     title: String,
     /// The name as `-o name` prints it.
@@ -172,15 +170,6 @@ impl Place {
                 Some(namespace) => Api::namespaced_with(client, namespace, &resource),
                 None => Api::all_with(client, &resource),
             },
-            resource: match kind {
-                "Namespace" => "namespaces",
-                "Role" => "roles.rbac.authorization.k8s.io",
-                "RoleBinding" => "rolebindings.rbac.authorization.k8s.io",
-                "ServiceAccount" => TALOS_ACCOUNTS,
-                "TalosCluster" => CLUSTERS,
-                _ => MACHINES,
-            },
-            namespace: namespace.map(str::to_owned),
             name: name.to_owned(),
             title: format!("{kind} {name}"),
             reference: match group {
@@ -191,10 +180,7 @@ impl Place {
     }
 
     fn request(&self, verb: &'static str) -> Request {
-        Request {
-            name: Some(self.name.clone()),
-            ..Request::many(verb, self.resource, self.namespace.as_deref())
-        }
+        Request::of_path(verb, &format!("{}/{}", self.api.resource_url(), self.name))
     }
 
     async fn create(&self, session: &Session, object: Value) -> Result<(), Error> {

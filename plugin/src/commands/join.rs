@@ -90,10 +90,9 @@ pub async fn confirmed(
     if io.confirm("Is this the fingerprint on the machine's console?") {
         return fingerprint;
     }
-    Err(Error::Failed {
-        what: format!("fingerprint not confirmed; {name} will not join the cluster"),
-        next: String::new(),
-    })
+    Err(Error::failed(format!(
+        "fingerprint not confirmed; {name} will not join the cluster"
+    )))
 }
 
 /// A base that was derived from another machine can name that machine's disk.

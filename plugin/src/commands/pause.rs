@@ -77,6 +77,7 @@ async fn rollout(session: &Session, filter: Filter) -> Result<TalosOperation, Er
     let mut all = filter.changes(session).await?;
     let is_rollout = |change: &Change| change.operation().is_some_and(is_active_rollout);
     changes::prefer(&mut all, is_rollout);
+    changes::prefer(&mut all, |change| !change.is_patch());
     let change = changes::only(session, "pause", all, |c| is_rollout(c) || c.is_patch()).await?;
     match change.work {
         Work::Operation(operation) => Ok(*operation),

@@ -40,13 +40,11 @@ pub async fn run(
     let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
     let route = route(session, &cluster, Action::Resume, overridden).await?;
     if !is_stopped && route == Route::Direct {
-        return Err(Error::Failed {
-            what: format!("TalosCluster {name} is not paused and has no held work to resume"),
-            next: format!(
-                "To see what is blocked:\n  kubectl ichor why{}",
-                session.here()
-            ),
-        });
+        return Err(Error::advising(
+            format!("TalosCluster {name} is not paused and has no held work to resume"),
+            "To see what is blocked:",
+            &format!("kubectl ichor why{}", session.here()),
+        ));
     }
     if let Some(hold) = hold {
         io.note(&format!(
@@ -95,10 +93,7 @@ async fn release(
             ));
         }
         if io.ask(&format!("Type {name} to resume: ")).as_deref() != Some(name) {
-            return Err(Error::Failed {
-                what: "not confirmed: the work remains held".to_owned(),
-                next: String::new(),
-            });
+            return Err(Error::failed("not confirmed: the work remains held"));
         }
     }
     let patch = json!({"metadata": {"annotations": {names::RESUME: token}}});

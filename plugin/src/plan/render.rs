@@ -153,7 +153,8 @@ pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
     if !others.is_empty() {
         lines.push(format!("Also blocked: {}", abridged(&others, 20)));
     }
-    let unseen: std::collections::BTreeSet<_> = plans.iter().flat_map(|p| &p.unseen).collect();
+    let actions = plans.iter().filter(|plan| plan.action.is_some());
+    let unseen: std::collections::BTreeSet<_> = actions.flat_map(|p| &p.unseen).collect();
     lines.extend(escaped(unseen.iter().map(|f| format!("Not checked: {f}"))));
     lines
 }

@@ -160,13 +160,11 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         machines.push(object("TalosMachine", at, name, &spec));
     }
     if control_planes.is_empty() {
-        return Err(Error::Failed {
-            what: format!("no Node that runs Talos has the label {CONTROL_PLANE}"),
-            next: format!(
-                "Check that the current context points to a Talos cluster:\n  kubectl get nodes -o wide{}",
-                found.given.flags()
-            ),
-        });
+        return Err(Error::advising(
+            format!("no Node that runs Talos has the label {CONTROL_PLANE}"),
+            "Check that the current context points to a Talos cluster:",
+            &format!("kubectl get nodes -o wide{}", found.given.flags()),
+        ));
     }
     if there.is_some() {
         declared.there.push(format!("TalosCluster {cluster}"));

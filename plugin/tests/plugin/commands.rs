@@ -21,7 +21,7 @@ fn deleted(server: &Server) -> bool {
 }
 
 #[test]
-fn status_makes_only_four_lists_and_reads_the_election() {
+fn status_makes_only_five_lists_and_reads_the_election() {
     let server = demo();
     let ran = ichor(&server, "status");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -31,7 +31,7 @@ fn status_makes_only_four_lists_and_reads_the_election() {
         "{}",
         ran.out
     );
-    assert_eq!(server.asked().len(), 5);
+    assert_eq!(server.asked().len(), 6);
     assert!(ran.err.is_empty(), "{}", ran.err);
 }
 

@@ -150,16 +150,29 @@ fn a_pending_reboot_does_not_stand_in_for_a_power_cycle() {
 #[test]
 fn a_plan_checks_every_machine_and_the_worker_limit() {
     let cluster = cluster();
+    let set_nodes = |down: &[&str]| {
+        let nodes = ["cp-1", "cp-2", "cp-3", "w-1", "w-2", "w-3", "w-10"].map(|name| {
+let ready = if down.contains(&name) { "Unknown" } else { "True" };
+json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}})
+});
+        let list = json!({"metadata": {}, "items": nodes});
+        cluster
+            .server
+            .with(|state| drop(state.objects.insert("/api/v1/nodes".to_owned(), list)));
+    };
+    set_nodes(&[]);
     let plan = cluster.json(0, "plan reboot --all");
     assert_eq!(plan["maxUnavailable"], 2);
     assert_eq!(plan["next"]["command"], "kubectl ichor reboot --all -w");
     power_off(&cluster, "w-3");
+    set_nodes(&["w-3"]);
     insta::assert_snapshot!(cluster.exits(4, "plan reboot --role worker").out);
     assert_eq!(
         cluster.json(0, "plan reboot w-1 w-2 w-new")["skipped"],
         json!(["w-new"])
     );
     power_off(&cluster, "w-10");
+    set_nodes(&["w-3", "w-10"]);
     cluster.exits(4, "plan reboot w-1 w-2");
     assert!(cluster.writes().is_empty());
 }

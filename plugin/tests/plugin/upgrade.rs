@@ -117,7 +117,7 @@ fn why_and_the_watch_report_every_reason_that_needs_action() {
     let status = ichor(&cluster.server, "status").out;
     let lines: Vec<_> = status.lines().collect();
     assert!(
-        lines[1].contains("Talos v1.13.9") && lines[2].contains("Talos v1.14.1"),
+        lines[1].contains("Talos v1.13.9") && lines[2].contains("Talos v1.13.9 to v1.14.1"),
         "{status}"
     );
     report(&cluster, UpgradeReason::VersionsMatch, &json!({}));

@@ -222,6 +222,8 @@ fn the_preview_of_a_rollback_agrees_with_the_agent() {
 fn the_preview_of_a_rollback_announces_downtime_and_follows_its_flags() {
     on_workers(1, async |world| {
         upgrade(world).await;
+        let taints = json!([{"key": "reserved", "effect": "NoSchedule"}]);
+        world.edit(NODE, "cp-1", json!({"spec": {"taints": taints}}));
         Gate::HealthCheck.close(world).await;
         let downtime = [
             "Kubernetes API will be down while cp-1 reboots",

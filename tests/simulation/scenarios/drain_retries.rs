@@ -77,7 +77,7 @@ fn why_drops_the_cause_of_a_paused_drain_when_it_has_ended() {
             why.contains("now allows an eviction") && !why.contains("is blocked"),
             "{why}"
         );
-        world.follow_advice("DrainFailed").await;
+        world.follow_choice("DrainFailed", 1).await;
         world
             .until(2, "the drain is retried", || is_cordoned(world, "worker-1"))
             .await;

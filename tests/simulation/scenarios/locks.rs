@@ -168,7 +168,13 @@ fn the_lock_of_an_interrupted_workstation_command_is_released_once_it_has_expire
                 let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 300, "leaseTransitions": renewal});
                 world.edit(LEASE, "ichor-demo", json!({"spec": spec}));
                 clock::minutes(1).await;
-                super::steps::prints(world, reboot, 4, &["the cluster lock is held"]).await;
+                // Once renewTime is old, only the agent knows that the holder still writes.
+                let refusal = if renewal < 4 {
+                    "the cluster lock is held"
+                } else {
+                    "(cluster lock held since"
+                };
+                super::steps::prints(world, reboot, 4, &[refusal]).await;
             }
             clock::minutes(7).await;
             world.types(reboot).await;

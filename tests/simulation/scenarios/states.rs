@@ -4,8 +4,7 @@ use serde_json::{Value, json};
 
 use super::closed_window;
 use super::steps::{
-    assert_mentions, assert_unchanged, delete, on_workers, prints, put_secret, remove_blocked,
-    with_workers,
+    assert_mentions, delete, on_workers, prints, put_secret, remove_blocked, with_workers,
 };
 use crate::api::resources::{MACHINE, PATCH};
 use crate::api::text;
@@ -250,7 +249,7 @@ fn start_and_cancel_need_a_name_beside_any_other_change() {
         remove_blocked(world, "worker-1").await;
         refuses("removal of worker-1").await;
         assert!(!world.unfinished_operations()[0].is_deleted());
-        assert_unchanged(world);
+        assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
     });
 }
 

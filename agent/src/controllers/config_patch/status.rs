@@ -350,15 +350,24 @@ fn held(
     change: &HeldChange,
     reason: ConfigurationReason,
 ) -> PatchedMachine {
+    let state = match reason {
+        ConfigurationReason::Refused => PatchState::Refused,
+        _ => PatchState::Pending,
+    };
+    item(machine, state, reason, change.message.clone())
+}
+
+fn item(
+    machine: &TalosMachine,
+    state: PatchState,
+    reason: impl std::fmt::Display,
+    message: String,
+) -> PatchedMachine {
     PatchedMachine {
         name: machine.metadata.name.clone().unwrap_or_default(),
-        state: if reason == ConfigurationReason::Refused {
-            PatchState::Refused
-        } else {
-            PatchState::Pending
-        },
-        reason: reason.as_str().to_owned(),
-        message: change.message.clone(),
+        state,
+        reason: reason.to_string(),
+        message,
         removing: Vec::new(),
         since: None,
     }
@@ -371,7 +380,6 @@ fn progress_of(
     failed: &[&TalosMachine],
 ) -> PatchedMachine {
     let (machine, condition) = (view.machine, view.condition);
-    let name = machine.metadata.name.clone().unwrap_or_default();
     let (mut recorded, mut missing) = (Vec::new(), Vec::new());
     for &(entry, (value, _)) in own {
         let mut candidates = view.record.of(entry);
@@ -390,24 +398,11 @@ fn progress_of(
             })
     };
     if let Some(message) = failed.iter().copied().find(rejects).and_then(reverted) {
-        return PatchedMachine {
-            name,
-            state: PatchState::Refused,
-            reason: ConfigurationReason::Reverted.as_str().to_owned(),
-            message,
-            removing: Vec::new(),
-            since: None,
-        };
+        let reason = ConfigurationReason::Reverted;
+        return item(machine, PatchState::Refused, reason, message);
     }
     if let Some((reason, message)) = recorded.iter().flatten().find_map(|own| refusal(own)) {
-        return PatchedMachine {
-            name,
-            state: PatchState::Refused,
-            reason: reason.as_str().to_owned(),
-            message,
-            removing: Vec::new(),
-            since: None,
-        };
+        return item(machine, PatchState::Refused, reason, message);
     }
     let states: Vec<EntryState> = recorded
         .iter()
@@ -420,14 +415,7 @@ fn progress_of(
             .all(|change| boot::contains(machine.pending_boot_changes(), change));
     if awaits_reboot && condition.is_none() && machine.condition(CONFIG_APPLIED).is_some() {
         let message = "reboot required; the change is not staged on this machine yet".to_owned();
-        return PatchedMachine {
-            name,
-            state: PatchState::Pending,
-            reason: reboot_pending.to_owned(),
-            message,
-            removing: Vec::new(),
-            since: None,
-        };
+        return item(machine, PatchState::Pending, reboot_pending, message);
     }
     let refused = ConfigurationReason::Refused.as_str();
     let is = |any: [EntryState; 2]| any.iter().any(|state| states.contains(state));
@@ -447,17 +435,10 @@ fn progress_of(
     // The reboot may be pending for another patch.
     let condition = condition
         .filter(|c| c.reason != reboot_pending || awaits_reboot || state == PatchState::Staged);
-    PatchedMachine {
-        name,
-        state,
-        reason: condition.map(|c| c.reason.clone()).unwrap_or_default(),
-        message: match condition {
-            Some(condition) => condition.message.clone(),
-            None if state == PatchState::Pending => "queued".to_owned(),
-            None => String::new(),
-        },
-        removing: Vec::new(),
-        since: None,
+    match condition {
+        Some(condition) => item(machine, state, &condition.reason, condition.message.clone()),
+        None if state == PatchState::Pending => item(machine, state, "", "queued".to_owned()),
+        None => item(machine, state, "", String::new()),
     }
 }
 

@@ -56,6 +56,13 @@ pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
 }
 
 impl Advisor<'_> {
+    pub(super) fn join(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        let etcd = if has_left_etcd(machine) { " etcd" } else { "" };
+        let text = format!("{name} is joining{etcd}. To watch the join:");
+        self.run(text, ichor("status", name).words("-w"))
+    }
+
     /// How a machine that etcd no longer lists becomes a member again.
     pub(super) fn rejoin(&self, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
@@ -64,10 +71,7 @@ impl Advisor<'_> {
         } else if machine.ready_reason() == Some(Ready::StaleEtcdData) {
             self.stale_data(machine)
         } else if machine.is(JOINING) {
-            self.run(
-                format!("{name} is joining etcd. To watch the join:"),
-                ichor("status", name).words("-w"),
-            )
+            self.join(machine)
         } else {
             Advice::run(
                 format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),

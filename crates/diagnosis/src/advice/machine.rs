@@ -7,6 +7,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
+use ichor_machine_config::on_record;
 use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
@@ -21,7 +22,7 @@ use crate::reachability::{self, is_cut_off};
 
 /// A patch whose trial has failed on the machine.
 fn failed_patch(machine: &TalosMachine) -> Option<&str> {
-    let mut entries = machine.status.as_ref()?.configuration.iter();
+    let mut entries = on_record(machine).iter();
     let failed = entries.find(|own| own.state == EntryState::Failed && !own.patch.is_empty());
     failed.map(|own| own.patch.as_str())
 }
@@ -30,10 +31,7 @@ impl Advisor<'_> {
     pub(super) fn unready(&self, machine: &TalosMachine) -> Advice {
         let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
         let edit = Command::new("kubectl edit tm").arg(name);
-        let is_patched = machine
-            .status
-            .as_ref()
-            .is_some_and(|s| !s.configuration.is_empty());
+        let is_patched = !on_record(machine).is_empty();
         let kubelet_log = talosctl(address, "logs kubelet");
         match machine.ready_reason() {
             _ if self.group.is_orphaned() && !machine.spec.approved => self.orphan(machine),

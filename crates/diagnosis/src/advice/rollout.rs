@@ -128,10 +128,9 @@ impl Advisor<'_> {
                 operations: self.group.operations.clone(),
                 now: self.reader.clock.now,
             };
-            let next = objects
-                .fleet(Request::Stored(operation), &Live::default())
-                .assess_next();
-            for wait in next.into_iter().flat_map(|(_, next)| next.waits) {
+            let fleet = objects.fleet(Request::Stored(operation), &Live::default());
+            let next = fleet.candidates().pop();
+            for wait in next.into_iter().flat_map(|at| fleet.assess(at).waits) {
                 if let Wait::Unavailable(workers) = wait {
                     down = workers;
                 }

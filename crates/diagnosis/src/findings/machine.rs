@@ -26,7 +26,7 @@ pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time 
 }
 
 /// The step of a deleted machine's removal.
-pub(super) fn removal(machine: &TalosMachine) -> Finding<'_> {
+pub(crate) fn removal(machine: &TalosMachine) -> Finding<'_> {
     let (subject, name) = (Subject::Machine(machine), name_of(&machine.metadata));
     let Some(step) = machine.condition(REMOVAL) else {
         let message = format!("the agent has not started the removal of {name}");

@@ -1,6 +1,7 @@
 //! Records TalosOperations, also from what their cluster remembers of them.
 
 use ichor_api::audit::{AuditAction, AuditRecord};
+use ichor_api::conditions::REMOVAL;
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::upgrade::{Component, UpgradeOutcome, UpgradeRequest};
@@ -8,8 +9,9 @@ use ichor_api::{TalosClusterStatus, TalosOperation};
 
 use super::{Log, brief_cause, number};
 use crate::Group;
+use crate::findings::removal;
 use crate::objects::name_of;
-use crate::operation::{own_findings, single_machine};
+use crate::operation::{own_findings, reset_machine, single_machine};
 use crate::progress::{self, Progress, Step, version_of};
 
 pub(super) const KIND: &str = "TalosOperation";
@@ -121,9 +123,16 @@ impl<'g> Log<'_, 'g> {
             (change.machines, change.total) = (new.machines, new.total);
             change.done = (operation.phase() == OperationPhase::Complete).into();
         }
-        let findings = own_findings(operation);
+        let mut findings = own_findings(operation);
         let result = match operation.phase() {
             phase if !phase.is_over() => {
+                // A reset copies the state of its machine's removal only later.
+                let reset = reset_machine(operation).and_then(|name| self.group.machine(name));
+                findings.extend(
+                    reset
+                        .filter(|m| m.condition(REMOVAL).is_some())
+                        .map(removal),
+                );
                 return self.follow(change, self.assess(&findings)).then_some(());
             }
             _ if status.is_some_and(|s| s.superseded) => ChangeResult::Superseded,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, stream};
-use ichor_api::conditions::ConfigurationReason;
+use ichor_api::conditions::{ConfigurationReason, MachineReadyReason};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::names::AUTOMATIC;
 use ichor_api::operation::OperationPhase;
@@ -112,11 +112,31 @@ impl Check<'_> {
                 self.preview.add_wait(wait);
             }
             if !is_running {
+                self.preflight(operation);
                 Box::pin(self.machine(operation, &fleet.machines[at].name)).await;
             }
         }
         if let Some(current) = current {
             self.reported(current, past);
+        }
+    }
+
+    /// Before a Kubernetes upgrade, the agent inspects every machine that is not skipped.
+    fn preflight(&mut self, request: &TalosOperation) {
+        for machine in self.snapshot.machines.iter() {
+            let name = name_of(&machine.metadata);
+            if request.kubernetes_target().is_some()
+                && machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
+                && self.preview.plan.hops[0]
+                    .machines
+                    .iter()
+                    .any(|m| m.name == name)
+                && !request.skips(name)
+            {
+                let message = format!("{name}: the Talos API is unreachable");
+                let wait = Obstacle::new(Reason::NodeUnreachable, Some(name), message);
+                self.preview.waits.push(wait);
+            }
         }
     }
 

@@ -46,8 +46,9 @@ impl<'a> Report<'a> {
         let is_stopped = |target: &PatchedMachine| {
             let machine = all.iter().find(|m| name_of(&m.metadata) == target.name);
             let gate = machine.and_then(TalosMachine::configuration_obstacle);
-            target.state != PatchState::Applied
-                && needs_action(gate.map_or(&target.reason, |g| &g.reason), Duration::ZERO)
+            let reason = gate.map_or(&target.reason, |gate| &gate.reason);
+            let is_waiting = target.state != PatchState::Applied && !reason.is_empty();
+            is_waiting && needs_action(reason, Duration::ZERO)
         };
         Self {
             namespace: namespace_of(&patch.metadata),

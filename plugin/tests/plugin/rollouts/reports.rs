@@ -102,6 +102,10 @@ fn why_gives_the_cause_of_every_wait() {
 fn why_offers_to_skip_only_the_unavailable_workers() {
     let cluster = cluster();
     super::power_off(&cluster, "w-3");
+    cluster.patch(
+        "talosclusters/demo",
+        json!({"spec": {"workers": {"maxUnavailable": 1}}}),
+    );
     cluster.roll(rollout("Pending", "MaxUnavailable", &[]));
     let why = cluster.json(4, "why w-10");
     assert_eq!(
