@@ -64,7 +64,9 @@ spec:
                       format: int32
                       type: integer
                     extensions:
-                      description: Describes the system extensions that an upgrade changes, such as `add iscsi-tools`.
+                      description: >-
+                        Describes the system extensions that an upgrade changes, such as `add
+                        iscsi-tools`.
                       nullable: true
                       type: string
                     finishedAt:

@@ -310,7 +310,7 @@ spec:
               conditions:
                 description: >-
                   The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`,
-                  `Joined`, `Joining`, `ConfigApplied` and `Removal`.
+                  `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked` and `Removal`.
                 items:
                   description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
@@ -483,6 +483,11 @@ spec:
                 description: The check that blocks the machine's next configuration change.
                 nullable: true
                 properties:
+                  machines:
+                    description: The unavailable workers that cause the reason `MaxUnavailable`.
+                    items:
+                      type: string
+                    type: array
                   message:
                     description: A description of the cause.
                     type: string

@@ -954,6 +954,11 @@ spec:
                   window is closed.
                 nullable: true
                 properties:
+                  machines:
+                    description: The unavailable workers that cause the reason `MaxUnavailable`.
+                    items:
+                      type: string
+                    type: array
                   message:
                     description: A description of the cause.
                     type: string
