@@ -366,6 +366,7 @@ fn held_lock_waits_and_reports_holder_and_age() {
     );
     scene.lock = lease("removal/TalosMachine/cp-4/uid-cp-4@pod-1");
     // A lock held by the machine's own removal does not block.
+    *scene.machine("cp-4") = deleted(control_plane("cp-4"));
     assert_eq!(verdict(&scene.plan("cp-4"), "lock"), Verdict::Proceed);
     scene.lock = lease("");
     assert_eq!(verdict(&scene.plan("cp-1"), "lock"), Verdict::Proceed);
