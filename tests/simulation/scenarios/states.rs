@@ -236,6 +236,11 @@ fn start_and_cancel_need_a_name_beside_any_other_change() {
             json!({"rollout": closed_window(), "kubernetes": {"version": "v1.36.4"}}),
         );
         let upgrade = world.operation_with("WindowClosed").await;
+        let configurations = || {
+            ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"]
+                .map(|name| world.machine(name).active_config())
+        };
+        let before = configurations();
         let refuses = async |other: &str| {
             let listed = ["Kubernetes v1.36.3 to v1.36.4", upgrade.name(), other];
             prints(world, "kubectl ichor cancel", 2, &listed).await;
@@ -249,7 +254,8 @@ fn start_and_cancel_need_a_name_beside_any_other_change() {
         remove_blocked(world, "worker-1").await;
         refuses("removal of worker-1").await;
         assert!(!world.unfinished_operations()[0].is_deleted());
-        assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
+        assert_eq!(world.trials(), [""; 0]);
+        assert_eq!(configurations(), before);
     });
 }
 
