@@ -1,4 +1,6 @@
-//! Implements the commands, one module each.
+//! Lists the commands. Each has one module with its flags, its help and its body.
+//!
+//! The doc comments of the arguments are the help text and the source of `docs/reference/cli.md`.
 
 pub mod add;
 pub mod approve;
@@ -6,36 +8,241 @@ pub mod backup;
 pub mod cancel;
 pub mod completion;
 pub mod config;
-mod config_files;
-mod consent;
 pub mod doctor;
 pub mod drain;
-mod explain;
 pub mod export;
 pub mod extensions;
 pub mod history;
-pub mod import;
 pub mod init;
-mod join;
-pub mod operate;
-pub mod operation;
-mod outcome;
 pub mod override_;
 pub mod pause;
 pub mod plan;
-pub mod removal;
+pub mod reboot;
+mod reject;
 pub mod remove;
-pub mod render;
 pub mod replace;
 pub mod report;
+pub mod reset;
 pub mod resume;
-pub mod resume_cluster;
 pub mod rollback;
-mod skip;
+pub mod shutdown;
 pub mod start;
 pub mod status;
-pub mod update_patch;
 pub mod upgrade;
 pub mod version;
 pub mod where_;
 pub mod why;
+
+use clap::Subcommand;
+use clap_complete::engine::ArgValueCompleter;
+
+use self::config::ConfigAction;
+use self::config::delete_patch::{self, DeletePatchArgs, DeletePatchWriteArgs};
+use self::config::update_patch::{self, UpdatePatchArgs, UpdatePatchWriteArgs};
+use self::remove::RemoveWriteArgs;
+use self::upgrade::UpgradeWriteArgs;
+use crate::actions::gated;
+use crate::args::complete::{complete_machine, complete_object};
+use crate::args::machines::GatedWriteArgs;
+use crate::args::parse::{parse_machine, parse_object};
+use crate::client::kinds::Object;
+use crate::client::session::Session;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::{Env, Io};
+
+/// The commands.
+#[derive(Subcommand, Clone, Debug)]
+pub enum Command {
+    Init(init::InitArgs),
+    Doctor(doctor::DoctorArgs),
+    Status(status::StatusArgs),
+    Why(why::WhyArgs),
+    Plan(plan::PlanArgs),
+    Add(add::AddArgs),
+    Remove(remove::RemoveArgs),
+    Replace(replace::ReplaceArgs),
+    Reset(reset::ResetArgs),
+    Reboot(reboot::RebootArgs),
+    Shutdown(shutdown::ShutdownArgs),
+    Upgrade(upgrade::UpgradeArgs),
+    Rollback(rollback::RollbackArgs),
+    Extensions(extensions::ExtensionsCommand),
+    Backup(backup::BackupArgs),
+    Start(start::StartArgs),
+    Cancel(cancel::CancelArgs),
+    Pause(pause::PauseArgs),
+    Resume(resume::ResumeArgs),
+    Approve(approve::ApproveArgs),
+    Reject(reject::RejectArgs),
+    /// Same as config update-patch
+    #[command(name = "update-patch", hide = true)]
+    UpdatePatch(UpdatePatchArgs),
+    /// Same as config delete-patch
+    #[command(name = "delete-patch", hide = true)]
+    DeletePatch(DeletePatchArgs),
+    Config(config::ConfigArgs),
+    /// Change a Git-managed object now, then open its pull request
+    ///
+    /// These commands and their --override flags skip the review in Git, but no safety rule. The --override flag of reboot and shutdown is different: it allows downtime. Both require the RBAC verb override.
+    Override {
+        /// What is done.
+        #[command(subcommand)]
+        action: OverrideAction,
+    },
+    Where(where_::WhereArgs),
+    Drain(drain::DrainArgs),
+    /// Inspect the removal of a machine
+    #[command(hide = true)]
+    Removal {
+        /// What is asked.
+        #[command(subcommand)]
+        action: RemovalAction,
+    },
+    History(history::HistoryArgs),
+    Export(export::ExportArgs),
+    Report(report::ReportArgs),
+    Completion(completion::CompletionArgs),
+    Version(version::VersionArgs),
+    /// Answers kubectl's completion protocol.
+    #[command(name = "__complete", hide = true, disable_help_flag = true)]
+    Complete {
+        /// The words typed so far; the last one is being completed.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<std::ffi::OsString>,
+    },
+}
+
+/// What can be done under override.
+#[derive(Subcommand, Clone, Debug)]
+pub enum OverrideAction {
+    /// Same as approve --override
+    Approve(GatedWriteArgs),
+    /// Same as reject --override
+    Reject(GatedWriteArgs),
+    /// Same as update-patch --override
+    #[command(name = "update-patch")]
+    UpdatePatch(UpdatePatchWriteArgs),
+    /// Same as delete-patch --override
+    #[command(name = "delete-patch")]
+    DeletePatch(DeletePatchWriteArgs),
+    /// Same as remove --override
+    Remove(RemoveWriteArgs),
+    /// Same as upgrade --override
+    #[command(override_usage = "kubectl ichor override upgrade [OPTIONS] [CLUSTER]")]
+    Upgrade(UpgradeWriteArgs),
+    /// Check whether you have permission to override, and when a GitOps sync would revert the change
+    Check {
+        /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
+        #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
+        object: Option<Object>,
+    },
+    /// List recent overrides, whether the machines and Git have them, and whether the sync is paused
+    List {
+        /// Include all namespaces
+        #[arg(short = 'A', long)]
+        all_namespaces: bool,
+    },
+}
+
+/// What can be asked of a removal.
+#[derive(Subcommand, Clone, Debug)]
+pub enum RemovalAction {
+    /// Show the progress of a removal
+    Status {
+        /// Name of a TalosMachine
+        #[arg(value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+        machine: String,
+        /// Watch until the machine is removed
+        #[arg(short, long)]
+        watch: bool,
+    },
+}
+
+/// Creates the future in a frame of its own. Unoptimized code would otherwise reserve stack space
+/// for the futures of all commands together.
+fn boxed<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::pin(create())
+}
+
+impl Command {
+    /// Runs a command that needs no cluster. Returns `None` for any other command.
+    pub fn run_offline(&self, env: &Env, io: &mut Io<'_>) -> Option<Result<u8, Error>> {
+        Some(match self {
+            Self::Completion(args) => completion::run(args, io),
+            Self::Version(args) if args.client => version::client_only(io),
+            Self::Config(args) => match &args.action {
+                ConfigAction::Import(args) => config::import::run(args, env, io),
+                ConfigAction::Render(args) => config::render::run(args, env, io),
+                ConfigAction::CleanBase(args) => config::clean_base::run(args, io),
+                _ => return None,
+            },
+            _ => return None,
+        })
+    }
+
+    /// Runs the command, and returns its exit code.
+    pub async fn run(&self, session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
+        macro_rules! start {
+            ($run:path, $($argument:expr),*) => {
+                boxed(|| $run(session, $($argument,)* io)).await
+            };
+        }
+        match self {
+            Self::Init(args) => start!(init::run, args),
+            Self::Doctor(args) => start!(doctor::run, args),
+            Self::Status(args) => start!(status::run, args),
+            Self::Why(args) => start!(why::run, args),
+            Self::Plan(args) => start!(plan::run, args),
+            Self::Add(args) => start!(add::run, args),
+            Self::Remove(args) => start!(remove::run, args),
+            Self::Replace(args) => start!(replace::run, args),
+            Self::Reset(args) => start!(reset::run, args),
+            Self::Reboot(args) => start!(reboot::run, args),
+            Self::Shutdown(args) => start!(shutdown::run, args),
+            Self::Rollback(args) => start!(rollback::run, args),
+            Self::Extensions(args) => start!(extensions::run, args),
+            Self::Backup(args) => start!(backup::run, args),
+            Self::Start(args) => start!(start::run, args),
+            Self::Cancel(args) => start!(cancel::run, args),
+            Self::Pause(args) => start!(pause::run, args),
+            Self::Resume(args) => start!(resume::run, args),
+            Self::Approve(args) => start!(approve::run, args),
+            Self::Reject(args) => start!(reject::run, args),
+            Self::Config(args) => start!(config::run, args),
+            Self::Where(args) => start!(where_::run, args),
+            Self::Drain(args) => start!(drain::run, args),
+            Self::History(args) => start!(history::run, args),
+            Self::Export(args) => start!(export::run, args),
+            Self::Report(args) => start!(report::run, args),
+            Self::Upgrade(args) => start!(upgrade::run, &args.write, args.override_),
+            Self::UpdatePatch(args) => start!(update_patch::run, &args.write, args.override_),
+            Self::DeletePatch(args) => start!(delete_patch::run, &args.write, args.override_),
+            Self::Removal {
+                action: RemovalAction::Status { machine, watch },
+            } => start!(status::machine::show, machine, *watch),
+            Self::Override { action } => match action {
+                OverrideAction::Approve(args) => {
+                    start!(gated::run, args.batch(Action::Approve, true))
+                }
+                OverrideAction::Reject(args) => {
+                    start!(gated::run, args.batch(Action::Reject, true))
+                }
+                OverrideAction::UpdatePatch(args) => start!(update_patch::run, args, true),
+                OverrideAction::DeletePatch(args) => start!(delete_patch::run, args, true),
+                OverrideAction::Remove(args) => {
+                    let request = args.request();
+                    start!(crate::actions::remove::run, &request, true)
+                }
+                OverrideAction::Upgrade(args) => start!(upgrade::run, args, true),
+                OverrideAction::Check { object } => start!(override_::check::run, object.as_ref()),
+                OverrideAction::List { all_namespaces } => {
+                    start!(override_::list::run, *all_namespaces)
+                }
+            },
+            Self::Version(_) => version::run(session, io).await,
+            Self::Completion(args) => completion::run(args, io),
+            Self::Complete { .. } => Ok(exit::DONE),
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use kubectl_ichor::io::{Env, Io};
+use kubectl_ichor::internal::{Env, Io};
 
 fn main() -> ExitCode {
     // This fails only if a provider is already installed, in which case that one is used.

@@ -3,17 +3,23 @@
 //! [`gather`] reads the cluster, [`judge`], [`pods`] and [`reset`] evaluate it without I/O, and
 //! [`render`] prints the result.
 
+pub mod advice;
+pub mod bases;
 pub mod gather;
+pub mod hold;
 pub mod judge;
 pub mod nodes;
 pub mod pods;
-pub mod render;
+pub mod replace;
 pub mod reset;
 pub mod rollout;
+pub mod selection;
 pub mod snapshot;
 pub mod storage;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
+pub mod write;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::NodeAction;
@@ -21,7 +27,7 @@ use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Check, Verdict};
 use serde::Serialize;
 
-use crate::error::exit;
+use crate::ui::error::exit;
 
 /// The name of the check of the Node's pods, which only the plan runs.
 pub const DRAIN: &str = "drain";

@@ -9,8 +9,8 @@ use ichor_diagnosis::age::Clock;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use crate::cli::ConnectionFlags;
-use crate::format::Format;
+use crate::client::flags::ConnectionFlags;
+use crate::ui::format::Format;
 
 /// The time that every test runs at.
 pub(crate) fn now() -> Timestamp {
@@ -30,7 +30,7 @@ pub(crate) fn clock() -> Clock {
 pub(crate) fn format() -> Format {
     Format::plain(
         clock(),
-        crate::format::given(&ConnectionFlags::default(), "default"),
+        crate::client::flags::given(&ConnectionFlags::default(), "default"),
     )
 }
 

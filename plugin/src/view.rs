@@ -2,12 +2,12 @@
 
 pub mod backup;
 pub mod config;
-pub mod doctor;
 pub mod drain;
 pub mod history;
-pub mod init;
+pub mod operation;
 pub mod progress;
 pub mod removal;
+pub mod render;
 pub mod rollout;
 pub mod status;
 pub mod talos_account;

@@ -1,10 +1,17 @@
 //! Tests of command-line parsing.
 
-use super::parse::{parse_machine_or_node, parse_resume_target, parse_timeout};
-use super::*;
-use clap::CommandFactory as _;
 use std::path::Path;
 use std::time::Duration;
+
+use clap::CommandFactory as _;
+
+use super::*;
+use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::client::flags::parse_timeout;
+use crate::client::session::DryRun;
+use crate::commands::drain::DrainArgs;
+use crate::commands::plan::{PlanAction, PlanArgs};
+use crate::commands::resume::{Target, parse_resume_target};
 
 #[test]
 fn the_command_line_is_well_formed() {
@@ -158,7 +165,7 @@ fn boolean_flags_accept_true_and_false() {
 
 #[test]
 fn usage_follows_how_the_program_was_called() {
-    let env = |underscore: &str| crate::io::Env {
+    let env = |underscore: &str| crate::ui::io::Env {
         vars: [("_".to_owned(), underscore.to_owned())].into(),
     };
     let full = Path::new("/usr/local/bin/kubectl-ichor");
@@ -194,7 +201,7 @@ fn shorthands_and_aliases_are_accepted() {
         "x plan remove tm/cp-2",
         "x plan -n a remove node/cp-2",
     ] {
-        let Ok(Command::Plan { action, machine }) = parse(line) else {
+        let Ok(Command::Plan(PlanArgs { action, machine })) = parse(line) else {
             panic!("{line}")
         };
         let planned = match action {
@@ -206,7 +213,7 @@ fn shorthands_and_aliases_are_accepted() {
     assert!(parse("x plan").is_err());
     assert!(matches!(
         parse("x drain cp-2"),
-        Ok(Command::Drain { name: Some(_), .. })
+        Ok(Command::Drain(DrainArgs { name: Some(_), .. }))
     ));
     assert!(matches!(parse("x delete a b"), Ok(Command::Remove(r)) if r.write.machines.len() == 2));
     for help in ["x help", "x help remove", "x --version"] {

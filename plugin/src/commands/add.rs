@@ -5,29 +5,77 @@ mod validate;
 
 use std::time::Duration;
 
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
-use ichor_api::{TalosCluster, TalosMachine, TalosMachineSpec, names};
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::PostParams;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::approve;
-use crate::cli::{AddArgs, DryRun, GatedArgs, GatedWriteArgs, Output};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::propose::{self, Outcome};
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::write::addition::Addition;
-use crate::write::audit::{AuditRecord, GitResult, PullRequestReference};
-use crate::write::gather::Gathered;
-use crate::write::plan::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
-use crate::{access, output};
+use crate::actions::audit::{self, AuditRecord, GitResult, PullRequestReference};
+use crate::actions::gated::{self, Batch};
+use crate::actions::write::addition::Addition;
+use crate::actions::write::gather::Gathered;
+use crate::args::complete::complete_cluster;
+use crate::args::parse::{parse_cluster, parse_label, parse_machine, parse_machine_or_node, role};
+use crate::client::access;
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::git::{self, Outcome};
+use crate::plan::write::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Add a machine to a cluster
+///
+/// Creates the TalosMachine, then continues with approve. If Git manages the TalosCluster, opens a pull request instead; run the command again after the merge, or add -w.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor add worker-4 --address 10.0.0.24 --role worker\n  kubectl ichor add cp-4 --address 10.0.0.14 --role controlplane --no-approve"
+)]
+pub struct AddArgs {
+    /// Name of the new TalosMachine
+    #[arg(value_name = "NAME", value_parser = parse_machine)]
+    pub name: String,
+    /// IP address or host name of the machine's Talos API, with an optional port
+    #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
+    pub address: String,
+    /// The role of the machine
+    #[arg(long, value_parser = role())]
+    pub role: MachineRole,
+    /// The TalosCluster to join. Defaults to the only one in the namespace
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub of: Option<String>,
+    /// The machine's host name and Node name. Defaults to NAME if Ichor configures the machine. Set it if the machine already runs in a remote cluster
+    #[arg(long, value_name = "NODE", value_parser = parse_machine_or_node)]
+    pub node_name: Option<String>,
+    /// A label of the TalosMachine, by which patches and installers can select it. Can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
+    pub label: Vec<(String, String)>,
+    /// Only create the TalosMachine, for example for replace --with
+    #[arg(long)]
+    pub no_approve: bool,
+    /// If a pull request is needed, wait until it is merged and synced, then continue with the approval
+    #[arg(short, long)]
+    pub watch: bool,
+    /// Skip prompts and accept the reported fingerprint. Does not imply --override
+    #[arg(short, long)]
+    pub yes: bool,
+    /// If Git manages the cluster, add the machine immediately, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+    /// Preview the change. "client" prints the manifest; "server" runs admission or shows the Git change
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    pub dry_run: DryRun,
+}
 
 /// One run of the command.
 struct Add<'a> {
@@ -68,7 +116,6 @@ struct Document {
     git: Option<GitResult>,
 }
 
-/// Runs `add`.
 pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "add")?;
     io.lines_to_stderr = io.output.is_some();
@@ -126,38 +173,13 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         io.note(&format!("To approve the machine:\n  {approve}"));
     } else {
         io.lines_to_stderr &= io.output != Some(Output::Name);
-        let approval = GatedArgs {
-            write: GatedWriteArgs {
-                names: vec![args.name.clone()],
-                yes: args.yes,
-                dry_run: DryRun::None,
-            },
-            override_: args.override_,
-            ..GatedArgs::default()
+        let approval = Batch {
+            overridden: args.override_,
+            ..Batch::new(Action::Approve, std::slice::from_ref(&args.name), args.yes)
         };
-        return Box::pin(approve::run(session, Action::Approve, &approval, io)).await;
+        return Box::pin(gated::run(session, approval, io)).await;
     }
     Ok(exit::DONE)
-}
-
-/// The TalosMachine `name` that is to replace `old`. If it is missing, the error says how to add it.
-pub(super) async fn replacement(
-    session: &Session,
-    name: &str,
-    old: &TalosMachine,
-) -> Result<TalosMachine, Error> {
-    let mut found = resources::machine(session, name).await;
-    if let Err(Error::NotFound { hint, .. }) = &mut found {
-        let add = Command::new("kubectl ichor add")
-            .arg(name)
-            .words("--address ADDRESS")
-            .flag("--role", old.spec.role.as_str())
-            .flag("--of", &old.spec.cluster_ref.name)
-            .words("--no-approve");
-        let here = session.here();
-        *hint = Some(format!("To create it:\n  {add}{here}"));
-    }
-    found
 }
 
 /// A running Node keeps its name. Otherwise Ichor names the machine, if it sends its configuration.
@@ -392,7 +414,7 @@ impl Add<'_> {
         request: &PullRequest,
         overridden: bool,
         io: &mut Io<'_>,
-    ) -> Result<Option<Outcome>, propose::Error> {
+    ) -> Result<Option<Outcome>, git::Error> {
         let addition = Addition {
             session: self.session,
             cluster,
@@ -413,11 +435,11 @@ impl Add<'_> {
         Ok(proposed.outcome)
     }
 
-    fn not_proposed(&self, why: &propose::Error) -> Error {
+    fn not_proposed(&self, why: &git::Error) -> Error {
         let name = &self.args.name;
         let what = format!("{name} was not added, and no pull request was opened: {why}");
         match why {
-            propose::Error::Impossible(_) => Error::Refused(format!("{what}\n{}", why.next())),
+            git::Error::Impossible(_) => Error::Refused(format!("{what}\n{}", why.next())),
             _ => Error::Failed {
                 what,
                 next: format!(
@@ -458,7 +480,7 @@ impl Add<'_> {
                 let record = AuditRecord {
                     pull_request: request.map(PullRequestReference::from),
                     notice: Some(line),
-                    ..output::record(self.session, action, "TalosMachine", name).await
+                    ..audit::record(self.session, action, "TalosMachine", name).await
                 };
                 output::document(
                     io,

@@ -1,5 +1,7 @@
 //! `kubectl ichor backup`: requests and lists etcd backups through custom resources.
 
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::backup::{BackupRecord, LISTED};
 use ichor_api::machine::ClusterReference;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
@@ -9,15 +11,50 @@ use ichor_text::printable;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::{BackupAction, Output};
-use crate::error::{Error, exit};
-use crate::follow::{self, Change, Frame};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use crate::actions::audit::{self, AuditRecord};
+use crate::actions::submit;
+use crate::args::complete::complete_cluster;
+use crate::args::parse::parse_cluster;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::backup;
-use crate::write::audit::AuditRecord;
+use crate::watch::{self, Change, Frame};
+
+/// Take and list verified etcd backups
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:\n  kubectl ichor backup create -w\n  kubectl ichor backup list")]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    pub action: BackupAction,
+}
+
+/// The subcommands of `backup`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum BackupAction {
+    /// Take a verified backup now, to the bucket in spec.backup
+    Create {
+        /// The cluster.
+        #[command(flatten)]
+        target: BackupTarget,
+        /// Watch until the backup is verified or has failed
+        #[arg(short, long)]
+        watch: bool,
+    },
+    /// List the verified backups, newest first
+    List(BackupTarget),
+}
+
+/// The cluster of a `backup` command.
+#[derive(Args, Clone, Debug)]
+pub struct BackupTarget {
+    /// Name of a TalosCluster. Optional if the namespace has only one
+    #[arg(value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub name: Option<String>,
+}
 
 /// The output of `backup create -o json`.
 #[derive(Serialize)]
@@ -28,9 +65,8 @@ struct Report<'a> {
     backup: Option<&'a BackupRecord>,
 }
 
-/// Runs a subcommand.
-pub async fn run(session: &Session, action: &BackupAction, io: &mut Io<'_>) -> Result<u8, Error> {
-    match action {
+pub async fn run(session: &Session, args: &BackupArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    match &args.action {
         BackupAction::Create { target, watch } => {
             output::only(io.output, &output::CHANGES, "backup create")?;
             let cluster = select(session, target.name.as_deref(), "backup create").await?;
@@ -123,7 +159,7 @@ async fn create(
         ..TalosOperationSpec::default()
     };
     let (request, existing) = (TalosOperation::new("", spec), async { Ok(None) });
-    let mut operation = resources::create_operation(session, request, false, existing).await?;
+    let mut operation = submit::create_operation(session, request, false, existing).await?;
     session.tell(io);
     let name = name_of(&operation.metadata).to_owned();
     let hint = session.suggest("kubectl get talosoperation", &name, "-o wide -w");
@@ -142,7 +178,7 @@ async fn create(
     match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
             let report = Report {
-                record: output::record(session, "backup", "TalosCluster", cluster).await,
+                record: audit::record(session, "backup", "TalosCluster", cluster).await,
                 operation: json!({"name": name, "phase": operation.phase(), "message": status.message}),
                 backup: status.backup.as_ref(),
             };
@@ -165,8 +201,8 @@ async fn follow(
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let name = name_of(&latest.metadata).to_owned();
-    let changes = follow::named(session, &name);
-    follow::run(session, io, changes, |change, _| {
+    let changes = watch::named(session, &name);
+    watch::run(session, io, changes, |change, _| {
         let current = match change {
             Some(Change::All(all)) => all.into_iter().next(),
             Some(Change::Applied(found)) => Some(found),

@@ -1,23 +1,51 @@
 //! `kubectl ichor cancel`: cancels an operation, a removal or a join.
 
+use clap::Args;
+use clap_complete::ArgValueCompleter;
 use ichor_api::conditions::JOINING;
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_text::{abridged, printable};
 use serde_json::json;
 
-use super::{remove, upgrade};
-use crate::changes::{self, Change, Filter, Work};
-use crate::cli::{CancelArgs, DryRun, RemoveWriteArgs};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::target::Found;
+use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::remove::{self, RemovalRequest};
+use crate::actions::write::flow::Call;
+use crate::actions::{audit, upgrade};
+use crate::args::complete::complete_change;
+use crate::args::parse::parse_status_target;
+use crate::client::kinds::Named;
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::client::target::Found;
+use crate::git;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::history::title_of;
 use crate::view::rollout::Machines;
-use crate::write::flow::Call;
-use crate::write::plan::Action;
-use crate::{output, propose};
+
+/// Cancel an operation, a removal or a join
+///
+/// Machines that have already changed stay as they are. To undo a Talos upgrade, use rollback --revert.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor cancel reboot-demo-x7k2p\n  kubectl ichor cancel worker-1"
+)]
+pub struct CancelArgs {
+    /// A TalosOperation, a TalosCluster, or a machine by name, Node or address. Optional if only one change is unfinished
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    pub name: Option<Named>,
+    /// Skip the confirmation prompt, which is shown only on a terminal
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Cancel the join of a Git-managed machine immediately, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+    /// Preview the cancellation. "client" names the change; "server" also runs admission
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    pub dry_run: DryRun,
+}
 
 /// Cancels the named change, or the only unfinished one.
 pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -38,11 +66,11 @@ pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Resul
         Work::Operation(own) => operation(session, &own, args.dry_run, io).await,
         Work::Join(own) => Box::pin(join(session, &own, args, io)).await,
         Work::Removal => {
-            let args = RemoveWriteArgs {
+            let args = RemovalRequest {
                 machines: vec![change.name],
                 yes: true,
                 dry_run: args.dry_run,
-                ..RemoveWriteArgs::default()
+                ..RemovalRequest::default()
             };
             Box::pin(remove::cancel(session, &args, io)).await
         }
@@ -125,7 +153,7 @@ async fn operation(
                 .to_owned(),
         );
     }
-    output::changed(session, "cancel", operation, &lines.join("\n"), io).await?;
+    audit::changed(session, "cancel", operation, &lines.join("\n"), io).await?;
     Ok(exit::DONE)
 }
 
@@ -147,11 +175,11 @@ async fn join(
     }
     if ichor_diagnosis::advice::is_from_git(machine) {
         let changes = [
-            propose::Change {
+            git::Change {
                 path: &["spec", "approved"],
                 value: false.into(),
             },
-            propose::Change {
+            git::Change {
                 path: &["spec", "rejected"],
                 value: true.into(),
             },
@@ -175,6 +203,6 @@ async fn join(
         "The join of {name} is canceled{}. The machine joins only after a new approval.",
         suffix(args.dry_run)
     );
-    output::changed(session, "cancel", machine, &line, io).await?;
+    audit::changed(session, "cancel", machine, &line, io).await?;
     Ok(exit::DONE)
 }

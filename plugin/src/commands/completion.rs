@@ -1,31 +1,44 @@
-//! `kubectl ichor completion`: sets up shell completion and prints the candidates.
-//!
-//! kubectl 1.26 and later runs `kubectl_complete-NAME` with the words typed so far. It expects one
-//! candidate per line (`value<TAB>help`), followed by `:DIRECTIVE`.
+//! `kubectl ichor completion`: sets up shell completion.
 
-use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::{CommandFactory as _, ValueHint};
-use clap_complete::engine::CompletionCandidate;
+use clap::{Args, ValueEnum};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Powershell, Zsh};
 
-use crate::cli::complete::remember;
-use crate::cli::{Cli, CompletionArgs, Shell};
-use crate::error::{Error, exit};
-use crate::io::{Env, Io};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Set up shell completion
+#[derive(Args, Clone, Debug)]
+pub struct CompletionArgs {
+    /// Print this shell's completion script for `kubectl-ichor`. For `kubectl ichor`, use --install
+    #[arg(value_name = "SHELL", required_unless_present = "install")]
+    pub shell: Option<Shell>,
+    /// Install `kubectl_complete-ichor` in this directory, which must be on your PATH
+    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    pub install: Option<PathBuf>,
+}
+
+/// Shells that completion is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Shell {
+    /// bash
+    Bash,
+    /// zsh
+    Zsh,
+    /// fish
+    Fish,
+    /// PowerShell
+    Powershell,
+}
 
 /// The name of the executable that kubectl runs for completions.
 pub const COMPLETER: &str = "kubectl_complete-ichor";
 /// The environment variable that the shell completion scripts set.
 pub const SHELL_VARIABLE: &str = "_KUBECTL_ICHOR_COMPLETE";
 
-/// cobra's `ShellCompDirectiveNoFileComp`: do not also complete file names.
-const NO_FILES: u8 = 4;
-/// cobra's `ShellCompDirectiveDefault`: also complete file names.
-const DEFAULT: u8 = 0;
-
-fn shell(shell: Shell) -> &'static dyn EnvCompleter {
+pub fn shell(shell: Shell) -> &'static dyn EnvCompleter {
     match shell {
         Shell::Bash => &Bash,
         Shell::Zsh => &Zsh,
@@ -34,8 +47,8 @@ fn shell(shell: Shell) -> &'static dyn EnvCompleter {
     }
 }
 
-/// Runs `completion`.
 pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &[], "completion")?;
     if let Some(folder) = &args.install {
         let file = install(folder)?;
         io.note(&format!(
@@ -88,90 +101,4 @@ fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).map_err(failed)?;
     }
     Ok(file)
-}
-
-/// Prints completions for kubectl. `words` follow `kubectl ichor`; the last one is being completed.
-pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
-    let current = words.last().cloned().unwrap_or_default();
-    let mut line: Vec<OsString> = vec!["kubectl-ichor".into()];
-    line.extend(words.iter().cloned());
-    if words.is_empty() {
-        line.push(OsString::new());
-    }
-    let candidates = candidates(line, env);
-    // For an empty word, clap also offers every flag. Hide flags until the user types a dash.
-    let only_words = !current.to_string_lossy().starts_with('-');
-    // After `--flag=`, kubectl expects only the value.
-    let flag = current.to_str().and_then(|word| word.split_once('='));
-    let flag = flag.map_or_else(String::new, |(flag, _)| format!("{flag}="));
-    let mut lines: Vec<String> = candidates
-        .iter()
-        .filter(|c| !(only_words && c.get_value().to_string_lossy().starts_with('-')))
-        .map(|c| {
-            let value = c.get_value().to_string_lossy();
-            let value = value.strip_prefix(&flag).unwrap_or(&value);
-            match c.get_help() {
-                Some(help) => format!(
-                    "{value}\t{}",
-                    help.to_string().lines().next().unwrap_or_default()
-                ),
-                None => value.to_owned(),
-            }
-        })
-        .collect();
-    let files = wants_a_file(words);
-    if files {
-        lines.clear();
-    }
-    lines.push(format!(":{}", if files { DEFAULT } else { NO_FILES }));
-    io.out_lines(lines);
-    exit::DONE
-}
-
-/// Whether the previous word is a flag that takes a path.
-fn wants_a_file(words: &[OsString]) -> bool {
-    fn has_path_flag(command: &clap::Command, word: &str) -> bool {
-        let is_it = |arg: &clap::Arg| {
-            let long = arg.get_long().map(|long| format!("--{long}"));
-            let short = arg.get_short().map(|short| format!("-{short}"));
-            [long, short].iter().flatten().any(|flag| flag == word)
-                && matches!(
-                    arg.get_value_hint(),
-                    ValueHint::AnyPath | ValueHint::FilePath | ValueHint::DirPath
-                )
-        };
-        command.get_arguments().any(is_it)
-            || command.get_subcommands().any(|c| has_path_flag(c, word))
-    }
-    let before = words.len().checked_sub(2).and_then(|i| words.get(i));
-    before.is_some_and(|word| has_path_flag(&Cli::command(), &word.to_string_lossy()))
-}
-
-fn candidates(line: Vec<OsString>, env: &Env) -> Vec<CompletionCandidate> {
-    let last = line.len().saturating_sub(1);
-    remember(&line, env);
-    clap_complete::engine::complete(&mut Cli::command(), line, last, None).unwrap_or_default()
-}
-
-/// Prints completions for a shell's script. Returns `None` if the caller is not such a script.
-pub fn answer_shell(args: &[OsString], env: &Env, io: &mut Io<'_>) -> Option<u8> {
-    let name = env.get(SHELL_VARIABLE)?;
-    let stem = Path::new(name).file_stem()?.to_string_lossy().into_owned();
-    let completer = [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Powershell]
-        .into_iter()
-        .map(shell)
-        .find(|shell| shell.is(&stem))?;
-    let line: Vec<OsString> = args
-        .iter()
-        .skip_while(|word| *word != OsStr::new("--"))
-        .skip(1)
-        .cloned()
-        .collect();
-    remember(&line, env);
-    let mut answer = Vec::new();
-    let written = completer.write_complete(&mut Cli::command(), line, None, &mut answer);
-    if written.is_ok() {
-        io.out(&String::from_utf8_lossy(&answer));
-    }
-    Some(exit::DONE)
 }

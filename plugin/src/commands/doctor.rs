@@ -1,12 +1,13 @@
 //! `kubectl ichor doctor`: reads the installation and runs the checks.
 
-pub(super) mod bases;
+pub mod checks;
 mod evidence;
 mod health_checks;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clap::Args;
 use futures::future::join_all;
 use ichor_api::{TalosOperation, TalosOperationSpec, names};
 use k8s_openapi::api::authorization::v1::{
@@ -16,25 +17,37 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, namespace_of};
-use crate::session::Session;
-use crate::view::doctor::{self, Check, Found, Seen, State};
+use self::checks::{Check, Found, Seen, State};
+use crate::client::flags::{Timeout, parse_timeout};
+use crate::client::resources::{self, namespace_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Check the Ichor installation and suggest fixes
+///
+/// Exits with 4 if a check fails or its result is unknown. Warnings do not change the exit code.
+#[derive(Args, Clone, Debug)]
+pub struct DoctorArgs {
+    /// How long to wait for components that are starting; 0 checks once
+    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
+    pub timeout: Timeout,
+}
 
 const POLL: Duration = Duration::from_secs(2);
 
 /// Returns 0 if every check passes or only warns, else 4. Waits up to `timeout` for components that
 /// are starting.
-pub async fn run(session: &Session, timeout: Duration, io: &mut Io<'_>) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let timeout = args.timeout.0.unwrap_or_default();
     output::only(io.output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
     let checks = loop {
         let found = Box::pin(gather(session)).await;
         session.tell(io);
-        let checks = doctor::checks(&found?, session.clock());
+        let checks = checks::checks(&found?, session.clock());
         let waited = started.elapsed();
         let Some(pending) = checks.iter().find(|c| waited < c.recheck.min(timeout)) else {
             break checks;
@@ -47,7 +60,7 @@ pub async fn run(session: &Session, timeout: Duration, io: &mut Io<'_>) -> Resul
     };
     match io.output {
         Some(form) => output::document(io, form, &checks)?,
-        None => io.out_lines(doctor::lines(&checks)),
+        None => io.out_lines(checks::lines(&checks)),
     }
     let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
     if checks.iter().all(passes) {
@@ -73,7 +86,7 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
 
 async fn gather(session: &Session) -> Result<Found, Error> {
     const TALOS: &str = "/apis/talos.dev/v1alpha1/serviceaccounts";
-    let shipped = doctor::shipped().into_iter().map(async |shipped| {
+    let shipped = checks::shipped().into_iter().map(async |shipped| {
         let there = seen(cluster_wide(session, &shipped).await)?;
         Ok::<_, Error>((shipped, there))
     });

@@ -2,17 +2,46 @@
 
 use std::collections::BTreeSet;
 
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::names;
 use ichor_gitops::tracking::{FluxKind, Subject};
 use serde_json::{Value, json};
 
-use crate::cli::{Exported, Output};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::write::git::declared;
+use crate::actions::write::gitops::declared;
+use crate::args::complete::complete_cluster;
+use crate::args::parse::parse_cluster;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Print a cluster's objects as manifests for Git
+///
+/// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:\n  kubectl ichor export demo --only machines,patches")]
+pub struct ExportArgs {
+    /// Name of the TalosCluster. Defaults to the only one in the namespace
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub cluster: Option<String>,
+    /// Print only the objects of these kinds
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    pub only: Vec<Exported>,
+}
+
+/// The objects that `export` prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Exported {
+    /// The TalosCluster
+    Cluster,
+    /// The TalosMachines
+    Machines,
+    /// The TalosConfigPatches
+    Patches,
+}
 
 /// The annotations that are settings. Without the first, a removal would wipe the machine.
 const LASTING: [&str; 5] = [
@@ -23,13 +52,8 @@ const LASTING: [&str; 5] = [
     names::ALLOW_UNTESTED,
 ];
 
-/// Runs `export`.
-pub async fn run(
-    session: &Session,
-    cluster: Option<&str>,
-    only: &[Exported],
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let (cluster, only) = (args.cluster.as_deref(), &args.only);
     output::only(io.output, &output::DOCUMENTS, "export")?;
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));

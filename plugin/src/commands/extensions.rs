@@ -1,12 +1,12 @@
 //! `kubectl ichor extensions`: lists, adds and removes system extensions by name.
 
-pub(super) mod availability;
-pub(super) mod differences;
-mod edit;
+pub mod edit;
 mod entries;
 mod list;
 mod names;
 
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::target::{MachineSelector, MachineTarget};
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
@@ -15,21 +15,73 @@ use ichor_text::printable;
 use ichor_upgrade::extensions::has_booted;
 use ichor_upgrade::{FactoryRepository, GENERIC, Installer, Version, running};
 
-use self::edit::Verb;
-use crate::cli::{ExtensionsAction, ExtensionsScope};
-use crate::commands::removal::find;
-use crate::error::Error;
-use crate::io::Io;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use self::edit::{ExtensionsArgs, Verb};
+use crate::args::complete::{complete_cluster, complete_machine};
+use crate::args::parse::{parse_cluster, parse_machine_or_node};
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::client::target::find;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
 
-/// Runs a subcommand.
+/// List, add and remove system extensions
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor extensions list --available\n  kubectl ichor extensions add iscsi-tools --role worker\n  kubectl ichor extensions remove gvisor --machine worker-1"
+)]
+pub struct ExtensionsCommand {
+    #[command(subcommand)]
+    pub action: ExtensionsAction,
+}
+
+/// The subcommands of `extensions`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum ExtensionsAction {
+    /// List the extensions that the machines run
+    List {
+        /// The machines.
+        #[command(flatten)]
+        scope: ExtensionsScope,
+        /// List the extensions that the Image Factory offers for the cluster's Talos version instead
+        #[arg(long)]
+        available: bool,
+    },
+    /// Add extensions, which reboots the machines
+    ///
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
+    Add(ExtensionsArgs),
+    /// Remove extensions, which reboots the machines
+    ///
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
+    Remove(ExtensionsArgs),
+}
+
+/// The machines of `extensions`, and their Image Factory.
+#[derive(Args, Clone, Debug)]
+pub struct ExtensionsScope {
+    /// Name of the TalosCluster. Defaults to the only one in the namespace
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub of: Option<String>,
+    /// Select the machines with this role. Defaults to all machines
+    #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with_all = ["machine", "selector"])]
+    pub role: Option<String>,
+    /// Select these TalosMachines or Nodes
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', conflicts_with = "selector", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    pub machine: Vec<String>,
+    /// Select machines by TalosMachine labels (not Node labels)
+    #[arg(short = 'l', long, value_name = "LABELS", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub selector: Option<String>,
+    /// URL of the Image Factory. Defaults to ICHOR_FACTORY, then the registry of each machine's installer
+    #[arg(long, value_name = "URL")]
+    pub factory: Option<String>,
+}
+
 pub async fn run(
     session: &Session,
-    action: &ExtensionsAction,
+    args: &ExtensionsCommand,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (verb, args) = match action {
+    let (verb, args) = match &args.action {
         ExtensionsAction::List { scope, available } => {
             return Box::pin(list::run(session, scope, *available, io)).await;
         }

@@ -1,19 +1,42 @@
 //! `kubectl ichor history`: lists the recent and the unfinished changes.
 
+use clap::Args;
+use clap_complete::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
-use crate::cli::{HistoryArgs, Kind, Named};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, name_of, node_of};
-use crate::session::Session;
+use crate::args::complete::complete_change;
+use crate::args::parse::{parse_period, parse_status_target};
+use crate::client::kinds::{Kind, Named};
+use crate::client::resources::{self, name_of, node_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::history::{Timeline, report, table};
 
-/// Runs `history`.
+/// List recent and unfinished changes, with their results and causes
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor history --since 12h\n  kubectl ichor history worker-1"
+)]
+pub struct HistoryArgs {
+    /// List only the changes of this cluster, machine, patch or operation, even if it was deleted
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    pub name: Option<Named>,
+    /// Omit the changes that ended more than this long ago, such as 12h or 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_period)]
+    pub since: Option<i64>,
+    /// Include unfinished changes in JSON and YAML. The table always has them
+    #[arg(long)]
+    pub unfinished: bool,
+    /// Include all namespaces
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
+}
+
 pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::TABLES, "history")?;
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());

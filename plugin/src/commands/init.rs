@@ -1,7 +1,10 @@
 //! `kubectl ichor init [CLUSTER]`: prints or creates the objects for a running cluster.
 
+mod manifests;
+
 use std::time::Duration;
 
+use clap::Args;
 use ichor_api::cluster::Mode;
 use ichor_api::names;
 use k8s_openapi::api::core::v1::Node;
@@ -10,31 +13,50 @@ use kube::core::GroupVersionKind;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::cli::{InitArgs, Output};
-use crate::error::{Error, Request, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources;
-use crate::session::Session;
-use crate::view::init::{self, Declared, Found};
+use self::manifests::{Declared, Found};
+use crate::args::parse::parse_cluster;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, Request, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::talos_account::{self, Rejection};
+
+/// Generate the objects for a running Talos cluster
+///
+/// Generates a TalosCluster, and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set.
+#[derive(Args, Clone, Debug)]
+pub struct InitArgs {
+    /// Name of the TalosCluster. Defaults to the existing one, or "main"
+    // The argument needs its own ID, because --cluster is the kubeconfig cluster.
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
+    pub cluster: Option<String>,
+    /// Create the objects instead of printing them
+    #[arg(long)]
+    pub apply: bool,
+    /// Set spec.mode to Observe: Ichor changes no machine, and needs only the Talos roles os:reader and os:etcd:backup
+    #[arg(long, conflicts_with = "only_namespace")]
+    pub observe: bool,
+    /// Generate only the Namespace and the agent's Role and RoleBinding
+    #[arg(long, conflicts_with = "talos-cluster")]
+    pub only_namespace: bool,
+}
 
 const TALOS_ACCOUNTS: &str = "serviceaccounts.talos.dev";
 
-/// Runs `init`. `namespace` is the one given on the command line, if any.
-pub async fn run(
-    session: &Session,
-    args: &InitArgs,
-    namespace: Option<&str>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let namespace = session
+        .given
+        .has_namespace
+        .then_some(session.namespace.as_str());
     output::only(
         io.output,
         &[Output::Json, Output::Yaml, Output::Name],
         "init",
     )?;
     let mut declared = if args.only_namespace {
-        init::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
+        manifests::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
     } else {
         declare(session, args, namespace).await?
     };
@@ -143,7 +165,7 @@ async fn declare(
         },
         given: session.given.clone(),
     };
-    init::declare(&found, namespace, args.cluster.as_deref())
+    manifests::declare(&found, namespace, args.cluster.as_deref())
 }
 
 /// The API location of an object.

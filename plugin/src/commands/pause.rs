@@ -1,25 +1,38 @@
 //! `kubectl ichor pause`: pauses one rollout, or the automatic rollouts of a cluster.
 
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation, names};
-use ichor_gitops::tracking::TrackingDecision;
-use ichor_text::printable;
-use ichor_text::shell::Command;
 use serde_json::json;
 
-use crate::changes::{self, Change, Filter, Work};
-use crate::cli::PauseArgs;
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::resources::{self, is_active_rollout, name_of};
-use crate::session::Session;
-use crate::target::Found;
-use crate::write::flow::Call;
-use crate::write::gather::Gathered;
-use crate::write::plan::Action;
-use crate::write::words::{Words, words};
-use crate::{interrupt, output};
+use crate::actions::audit;
+use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::pause::{require_rollout, route, set_paused};
+use crate::args::complete::complete_pause_target;
+use crate::args::parse::parse_status_target;
+use crate::client::resources::{self, is_active_rollout, name_of};
+use crate::client::session::Session;
+use crate::client::target::Found;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Pause one rollout, or the automatic rollouts of a cluster
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor pause reboot-demo-x7k2p\n  kubectl ichor pause tcl/demo"
+)]
+pub struct PauseArgs {
+    /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]
+    pub target: Option<crate::client::kinds::Named>,
+    /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+}
 
 /// Pauses the target. Repeating the command changes nothing.
 pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -57,7 +70,7 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
             }
             resources::patch(session, &operation, patch).await?;
             let line = format!("talosoperation.{} {name:?} paused", names::GROUP);
-            output::changed(session, "pause", &operation, &line, io).await?;
+            audit::changed(session, "pause", &operation, &line, io).await?;
             name.to_owned()
         }
     };
@@ -100,122 +113,6 @@ async fn end_starts(
         }
     }
     Ok(())
-}
-
-/// Fails unless `operation` is an unfinished rollout.
-pub(super) fn require_rollout(
-    session: &Session,
-    operation: &TalosOperation,
-    verb: &str,
-) -> Result<(), Error> {
-    if is_active_rollout(operation) {
-        return Ok(());
-    }
-    let name = name_of(&operation.metadata);
-    let (cause, next) = if operation.phase().is_over() || operation.is_being_deleted() {
-        ("it has ended or was canceled", String::new())
-    } else {
-        let cancel = session.suggest("kubectl ichor cancel", name, "");
-        (
-            "it is not a rollout of several machines",
-            format!("To cancel it:\n  {cancel}"),
-        )
-    };
-    Err(Error::Failed {
-        what: format!("cannot {verb} TalosOperation {name}: {cause}"),
-        next,
-    })
-}
-
-/// How `spec.rollout.paused` is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
-    /// To the cluster alone, if the value differs.
-    Direct,
-    /// To the cluster, and then to Git.
-    Override,
-}
-
-/// Admission accepts any write from a user with the verb `override`, so the plugin itself requires
-/// `--override` before it changes an object that Git may manage.
-pub(super) async fn route(
-    session: &Session,
-    cluster: &TalosCluster,
-    action: Action,
-    overridden: bool,
-) -> Result<Route, Error> {
-    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
-    // A repeated override opens a pull request that failed earlier.
-    if cluster.rollout().paused == paused && !overridden {
-        return Ok(Route::Direct);
-    }
-    let tracking = Box::pin(Gathered::read(session, action, name, false))
-        .await?
-        .tracking;
-    if matches!(&tracking, TrackingDecision::Known(by) if !by.is_managed()) {
-        return Ok(Route::Direct);
-    }
-    if overridden {
-        return Ok(Route::Override);
-    }
-    let verb = words(action).command;
-    let command = Command::new("kubectl ichor")
-        .words(verb)
-        .arg(format_args!("tcl/{name}"))
-        .words("--override");
-    Err(Error::Refused(format!(
-        "cannot {verb} TalosCluster {name} ({}).\nSet spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:\n  {command}{}",
-        printable(&tracking.to_string()),
-        session.here()
-    )))
-}
-
-/// Sets `spec.rollout.paused`, prints the result and returns the exit code.
-pub(super) async fn set_paused(
-    session: &Session,
-    cluster: &TalosCluster,
-    action: Action,
-    route: Route,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
-    if route == Route::Override {
-        let mut call = Call {
-            override_asked: true,
-            silent: true,
-            interactive: io.is_interactive(),
-            ..Call::new(session, action, name)
-        };
-        let ended = Box::pin(call.perform(io, std::pin::pin!(interrupt::pressed()))).await?;
-        // These commands succeed once the cluster has the value, whatever happens in Git.
-        return Ok(if ended.completed {
-            exit::DONE
-        } else {
-            ended.code
-        });
-    }
-    let Words { command, done, .. } = words(action);
-    let patch = json!({"spec": {"rollout": {"paused": paused.then_some(true)}}});
-    if cluster.rollout().paused != paused
-        && resources::patch(session, cluster, patch)
-            .await?
-            .rollout()
-            .paused
-            != paused
-    {
-        return Err(Error::Failed {
-            what: format!(
-                "failed to {command} TalosCluster {name}: the API server did not store spec.rollout.paused"
-            ),
-            next: format!(
-                "Check that the CRDs are current:\n  kubectl ichor doctor{}",
-                session.given.flags()
-            ),
-        });
-    }
-    let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
-    output::changed(session, command, cluster, &line, io).await?;
-    Ok(exit::DONE)
 }
 
 fn warn_of_requested_rollouts(session: &Session, operations: &[TalosOperation], io: &mut Io<'_>) {

@@ -1,33 +1,89 @@
 //! `kubectl ichor plan`: checks a removal, replacement, upgrade, reboot or shutdown without starting it.
 
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::operation::NodeAction;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
-use crate::cli::{Output, PlanAction};
-use crate::commands::operate::Selection;
-use crate::commands::{removal, replace, upgrade};
-use crate::error::Error;
-use crate::io::Io;
-use crate::output;
-use crate::plan::gather;
-use crate::plan::render;
+use crate::args::complete::{complete_machine, complete_machine_or_node};
+use crate::args::machines::SelectionArgs;
+use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::args::versions::{VersionsArgs, factories, with_targets};
+use crate::client::session::Session;
+use crate::client::target;
 use crate::plan::rollout::{RolloutPlan, plans};
+use crate::plan::selection::Selection;
 use crate::plan::snapshot::Snapshot;
-use crate::session::Session;
+use crate::plan::upgrade::preview;
+use crate::plan::{gather, replace};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::render;
+
+/// Preview an upgrade, reboot, shutdown, replacement or removal
+///
+/// Changes nothing. Without a subcommand, previews the removal of MACHINE.
+#[derive(Args, Clone, Debug)]
+#[command(
+    subcommand_negates_reqs = true,
+    after_help = "Examples:\n  kubectl ichor plan upgrade --talos v1.14.1\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide\n  kubectl ichor plan reboot --role worker"
+)]
+pub struct PlanArgs {
+    #[command(subcommand)]
+    pub action: Option<PlanAction>,
+    /// A TalosMachine, by name, Node or address
+    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    pub machine: Option<String>,
+}
+
+/// What can be planned.
+#[derive(Subcommand, Clone, Debug)]
+pub enum PlanAction {
+    /// Check whether a machine can be removed
+    Remove {
+        /// A TalosMachine, by name, Node or address
+        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        machine: String,
+    },
+    /// Check whether a machine can be replaced, and show the order of the steps
+    Replace {
+        /// Name of the TalosMachine to replace, or its Node
+        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        machine: String,
+        /// The new TalosMachine. If omitted, the same machine is wiped and joins again
+        #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+        with: Option<String>,
+    },
+    /// Check whether machines can be rebooted
+    Reboot(SelectionArgs),
+    /// Show the steps, images and blockers of an upgrade
+    Upgrade(VersionsArgs),
+    /// Check whether a machine can be shut down
+    Shutdown {
+        /// A TalosMachine, by name, Node or address
+        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        machine: String,
+    },
+}
 
 /// Prints the plan. The exit code gives its verdict.
-pub async fn run(session: &Session, action: &PlanAction, io: &mut Io<'_>) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &PlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::TABLES, "plan")?;
     let (format, wide) = (session.format(io), io.output == Some(Output::Wide));
-    let (machine, action) = match action {
+    let default = PlanAction::Remove {
+        machine: args.machine.clone().unwrap_or_default(),
+    };
+    let (machine, action) = match args.action.as_ref().unwrap_or(&default) {
         PlanAction::Remove { machine } => (machine, None),
         PlanAction::Upgrade(args) => {
-            return Box::pin(upgrade::plan(session, args, io)).await;
+            return Box::pin(upgrade(session, args, io)).await;
         }
         PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
-        PlanAction::Reboot(args) => match Selection::new(args)? {
+        PlanAction::Reboot(args) => match args.selection()? {
             Selection::Names([machine]) => (machine, Some(NodeAction::Reboot)),
             selection => {
                 let plan = Box::pin(rollout(session, selection)).await?;
@@ -36,7 +92,7 @@ pub async fn run(session: &Session, action: &PlanAction, io: &mut Io<'_>) -> Res
             }
         },
         PlanAction::Replace { machine, with } => {
-            let report = Box::pin(replace::plan::gather(session, machine, with.as_deref())).await?;
+            let report = Box::pin(replace::gather(session, machine, with.as_deref())).await?;
             print(
                 &report,
                 report.lines(&format, wide),
@@ -46,7 +102,7 @@ pub async fn run(session: &Session, action: &PlanAction, io: &mut Io<'_>) -> Res
             return Ok(report.plan.exit_code());
         }
     };
-    let machine = removal::find(session, machine).await?;
+    let machine = target::find(session, machine).await?;
     let machines = std::slice::from_ref(&machine);
     let request = action.map(|a| Selection::Names(&[]).request(session, machines, a, None, false));
     let plan = gather::plan_for(session, &machine, request.transpose()?.as_ref()).await?;
@@ -86,4 +142,19 @@ fn print<'a>(
         io.note(&format!("Not checked: {}", printable(what)));
     }
     output::document(io, form, plan)
+}
+
+/// Prints the plan. The exit code tells whether the upgrade is blocked.
+pub async fn upgrade(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let cluster = with_targets(session, args).await?;
+    let preview = preview(session, &cluster, factories(args, &session.env)).await?;
+    match io.output {
+        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
+        _ => io.out_lines(preview.lines(io.output == Some(Output::Wide))),
+    }
+    Ok(if preview.is_blocked() || !preview.obstacles.is_empty() {
+        exit::WAIT
+    } else {
+        exit::DONE
+    })
 }

@@ -2,30 +2,62 @@
 //! or wipes a machine and joins it again. An interrupted command continues when it is repeated.
 
 mod patches;
-pub(super) mod plan;
 mod preflight;
 
 use std::time::Duration;
 
-use ichor_api::cluster::RemovalOutcome;
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
-use ichor_api::{TalosCluster, TalosMachine};
-use ichor_diagnosis::age::seconds_between;
-use ichor_diagnosis::reachability;
 use ichor_text::printable;
-use k8s_openapi::jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, RemoveWriteArgs, ReplaceArgs};
-use crate::commands::removal::{Around, became, find};
-use crate::commands::{add, approve, remove};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::plan::render::warnings;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use crate::actions::audit;
+use crate::actions::gated::{self, Batch};
+use crate::actions::remove::{self, Afterward, RemovalRequest};
+use crate::args::complete::complete_machine;
+use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::client::removed::became;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::client::target::find;
+use crate::plan::replace::{
+    self, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged, was_wiped,
+};
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::removal;
+use crate::view::render::warnings;
+use crate::watch::machine::Around;
+
+/// Replace a machine with a new one, or wipe it and join it again
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
+)]
+pub struct ReplaceArgs {
+    /// Name of the TalosMachine to replace, or its Node
+    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    pub machine: String,
+    /// The new TalosMachine, in maintenance mode. If omitted, the same machine is wiped and joins again
+    #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+    pub with: Option<String>,
+    /// Skip confirmation prompts and accept the reported fingerprint. Does not accept data loss
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Queue the removal if it is blocked. It continues automatically once it is safe
+    #[arg(long = "queue", alias = "wait")]
+    pub wait: bool,
+    /// Accept losing the data of these PersistentVolumeClaims, as listed in the plan
+    #[arg(long, value_name = "NAMESPACE/CLAIM", value_delimiter = ',')]
+    pub accept_data_loss: Vec<String>,
+    /// Has no effect: replace always watches
+    #[arg(short, long, hide = true)]
+    pub watch: bool,
+}
 
 /// Replaces the machine and watches each step.
 pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -74,7 +106,7 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
             "is not Ready yet"
         };
         let notice = format!("{new_name}, the replacement for {name}, {state}");
-        output::changed(session, "replace", &new, &notice, io).await?;
+        audit::changed(session, "replace", &new, &notice, io).await?;
     }
     Ok(code)
 }
@@ -87,7 +119,7 @@ async fn exchange(
     args: &ReplaceArgs,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let new = add::replacement(session, with, &old).await?;
+    let new = replace::replacement(session, with, &old).await?;
     let (name, yes) = (name_of(&old.metadata), args.yes);
     check_pair(session, &old, &new).await?;
     let has_joined = new.identity().node_id.is_some();
@@ -101,7 +133,7 @@ async fn exchange(
             Box::pin(preflight::before_dead_removal(session, &old, with, io)).await?;
         }
         if !yes {
-            let report = Box::pin(plan::gather(session, name, Some(with))).await;
+            let report = Box::pin(replace::gather(session, name, Some(with))).await;
             let plans = report.as_ref().map(|r| std::slice::from_ref(&r.plan));
             for line in warnings("replacement", plans) {
                 io.note(&line);
@@ -119,14 +151,14 @@ async fn exchange(
             }
         }
     }
-    let mut removal_args = RemoveWriteArgs {
+    let mut request = RemovalRequest {
         machines: vec![name.to_owned()],
         // Resuming a held removal needs its own confirmation.
         yes: yes || !old.is_being_deleted(),
         watch: true,
-        wait: true,
+        queue: true,
         accept_data_loss: args.accept_data_loss.clone(),
-        ..RemoveWriteArgs::default()
+        ..RemovalRequest::default()
     };
     if !dead {
         // The agent may not have noticed a failure yet.
@@ -138,7 +170,7 @@ async fn exchange(
             Some(Ok(exit::DONE)) => {
                 require_joined(session, name, with).await?;
                 Box::pin(patches::wait(session, with, Some(name), io)).await?;
-                return Box::pin(remove::run(session, &removal_args, false, io)).await;
+                return Box::pin(remove::run(session, &request, false, io)).await;
             }
             Some(stopped) => {
                 io.note(&format!(
@@ -149,9 +181,9 @@ async fn exchange(
             None => Box::pin(preflight::before_dead_removal(session, &old, with, io)).await?,
         }
     }
-    removal_args.watch = false;
-    removal_args.before_replacement = !old.is_being_deleted();
-    let code = Box::pin(remove::run(session, &removal_args, false, io)).await?;
+    request.watch = false;
+    request.before_replacement = !old.is_being_deleted();
+    let code = Box::pin(remove::run(session, &request, false, io)).await?;
     if code != exit::DONE {
         return Ok(code);
     }
@@ -167,38 +199,6 @@ async fn exchange(
         ));
     }
     Ok(code)
-}
-
-/// Fails unless `new` can take the place of `old`.
-async fn check_pair(
-    session: &Session,
-    old: &TalosMachine,
-    new: &TalosMachine,
-) -> Result<(), Error> {
-    let (name, with) = (name_of(&old.metadata), name_of(&new.metadata));
-    let fits = new.metadata.uid != old.metadata.uid
-        && !new.is_being_deleted()
-        && new.spec.role == old.spec.role
-        && new.spec.cluster_ref == old.spec.cluster_ref;
-    if !fits {
-        return Err(Error::Refused(format!(
-            "cannot replace {name} with {with}: the replacement must be another {} of cluster {} that is not being removed",
-            old.spec.role, old.spec.cluster_ref.name
-        )));
-    }
-    let has_joined = new.identity().node_id.is_some();
-    // Workers have no declared count, so any worker may be the result of an interrupted run.
-    if has_joined
-        && new.is_control_plane()
-        && !old.is_being_deleted()
-        && !is_spare(session, new).await?
-    {
-        return Err(Error::Refused(format!(
-            "cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.\nTo remove {name} without a replacement:\n  {}",
-            session.suggest("kubectl ichor remove", name, "")
-        )));
-    }
-    Ok(())
 }
 
 /// Fails unless the machine named `with` is ready to take over from `old`.
@@ -263,18 +263,6 @@ async fn reinstall(
     Ok(code)
 }
 
-/// Fails if Git manages the machine, which then cannot be reinstalled.
-async fn require_unmanaged(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
-    let name = name_of(&machine.metadata);
-    if remove::is_in_git(session, machine).await {
-        return Err(Error::Refused(format!(
-            "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
-            session.suggest("kubectl ichor replace", name, "--with NEW")
-        )));
-    }
-    Ok(())
-}
-
 /// Removes the machine and has the agent recreate its TalosMachine.
 async fn wipe(
     session: &Session,
@@ -293,21 +281,21 @@ async fn wipe(
             "You will need to power {name} on after the wipe. Ichor cannot do that."
         ));
     }
-    let removal_args = RemoveWriteArgs {
+    let request = RemovalRequest {
         machines: vec![name.to_owned()],
         yes: args.yes,
         watch: true,
-        wait: args.wait,
+        queue: args.wait,
         accept_data_loss: args.accept_data_loss.clone(),
-        again: true,
+        afterward: Afterward::JoinsAgain,
         // The agent reports the wait for a failed member, which needs no other control plane.
         before_replacement: args.wait
             && machine
                 .condition(READY)
                 .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
-        ..RemoveWriteArgs::default()
+        ..RemovalRequest::default()
     };
-    let code = Box::pin(remove::run(session, &removal_args, false, io)).await?;
+    let code = Box::pin(remove::run(session, &request, false, io)).await?;
     if code == exit::DONE && powers_off(machine) {
         io.note(&format!("{name} is powered off. Power it on to continue."));
     }
@@ -337,10 +325,6 @@ async fn wait_for_maintenance(
     )))
 }
 
-fn in_maintenance(machine: &TalosMachine) -> bool {
-    machine.maintenance().is_some()
-}
-
 /// Whether a reset leaves the machine powered off, as it does on cloud platforms.
 fn powers_off(machine: &TalosMachine) -> bool {
     machine
@@ -350,60 +334,15 @@ fn powers_off(machine: &TalosMachine) -> bool {
         == Some(true)
 }
 
-/// Whether `new` is a control plane, and the cluster has more of them than it declares.
-async fn is_spare(session: &Session, new: &TalosMachine) -> Result<bool, Error> {
-    let cluster = &new.spec.cluster_ref.name;
-    let namespace = Some(session.namespace.as_str());
-    let clusters = resources::clusters(session, namespace, None).await?;
-    let is_it = |c: &&TalosCluster| name_of(&c.metadata) == cluster;
-    let declared = clusters
-        .iter()
-        .find(is_it)
-        .map(|c| c.spec.control_plane.count);
-    let machines = resources::machines(session, namespace, None).await?;
-    let stay = machines.iter().filter(|m| {
-        m.is_control_plane()
-            && m.spec.approved
-            && !m.is_being_deleted()
-            && m.spec.cluster_ref.name == *cluster
-    });
-    let stay = i32::try_from(stay.count()).unwrap_or(i32::MAX);
-    Ok(new.is_control_plane() && declared.is_some_and(|declared| stay > declared))
-}
-
-/// Whether an earlier TalosMachine with this name was wiped within the last hour. This keeps a
-/// repeated command from wiping the machine again.
-async fn was_wiped(session: &Session, machine: &TalosMachine) -> Result<bool, Error> {
-    let (meta, now) = (&machine.metadata, session.clock().now);
-    let clusters = resources::clusters(session, Some(&session.namespace), None).await?;
-    let removals = clusters.iter().filter_map(|c| c.status.as_ref());
-    let mut removals = removals.flat_map(|status| &status.removals);
-    Ok(removals.any(|removal| {
-        Some(&removal.machine) == meta.name.as_ref()
-            && Some(&removal.uid) != meta.uid.as_ref()
-            && removal.outcome == RemovalOutcome::Wiped
-            && seconds_between(&removal.finished_at, now) < 3600
-    }))
-}
-
 async fn join(session: &Session, name: &str, yes: bool, io: &mut Io<'_>) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
-    let args = GatedArgs {
-        write: GatedWriteArgs {
-            names: vec![name.to_owned()],
-            yes,
-            dry_run: DryRun::None,
-        },
+    let names = [name.to_owned()];
+    let approval = Batch {
         replace_member: machine
             .is_ok_and(|m| in_maintenance(&m) && m.identity().etcd_member_id.is_some()),
-        ..GatedArgs::default()
+        ..Batch::new(Action::Approve, &names, yes)
     };
-    let action = crate::write::plan::Action::Approve;
-    Box::pin(approve::run(session, action, &args, io)).await
-}
-
-fn is_ready(machine: &TalosMachine) -> bool {
-    machine.is(READY)
+    Box::pin(gated::run(session, approval, io)).await
 }
 
 /// Waits until the machine counts as dead.
@@ -417,17 +356,4 @@ async fn dies(session: &Session, machine: &TalosMachine) {
             return;
         }
     }
-}
-
-/// Whether to remove the machine first. Only etcd needs this, and a brief election does not count.
-fn is_dead(machine: &TalosMachine, now: Timestamp) -> bool {
-    use MachineReadyReason::{EtcdUnhealthy, NodeUnreachable};
-    let is_silent = machine.condition(READY).is_some_and(|ready| {
-        match MachineReadyReason::parse(&ready.reason) {
-            Some(NodeUnreachable) => !reachability::is_cut_off(machine),
-            Some(EtcdUnhealthy) => seconds_between(&ready.last_transition_time, now) > 300,
-            _ => false,
-        }
-    });
-    machine.is_being_deleted() || (machine.is_control_plane() && is_silent)
 }

@@ -8,6 +8,7 @@ mod words;
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use ichor_text::{count, printable};
@@ -16,12 +17,28 @@ use serde::Serialize;
 
 use self::collect::{Content, Part};
 use self::redact::Redactor;
-use crate::cli::{Output, ReportArgs};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources;
-use crate::session::Session;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Write an archive for a bug report, without secrets
+///
+/// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor report\n  kubectl ichor report -A --file report.tar.gz"
+)]
+pub struct ReportArgs {
+    /// The archive to create. Defaults to ichor-report-TIME.tar.gz in the current directory. No file is overwritten
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub file: Option<PathBuf>,
+    /// Include all namespaces
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
+}
 
 /// The directory that the archive unpacks to.
 const DIRECTORY: &str = "ichor-report";

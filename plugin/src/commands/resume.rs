@@ -1,6 +1,12 @@
 //! `kubectl ichor resume MACHINE|OPERATION`: resumes a paused TalosOperation, or retries a
 //! configuration change that was reverted after a failed boot.
 
+mod cluster;
+pub mod consent;
+pub mod skip;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
@@ -8,21 +14,62 @@ use ichor_diagnosis::objects;
 use ichor_diagnosis::operation::reset_machine;
 use serde_json::{Value, json};
 
-use super::{resume_cluster, skip};
-use crate::changes::{self, Change, Filter};
-use crate::cli::{ResumeArgs, Target};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use crate::actions::audit;
+use crate::actions::changes::{self, Change, Filter};
+use crate::args::complete::{complete_machine_or_node, complete_resume_target};
+use crate::args::parse::{parse_machine_or_node, parse_named};
+use crate::client::kinds::{self, Kind, Named};
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Resume paused or held work
+///
+/// Also skips a machine in a rollout, or retries a failed configuration change.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/demo"
+)]
+pub struct ResumeArgs {
+    /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional if only one operation is paused
+    #[arg(value_name = "NAME", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_resume_target))]
+    pub target: Option<Target>,
+    /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    pub skip: Vec<String>,
+    /// Let other machines change although the machine NAME has not recovered from its last change. Requires the RBAC verb override
+    #[arg(long, requires = "target", conflicts_with = "skip")]
+    pub accept_loss: bool,
+    /// Skip confirmation prompts
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Unpause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+}
+
+/// The object that `resume` acts on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// A TalosCluster.
+    Cluster(String),
+    /// A TalosOperation or a TalosMachine.
+    Work(String),
+    /// A TalosConfigPatch.
+    Patch(String),
+}
 
 /// Resumes the cluster, operation or machine that `args` names.
 pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "resume")?;
     match (&args.target, &args.skip[..]) {
         (Some(Target::Work(name)), _) if args.accept_loss => {
-            Box::pin(super::consent::accept_loss(session, name, args.yes, io)).await
+            Box::pin(crate::commands::resume::consent::accept_loss(
+                session, name, args.yes, io,
+            ))
+            .await
         }
         _ if args.accept_loss => Err(Error::Usage(
             "--accept-loss applies only to a machine".to_owned(),
@@ -37,13 +84,14 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
             let title = ichor_text::printable(title);
             // An empty variable in a script must not resume anything.
             if !args.yes {
-                crate::start::confirm(&format!("Resume TalosOperation {name} ({title})?"), io)?;
+                crate::actions::start::confirm(
+                    &format!("Resume TalosOperation {name} ({title})?"),
+                    io,
+                )?;
             }
             Box::pin(work(session, name, io)).await
         }
-        (Some(Target::Cluster(name)), []) => {
-            Box::pin(resume_cluster::run(session, name, args, io)).await
-        }
+        (Some(Target::Cluster(name)), []) => Box::pin(cluster::run(session, name, args, io)).await,
         (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::Usage(
             "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch"
                 .to_owned(),
@@ -83,7 +131,7 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Err
         "TalosConfigPatch {name} will be tried again on {}.",
         tried.join(", ")
     );
-    output::changed(session, "resume", last, &line, io).await?;
+    audit::changed(session, "resume", last, &line, io).await?;
     Ok(exit::DONE)
 }
 
@@ -114,7 +162,7 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
         let line = format!(
             "The configuration change that failed on {name} and was reverted will be tried again. To reboot machines with it:\n  {reboot}"
         );
-        output::changed(session, "resume", machine, &line, io).await?;
+        audit::changed(session, "resume", machine, &line, io).await?;
         return Ok(exit::DONE);
     }
     if let Some(operation) = paused_at_machine.or(named)
@@ -126,7 +174,7 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
             names::GROUP,
             name_of(&operation.metadata)
         );
-        output::changed(session, "resume", operation, &line, io).await?;
+        audit::changed(session, "resume", operation, &line, io).await?;
 
         return Ok(exit::DONE);
     }
@@ -150,7 +198,7 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
         (None, Some(_)) => format!(
             "nothing to resume: {name} has no paused operation and no reverted configuration"
         ),
-        (None, None) if super::config::patch::get(session, name).await.is_ok() => {
+        (None, None) if crate::actions::patch::get(session, name).await.is_ok() => {
             return Box::pin(patch(session, name, io)).await;
         }
         (None, None) => {
@@ -182,4 +230,17 @@ pub(super) fn resume_patch(operation: &TalosOperation) -> Value {
         annotations[names::RESUME] = token.into();
     }
     json!({"metadata": {"annotations": annotations}})
+}
+
+pub fn parse_resume_target(text: &str) -> Result<Target, String> {
+    parse_named(text, kinds::STATUS).map(target)
+}
+
+/// A bare name never selects a cluster, because resuming one releases all of its held work.
+fn target(Named { name, kind }: Named) -> Target {
+    match kind {
+        Some(Kind::Cluster) => Target::Cluster(name),
+        Some(Kind::Patch) => Target::Patch(name),
+        _ => Target::Work(name),
+    }
 }

@@ -3,6 +3,9 @@
 mod checks;
 mod revert;
 
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
 use ichor_api::operation::RollbackOperation;
@@ -14,17 +17,75 @@ use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_
 use ichor_upgrade::{Installer, Version};
 
 use self::checks::{Ignored, ignore, ignored_checks};
-use super::operate::Selection;
-use super::operation::Submission;
-use crate::cli::{self, DryRun, Named, RollbackArgs};
-use crate::error::Error;
-use crate::io::Io;
+use crate::actions::start;
+use crate::actions::submit::Submission;
+use crate::args::complete::{complete_cluster, complete_machine};
+use crate::args::machines::SelectionArgs;
+use crate::args::parse::parse_cluster;
+use crate::client::kinds::{self, Named};
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::client::target::Found;
+use crate::plan::selection::Selection;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::{gather, render, rollout};
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::target::Found;
-use crate::{output, start};
+use crate::plan::{gather, rollout};
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::render;
+
+/// Return machines to their previous Talos image
+///
+/// Drains each machine, installs the image that it ran before its last upgrade, and reboots it. Without --revert, automatic upgrades are then held until the target version changes or the TalosCluster is resumed. Requires the RBAC verb override on the TalosCluster.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor rollback --revert -w\n  kubectl ichor rollback worker-1\n  kubectl ichor rollback --all --dry-run"
+)]
+pub struct RollbackArgs {
+    /// TalosMachines, by name, Node or address. A TalosCluster or its last upgrade selects all of its upgraded machines
+    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
+    pub machines: Vec<crate::client::kinds::Named>,
+    /// Undo the whole upgrade: cancel it, roll back every upgraded machine, and set the target versions back. Opens a pull request if the cluster is managed from Git
+    #[arg(long, conflicts_with_all = ["role", "selector"])]
+    pub revert: bool,
+    /// Pass the health checks that fail now
+    #[arg(long)]
+    pub ignore_checks: bool,
+    /// Select all machines that run the last upgrade
+    #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
+    pub all: bool,
+    /// Select the machines with this role that run the last upgrade
+    #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
+    pub role: Option<String>,
+    /// Select the machines with these TalosMachine labels that run the last upgrade
+    #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines", value_parser = NonEmptyStringValueParser::new())]
+    pub selector: Option<String>,
+    /// Select only machines of this TalosCluster
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "machines", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub of: Option<String>,
+    /// Watch until the rollback ends or pauses
+    #[arg(short, long)]
+    pub watch: bool,
+    /// Skip the confirmation prompt. Required without a terminal
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Preview the rollback. "client" lists the machines and images; "server" also runs admission
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    pub dry_run: DryRun,
+}
+
+impl RollbackArgs {
+    /// Converts to the selection that `reboot` uses.
+    pub fn selection(&self) -> SelectionArgs {
+        SelectionArgs {
+            machines: self.machines.iter().map(|own| own.name.clone()).collect(),
+            all: self.all || self.revert,
+            pending: false,
+            role: self.role.clone(),
+            selector: self.selector.clone(),
+        }
+    }
+}
 
 /// How many machines an operation can name.
 const MOST_NAMES: usize = 256;
@@ -44,7 +105,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         (selection.machines, selection.all) = (Vec::new(), true);
     }
     let of = whole.as_ref().or(args.of.as_ref());
-    let selection = Selection::new(&selection)?;
+    let selection = selection.selection()?;
     let mut machines = selection.machines(session, Kind::Rollback).await?;
     machines.retain(|m| of.is_none_or(|of| m.spec.cluster_ref.name == *of));
     let cluster = cluster_of(session, &machines).await?;
@@ -104,8 +165,12 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
 
 /// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
 async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<String>, Error> {
-    let is_whole =
-        |own: &Named| matches!(own.kind, Some(cli::Kind::Cluster | cli::Kind::Operation));
+    let is_whole = |own: &Named| {
+        matches!(
+            own.kind,
+            Some(kinds::Kind::Cluster | kinds::Kind::Operation)
+        )
+    };
     let found = match names {
         [only] if is_whole(only) => Some(Found::named(session, only).await?),
         [only] if resources::find_machine(session, &only.name).await.is_err() => {

@@ -2,22 +2,52 @@
 
 use std::collections::BTreeSet;
 
+use clap::Args;
+use clap_complete::ArgValueCompleter;
+use ichor_api::TalosOperation;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
-use ichor_api::{TalosOperation, names};
 use ichor_diagnosis::age::point;
 use ichor_diagnosis::findings::patch;
-use ichor_diagnosis::objects::is_paused_by_user;
 use ichor_text::{abridged, printable};
 
-use crate::changes::{self, Change, Filter, Work};
-use crate::cli::{DryRun, StartArgs};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::resources::{self, is_active_rollout, name_of};
-use crate::session::Session;
-use crate::start::{self, LIFETIME, Scope};
-use crate::{access, output};
+use crate::actions::audit;
+use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
+use crate::args::complete::complete_change;
+use crate::args::parse::{parse_lifetime, parse_status_target};
+use crate::client::access;
+use crate::client::kinds::Named;
+use crate::client::resources::{self, is_active_rollout, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Start one waiting change now, outside its window
+///
+/// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other operations keep waiting. Starting a patch or a Talos upgrade starts all pending patches. Requires the RBAC verb override.
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor start\n  kubectl ichor start tcp/kubelet --dry-run"
+)]
+pub struct StartArgs {
+    /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change is unfinished
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    pub name: Option<Named>,
+    /// Also pass the health checks that fail now
+    #[arg(long)]
+    pub ignore_checks: bool,
+    /// How long machines may start, at most 168h. Defaults to 4h
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_lifetime)]
+    pub lifetime: Option<std::time::Duration>,
+    /// Skip the confirmation prompt. Required without a terminal
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Preview the start. "client" lists what would start; "server" also runs admission
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    pub dry_run: DryRun,
+}
 
 /// Lists everything that would start, asks for confirmation, and stores the markers.
 pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -91,7 +121,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         None => line,
     };
     let Some(operation) = operation else {
-        output::changed(session, "start", cluster, &line, io).await?;
+        audit::changed(session, "start", cluster, &line, io).await?;
         return Ok(exit::DONE);
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
@@ -100,7 +130,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     if args.dry_run != DryRun::Client {
         resources::try_patch(session, operation, Start::patch(Some(&marker)), is_dry).await?;
     }
-    output::changed(session, "start", operation, &line, io).await?;
+    audit::changed(session, "start", operation, &line, io).await?;
     Ok(exit::DONE)
 }
 
@@ -120,20 +150,6 @@ async fn require(
         &["override", "patch"],
     )
     .await
-}
-
-pub(super) fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(), Error> {
-    let hold = operation.status.as_ref().and_then(|s| s.hold.as_deref());
-    if !is_paused_by_user(operation)
-        && (hold.is_none() || hold == operation.annotation(names::RESUME))
-    {
-        return Ok(());
-    }
-    let name = name_of(&operation.metadata);
-    let why = session.suggest("kubectl ichor why", name, "");
-    Err(Error::Refused(format!(
-        "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {why}"
-    )))
 }
 
 async fn find(session: &Session, args: &StartArgs) -> Result<Change, Error> {
@@ -203,7 +219,7 @@ fn describe(operation: &TalosOperation, title: &str, scope: &Scope) -> Vec<Strin
                 .to_owned(),
         );
     }
-    crate::format::escaped(lines)
+    crate::ui::format::escaped(lines)
 }
 
 fn describe_patches(names: &BTreeSet<&str>, scope: &Scope, precede_upgrade: bool) -> Vec<String> {
@@ -234,5 +250,5 @@ fn describe_patches(names: &BTreeSet<&str>, scope: &Scope, precede_upgrade: bool
         }
         .to_owned(),
     );
-    crate::format::escaped(lines)
+    crate::ui::format::escaped(lines)
 }

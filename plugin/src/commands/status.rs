@@ -1,28 +1,58 @@
 //! `kubectl ichor status [CLUSTER|MACHINE]`: reads or watches the objects that the summary shows.
 
+pub mod machine;
+pub mod operation;
+
 use std::collections::BTreeMap;
 
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use futures::StreamExt as _;
-use futures::stream::{Stream, select};
-use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
-use kube::Resource;
+use futures::stream::select;
+use ichor_api::TalosHistory;
 
-use crate::cli::{Kind, Named, Output, StatusArgs};
-use crate::commands::config::patch;
-use crate::commands::removal;
-use crate::error::{Error, exit};
-use crate::follow::{self, Change, Frame};
-use crate::io::Io;
-use crate::objects::Objects;
-use crate::output;
-use crate::resources::{self, name_of, namespace_of};
-use crate::session::Session;
+use crate::actions::patch;
+use crate::args::complete::complete_status_target;
+use crate::args::parse::parse_status_target;
+use crate::client::kinds::{Kind, Named};
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::status;
+use crate::watch::store::{Either, Known, operations};
+use crate::watch::{self, Change, Frame};
+
+/// Show the status of clusters, or of one object
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w\n  kubectl ichor status tcp/inotify"
+)]
+pub struct StatusArgs {
+    /// A TalosCluster, TalosMachine, Node, TalosOperation (top/NAME) or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_status_target))]
+    pub name: Option<Named>,
+    /// Include all namespaces
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
+    /// Watch for changes
+    #[arg(short, long)]
+    pub watch: bool,
+}
 
 const LEASE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Runs `status`.
 pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    if let Some(Named {
+        name,
+        kind: Some(Kind::Operation),
+    }) = &args.name
+    {
+        return Box::pin(operation::status(session, name, args.watch, io)).await;
+    }
     let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
     let view = patch::View::Status { watch: args.watch };
     if let Some(Named {
@@ -36,7 +66,7 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
     if let Some(Named { name, .. }) = &args.name
         && !is_cluster(session, name, namespace.as_deref()).await?
     {
-        let shown = removal::show(session, name, args.watch, io).await;
+        let shown = machine::show(session, name, args.watch, io).await;
         if matches!(shown, Err(Error::NotFound { .. }))
             && let Ok(found) = patch::get(session, name).await
         {
@@ -45,7 +75,10 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         if matches!(shown, Err(Error::NotFound { .. }))
             && resources::operation(session, name).await.is_ok()
         {
-            return Box::pin(super::operation::status(session, name, args.watch, io)).await;
+            return Box::pin(crate::commands::status::operation::status(
+                session, name, args.watch, io,
+            ))
+            .await;
         }
         return shown;
     }
@@ -118,72 +151,6 @@ fn none_found(namespace: Option<&str>) -> String {
     }
 }
 
-type Key = (String, String);
-
-fn key(object: &impl Resource) -> Key {
-    (
-        namespace_of(object.meta()).to_owned(),
-        name_of(object.meta()).to_owned(),
-    )
-}
-
-/// The objects that a watch has reported so far, or `None` before its initial list.
-#[derive(Debug)]
-pub(super) struct Known<K>(pub Option<BTreeMap<Key, K>>);
-
-impl<K: Resource> Known<K> {
-    pub fn take(&mut self, change: Change<K>) {
-        match change {
-            Change::All(all) => {
-                self.0 = Some(
-                    all.into_iter()
-                        .map(|object| (key(&object), object))
-                        .collect(),
-                );
-            }
-            Change::Applied(object) => {
-                self.0.get_or_insert_default().insert(key(&object), object);
-            }
-            Change::Gone(object) => {
-                self.0.get_or_insert_default().remove(&key(&object));
-            }
-            Change::Finding(_) => {}
-        }
-    }
-}
-
-/// A change to any watched kind, so that the watches can be merged into one stream.
-pub(super) enum Either {
-    Clusters(Box<Change<TalosCluster>>),
-    Machines(Box<Change<TalosMachine>>),
-    Operations(Box<Change<TalosOperation>>),
-}
-
-impl Either {
-    /// Wraps the change for the merged stream, passing watch errors on for the follower to report.
-    pub fn change(self) -> Change<Self> {
-        let trouble = match &self {
-            Self::Clusters(change) => change.trouble(),
-            Self::Machines(change) => change.trouble(),
-            Self::Operations(_) => None,
-        };
-        match trouble {
-            Some(why) => Change::Finding(why.to_owned()),
-            None => Change::Applied(self),
-        }
-    }
-}
-
-/// Watches operations in one or all namespaces. Errors are dropped so that the rest is still shown.
-pub(super) fn operations(
-    session: &Session,
-    namespace: Option<&str>,
-) -> impl Stream<Item = Result<Either, Error>> + use<> {
-    follow::changes(session.client(), namespace, "", None)
-        .filter(|change| std::future::ready(change.is_ok()))
-        .map(|change| change.map(|c| Either::Operations(Box::new(c))))
-}
-
 async fn watch(
     session: &Session,
     args: &StatusArgs,
@@ -193,9 +160,9 @@ async fn watch(
     let only = args.name.as_ref().map(|named| named.name.as_str());
     let stream = select(
         select(
-            follow::changes(session.client(), namespace, "metadata.name", only)
+            watch::changes(session.client(), namespace, "metadata.name", only)
                 .map(|c| c.map(|c| Either::Clusters(Box::new(c)))),
-            follow::changes(session.client(), namespace, "spec.clusterRef.name", only)
+            watch::changes(session.client(), namespace, "spec.clusterRef.name", only)
                 .map(|c| c.map(|c| Either::Machines(Box::new(c)))),
         ),
         operations(session, namespace),
@@ -218,7 +185,7 @@ async fn watch(
             latest.send_replace(unwatched().await);
         }
     };
-    let shown = Box::pin(follow::run(session, io, stream, |change, format| {
+    let shown = Box::pin(watch::run(session, io, stream, |change, format| {
         if let Some(Change::Applied(either)) = change {
             match either {
                 Either::Clusters(change) => known_clusters.take(*change),

@@ -1,41 +1,54 @@
-//! `kubectl ichor upgrade` and `plan upgrade`: preview and set the target versions of a cluster.
+//! `kubectl ichor upgrade`: sets the target versions of a cluster.
 
-mod clients;
-mod obstacles;
-mod watch;
+use clap::{ArgGroup, Args};
 
-use std::collections::BTreeSet;
+use crate::actions::upgrade::{change, submit};
+use crate::actions::write::flow::Call;
+use crate::args::parse::parse_server_dry_run;
+use crate::args::versions::{VersionsArgs, factories, requested, with_targets};
+use crate::client::resources::name_of;
+use crate::client::session::{DryRun, Session};
+use crate::plan::upgrade::preview;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::watch::upgrade;
 
-use ichor_api::TalosCluster;
-use ichor_api::upgrade::Component;
-use ichor_text::printable;
+/// Upgrade Talos and Kubernetes
+///
+/// Opens a pull request if the cluster is managed from Git.
+#[derive(Args, Clone, Debug)]
+#[command(
+    override_usage = "kubectl ichor upgrade [OPTIONS] [CLUSTER]",
+    after_help = "Examples:\n  kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 -w\n  kubectl ichor upgrade -w"
+)]
+pub struct UpgradeArgs {
+    #[command(flatten)]
+    pub write: UpgradeWriteArgs,
+    /// Change a Git-managed cluster immediately, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+}
 
-use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
-use crate::commands::extensions::{availability, differences};
-use crate::error::{Error, exit};
-use crate::factory::Factories;
-use crate::io::{Env, Io};
-use crate::propose::Change;
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::view::upgrade::Preview;
-use crate::write::flow::Call;
-use crate::write::plan::Action;
-use crate::{interrupt, output};
-
-/// Prints the plan. The exit code tells whether the upgrade is blocked.
-pub async fn plan(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let cluster = with_targets(session, args).await?;
-    let preview = preview(session, &cluster, factories(args, &session.env)).await?;
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
-        _ => io.out_lines(preview.lines(io.output == Some(Output::Wide))),
-    }
-    Ok(if preview.is_blocked() || !preview.obstacles.is_empty() {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
+/// Arguments of `override upgrade`.
+#[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]
+pub struct UpgradeWriteArgs {
+    #[command(flatten)]
+    pub versions: VersionsArgs,
+    /// Skip confirmation prompts. Does not imply --override
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Watch until the upgrade ends, pauses or is held. Without a version, only watches
+    #[arg(short, long)]
+    pub watch: bool,
+    /// Set the versions even if the upgrade is blocked. It starts once the cause is fixed
+    #[arg(long)]
+    pub queue: bool,
+    /// Show the plan and the Git change, and run admission, without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "server")]
+    pub dry_run: DryRun,
 }
 
 /// Sets the versions directly, in a pull request or with override.
@@ -51,9 +64,10 @@ pub async fn run(
         name_of(&cluster.metadata),
         requested(&args.versions).map(change).collect::<Vec<_>>(),
     );
+    let versions: Vec<_> = requested(&args.versions).collect();
     if changes.is_empty() {
         output::only(io.output, &[], "upgrade without a version")?;
-        return Box::pin(watch::run(session, name, &args.versions, io)).await;
+        return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
     let preview = preview(session, &cluster, factories(&args.versions, &session.env)).await?;
     // A Talos target that was already blocked does not hold back this request.
@@ -75,7 +89,7 @@ pub async fn run(
     }
     if args.watch {
         io.lines_to_stderr = io.output.is_some();
-        return Box::pin(watch::run(session, name, &args.versions, io)).await;
+        return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
     if !preview.plan.is_up_to_date() {
         io.note(&format!(
@@ -84,133 +98,4 @@ pub async fn run(
         ));
     }
     Ok(exit::DONE)
-}
-
-/// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
-pub(super) async fn submit(
-    mut call: Call<'_>,
-    preview: Option<&Preview>,
-    queue: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    let (session, action, name) = (call.session, call.action, call.name);
-    if let Some(preview) = preview {
-        let what = if action == Action::Upgrade {
-            "versions"
-        } else {
-            "installers"
-        };
-        io.note(&preview.lines(false).join("\n"));
-        if preview.is_blocked() && !queue {
-            io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
-            let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-            let blocked = Error::Blocked {
-                is_refused: false,
-                reasons: reasons.into_iter().map(Into::into).collect(),
-                message: preview.lines(false).join("\n"),
-            };
-            output::blocked(io, &blocked);
-            return Ok(exit::WAIT);
-        }
-        if !call.silent
-            && !call.dry_run
-            && io.is_interactive()
-            && !io.confirm(&format!(
-                "\nSet these {what} for TalosCluster {}/{name} ({})?",
-                session.namespace,
-                printable(&session.place)
-            ))
-        {
-            return Err(Error::declined());
-        }
-    }
-    call.interactive = io.is_interactive();
-    let ended = call
-        .perform(io, std::pin::pin!(interrupt::pressed()))
-        .await?;
-    Ok(ended.code)
-}
-
-fn factories<'a>(args: &'a VersionsArgs, env: &'a Env) -> Factories<'a> {
-    let flag = args.factory.as_deref();
-    Factories { flag, env }
-}
-
-fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String)> {
-    let versions = Component::ALL
-        .into_iter()
-        .zip([&args.talos, &args.kubernetes]);
-    versions.filter_map(|(component, version)| Some((component, version.as_ref()?.to_string())))
-}
-
-pub(super) fn change((component, version): (Component, String)) -> Change {
-    Change {
-        path: match component {
-            Component::Talos => &["spec", "talos", "version"],
-            Component::Kubernetes => &["spec", "kubernetes", "version"],
-        },
-        value: version.into(),
-    }
-}
-
-/// The cluster as it would be with the requested versions.
-async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosCluster, Error> {
-    let mut cluster =
-        resources::named_or_only_cluster(session, args.cluster.as_deref(), "plan upgrade").await?;
-    for (component, version) in requested(args) {
-        match component {
-            Component::Talos => cluster.spec.talos.version = Some(version),
-            Component::Kubernetes => {
-                cluster.spec.kubernetes.get_or_insert_default().version = Some(version);
-            }
-        }
-    }
-    if !cluster.manages_versions() {
-        return Err(Error::Usage(format!(
-            "TalosCluster {} has no target version. Add --talos or --kubernetes",
-            name_of(&cluster.metadata)
-        )));
-    }
-    Ok(cluster)
-}
-
-/// Plans the upgrade of `cluster`, which may differ from the stored one.
-pub(super) async fn preview(
-    session: &Session,
-    cluster: &TalosCluster,
-    factories: Factories<'_>,
-) -> Result<Preview, Error> {
-    let name = name_of(&cluster.metadata);
-    let machines = resources::machines(session, Some(&session.namespace), Some(name)).await?;
-    let here = session.here();
-    let mut preview = Preview::new(cluster, &machines, &here);
-    let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
-    let unchecked = Box::pin(checked).await;
-    preview.notes.extend(unchecked);
-    let differences = Box::pin(differences::check(
-        &mut preview.plan,
-        cluster,
-        &machines,
-        factories,
-    ))
-    .await;
-    preview.notes.extend(differences);
-    if preview
-        .plan
-        .hops
-        .iter()
-        .any(|hop| hop.component == Component::Kubernetes)
-    {
-        preview.add_foreign_nodes(
-            crate::plan::nodes::read(session, Some(cluster))
-                .await
-                .as_deref(),
-            &machines,
-        );
-    }
-    Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
-    if !preview.plan.hops.is_empty() {
-        Box::pin(obstacles::check(session, &mut preview, cluster)).await;
-    }
-    Ok(preview)
 }

@@ -1,17 +1,31 @@
 //! The `where` command: finds the repository, branch and file that an object is deployed from.
 
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
-use crate::cli::{Object, WhereArgs};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::session::Session;
-use crate::table::Table;
-use crate::write::gather::Gathered;
-use crate::write::git;
-use crate::write::plan::{Edit, PullRequest, Source};
-use crate::{output, propose, resources};
+use crate::actions::write::gather::of_object;
+use crate::actions::write::gitops;
+use crate::args::complete::complete_object;
+use crate::args::parse::parse_object;
+use crate::client::kinds::Object;
+use crate::client::session::Session;
+use crate::git;
+use crate::git::location::Source;
+use crate::plan::write::{Edit, PullRequest};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::ui::table::Table;
+
+/// Show the Git repository, branch and file that define an object
+#[derive(Args, Clone, Debug)]
+pub struct WhereArgs {
+    /// The object to locate. KIND defaults to talosmachine
+    #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
+    pub object: Object,
+}
 
 const SEARCH_MANUALLY: &str =
     "Search the Argo CD or Flux source for the object's manifest manually.";
@@ -37,18 +51,11 @@ pub struct Whereabouts {
     pub notice: Option<String>,
 }
 
-/// Reads the object, its GitOps manager and its source.
-pub(crate) async fn gather(session: &Session, object: &Object) -> Result<Gathered, Error> {
-    let found = resources::object(session, object.plural, object.kind, &object.name).await?;
-    Gathered::about(session, &object.name, found).await
-}
-
-/// Runs `where`.
 pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "where")?;
     let found = find(
         session,
-        &crate::target::declared(session, &args.object).await,
+        &crate::client::target::declared(session, &args.object).await,
         io.in_is_terminal && io.err_is_terminal,
     )
     .await;
@@ -83,7 +90,7 @@ pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result
 }
 
 async fn find(session: &Session, object: &Object, interactive: bool) -> Result<Whereabouts, Error> {
-    let gathered = gather(session, object).await?;
+    let gathered = of_object(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
         manager: None,
@@ -154,10 +161,13 @@ async fn find(session: &Session, object: &Object, interactive: bool) -> Result<W
         why: String::new(),
     };
     let look = async {
-        let checkout = git::open(session, interactive, &gathered, &request).await?;
-        let (sources, object) = (git::sources(&gathered, &request), git::object(&gathered));
+        let checkout = gitops::open(session, interactive, &gathered, &request).await?;
+        let (sources, object) = (
+            gitops::sources(&gathered, &request),
+            gitops::object(&gathered),
+        );
         let place = checkout.find(&sources, &object).await?;
-        Ok::<_, propose::Error>((checkout.remote.page(), checkout.branch, place))
+        Ok::<_, git::Error>((checkout.remote.page(), checkout.branch, place))
     };
     let (page, branch, place) = look.await.map_err(|why| {
         no(

@@ -1,23 +1,33 @@
-//! `kubectl ichor why [NAME]`: explains what is blocked and how to fix it.
+//! `kubectl ichor why`.
 
-use ichor_api::TalosMachine;
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_diagnosis::advice;
-use ichor_diagnosis::{Finding, Group, findings, operation};
 
-use super::explain::explained;
-use crate::cli::{Kind, Named};
-use crate::commands::config::patch::{self, View};
-use crate::commands::removal;
-use crate::error::{Error, exit};
-use crate::format::Format;
-use crate::io::Io;
-use crate::objects::Objects;
-use crate::output;
-use crate::resources::{self, name_of};
-use crate::session::Session;
-use crate::view::history::Timeline;
-use crate::view::status::is_under_pressure;
-use crate::view::why;
+use crate::actions::why;
+use crate::args::complete::complete_why_target;
+use crate::args::parse::parse_status_target;
+use crate::client::kinds::Named;
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+
+/// Explain why operations are blocked and suggest fixes
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
+pub struct WhyArgs {
+    /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace
+    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_why_target))]
+    pub machine: Option<Named>,
+    /// Include all namespaces
+    #[arg(short = 'A', long, conflicts_with = "machine")]
+    pub all_namespaces: bool,
+}
+
+pub async fn run(session: &Session, args: &WhyArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let explained = why::run(session, args.machine.as_ref(), args.all_namespaces, io);
+    explained.await.map_err(suggest_restore)
+}
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
 pub(crate) fn suggest_restore(error: Error) -> Error {
@@ -31,158 +41,4 @@ pub(crate) fn suggest_restore(error: Error) -> Error {
         },
         _ => error,
     }
-}
-
-/// Exits with 4 if anything needs attention.
-pub async fn run(
-    session: &Session,
-    subject: Option<&Named>,
-    all_namespaces: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "why")?;
-    if let Some(Named {
-        name,
-        kind: Some(Kind::Patch),
-    }) = subject
-    {
-        let found = patch::get(session, name).await?;
-        return Box::pin(patch::show(session, &found, View::Why, io)).await;
-    }
-    let name = subject.map(|subject| subject.name.as_str());
-    // A removed machine may still have leftovers to explain.
-    let mut gone = None;
-    let kind = subject.and_then(|subject| subject.kind);
-    let machine = match name {
-        Some(name) if kind == Some(Kind::Cluster) => {
-            resources::cluster(session, name).await?;
-            None
-        }
-        Some(name) => match removal::find(session, name).await {
-            Ok(machine) => Some(machine),
-            Err(missing @ Error::NotFound { .. }) => {
-                gone = Some(missing);
-                None
-            }
-            Err(error) => return Err(error),
-        },
-        None => None,
-    };
-    let machine = machine.as_ref();
-    let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
-    let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let objects = Objects::read(session, namespace, None).await;
-    session.tell(io);
-    let objects = objects?;
-    let (clusters, machines) = (&objects.clusters, &objects.machines);
-    let named = objects
-        .operations
-        .iter()
-        .find(|o| machine.is_none() && o.metadata.name.as_deref() == name);
-    // A running reset is reported as the removal of its machine.
-    let name = named
-        .filter(|o| !o.phase().is_over())
-        .and_then(operation::reset_machine)
-        .or(name);
-    let only = name.filter(|name| {
-        machine.is_none()
-            && named.is_none()
-            && clusters.iter().any(|c| name_of(&c.metadata) == *name)
-    });
-    let (name, gone) = if only.is_some() {
-        (None, None)
-    } else {
-        (name, gone)
-    };
-    let format = session.format(io);
-    let mut paragraphs = Vec::new();
-    let mut report = why::Report::default();
-    for group in objects.groups(only) {
-        let mut matters = match name {
-            Some(name) => select(&group, name, machine, &format),
-            None => findings::all(&group, format.clock),
-        };
-        if let Some(operation) = named {
-            // Such as a loss of which the operation is a possible cause.
-            let timeline = Timeline::of(&group, &[], None, format.clock);
-            let cause = timeline.present(operation).and_then(|p| p.finding.clone());
-            if !matters.iter().any(|matter| matter.is_urgent(&group)) {
-                matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
-            }
-        }
-        if io.output.is_none() {
-            matters = findings::merged(&matters, &group);
-        }
-        let explained = explained(session, matters, &group, &format).await;
-        for (matter, advice) in &explained {
-            report.add(&group, matter.clone(), advice.clone());
-        }
-        paragraphs.extend(why::paragraphs(&explained, &format));
-    }
-    if clusters.is_empty() && machines.is_empty() {
-        let elsewhere = match namespace {
-            Some(_) => resources::elsewhere(session, "why").await,
-            None => None,
-        };
-        return Err(Error::Failed {
-            what: "no TalosClusters found".to_owned(),
-            next: elsewhere.unwrap_or_else(|| {
-                let here = session.here();
-                format!("To generate one for this Kubernetes cluster:\n  kubectl ichor init{here}")
-            }),
-        });
-    }
-    if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
-        return match patch::get(session, name.unwrap_or_default()).await {
-            Ok(found) => Box::pin(patch::show(session, &found, View::Why, io)).await,
-            Err(_) => Err(missing),
-        };
-    }
-    match (io.output, name) {
-        (Some(form), _) => output::document(io, form, &report)?,
-        _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
-        (None, Some(name)) if machine.is_some_and(is_under_pressure) => io.out_lines([format!(
-            "Nothing is blocked, but the Node of {name} is under pressure and accepts no new pods."
-        )]),
-        (None, Some(name)) if named.is_none() => {
-            io.out_lines([format!("{name} is healthy. Nothing is blocked.")]);
-        }
-        (None, _) => io.out_lines(["Nothing is blocked."]),
-    }
-    Ok(if report.needs_attention {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
-}
-
-/// Everything to report about the machine `name`, which may no longer exist.
-fn select<'a>(
-    group: &Group<'a>,
-    name: &str,
-    machine: Option<&'a TalosMachine>,
-    format: &Format,
-) -> Vec<Finding<'a>> {
-    let mut matters = findings::matters(group);
-    let agent = findings::agent(group, format.clock);
-    matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name, group));
-    let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
-        let is_concerned = !matters.is_empty()
-            || group.name == name
-            || group
-                .operations
-                .iter()
-                .any(|o| name_of(&o.metadata) == name);
-        matters.extend(agent.filter(|_| is_concerned));
-        return matters;
-    };
-    // A machine that is waiting for approval is reported only on request.
-    if matters.is_empty() {
-        matters.extend(findings::unready(machine));
-    }
-    let is_held = matters.iter().any(|matter| matter.is_held(group))
-        || group.held().iter().any(|work| work.name == name);
-    matters.extend(findings::restore_hold(group).filter(|_| is_held));
-    matters.extend(agent);
-    matters
 }

@@ -19,22 +19,22 @@ use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::availability::{Symptoms, has_failed, reported_node_ready};
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::deletion;
 use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
 use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
 use ichor_rules::membership::is_member;
 use ichor_rules::owners::{member_id_of, owners_on_record};
 use ichor_rules::peers::{Concern, Outage, Peers, is_peer};
 use ichor_rules::verdict::Rule;
-use ichor_rules::{ApprovedControlPlanes, Company, Verdict, count, evaluate, transition};
+use ichor_rules::{ApprovedControlPlanes, Company, Verdict, count, deletion, evaluate, transition};
+use ichor_storage as local_data;
+use ichor_text as text;
+use ichor_text::lock_holder;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::SignedDuration;
-use {ichor_storage as local_data, ichor_text as text};
 
+use crate::client::resources::name_of;
 use crate::plan::{CLUSTER, CONTROL_PLANE, INSTALLATION, PlanCheck, REMOVAL};
-use crate::resources::name_of;
-use crate::view::status::lock_line;
 
 /// The state of the cluster lock, as far as the caller can read it.
 #[derive(Clone, Debug)]
@@ -647,4 +647,29 @@ fn under_way(facts: &Facts<'_>) -> Option<PlanCheck> {
             "the removal is already requested, but the agent has not started it",
         ),
     })
+}
+
+/// Who holds the lock and since when.
+pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
+    match lock {
+        Some(lock) if !lock.operation.is_empty() || !lock.holder.is_empty() => {
+            let operation = match lock.operation.split(' ').collect::<Vec<_>>()[..] {
+                [purpose, "of", kind, name] => {
+                    format!("while {}", lock_holder(purpose, kind, name))
+                }
+                [""] => "by an unnamed operation".to_owned(),
+                _ => format!("by {}", lock.operation),
+            };
+            let agent = if lock.holder.is_empty() {
+                String::new()
+            } else {
+                format!(" (agent {})", lock.holder)
+            };
+            format!(
+                "held{} {operation}{agent}",
+                clock.lasting(lock.since.as_ref())
+            )
+        }
+        _ => "free".to_owned(),
+    }
 }

@@ -5,7 +5,7 @@ use ichor_rules::nodes::NodeSummary;
 use ichor_rules::verdict::{Check, Rule};
 use ichor_text::abridged;
 
-use crate::session::Session;
+use crate::client::session::Session;
 
 /// The Nodes of `cluster`, unless they are remote or the user cannot list them.
 pub async fn read(session: &Session, cluster: Option<&TalosCluster>) -> Option<Vec<NodeSummary>> {

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use anstyle::AnsiColor;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::{BlockedReason, MachineReadyReason};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{AUTOMATIC, Advice};
 use ichor_fleet::Request;
 use ichor_rollout::{Machine, Wait};
-use ichor_rules::availability::Health;
-use ichor_rules::availability::is_off;
+use ichor_rules::availability::{Health, is_off};
 use ichor_rules::membership::{is_member, workers};
 use ichor_rules::{Rule, Verdict};
 use ichor_text::shell::Command;
@@ -19,27 +17,26 @@ use serde::Serialize;
 
 use super::gather::{CONCURRENCY, plan_in};
 use super::snapshot::Snapshot;
-use super::{Plan, PlanCheck, exit_code, render};
-use crate::error::Error;
-use crate::format::{Format, escaped};
-use crate::resources::name_of;
-use crate::session::Session;
-use crate::table::Table;
+use super::{Plan, PlanCheck, exit_code};
+use crate::client::resources::name_of;
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::format::escaped;
 
 /// The result of `plan reboot` for several machines.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutPlan {
-    verdict: Verdict,
-    max_unavailable: Option<usize>,
-    machines: Vec<Plan>,
+    pub verdict: Verdict,
+    pub max_unavailable: Option<usize>,
+    pub machines: Vec<Plan>,
     /// Selected machines that are not members of the cluster.
-    skipped: Vec<String>,
+    pub skipped: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    powered_off: Vec<String>,
-    next: Advice,
+    pub powered_off: Vec<String>,
+    pub next: Advice,
     #[serde(skip)]
-    notes: Vec<String>,
+    pub notes: Vec<String>,
     /// What the plan could not check.
     #[serde(skip)]
     pub unseen: BTreeSet<String>,
@@ -256,60 +253,5 @@ impl RolloutPlan {
     /// The exit code for the most restrictive verdict.
     pub fn exit_code(&self) -> u8 {
         exit_code(self.verdict)
-    }
-
-    /// One row for each machine. `wide` adds its rules and pods.
-    pub fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
-        let (colour, word) = match self.verdict {
-            Verdict::Proceed => (AnsiColor::Green, "Yes"),
-            Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
-            Verdict::Refuse => (AnsiColor::Red, "No"),
-        };
-        let ready = self
-            .machines
-            .iter()
-            .filter(|plan| plan.verdict == Verdict::Proceed)
-            .count();
-        let summary = format!(
-            ": {ready} of {} can be rebooted.",
-            count(self.machines.len(), "machine")
-        );
-        let mut table = Table::new(["NAME", "VERDICT", "EVICTIONS", "BLOCKED BY"]);
-        for plan in &self.machines {
-            table.row([
-                plan.machine.clone(),
-                render::word(plan.verdict).to_owned(),
-                plan.pods
-                    .iter()
-                    .filter(|pod| pod.action == "Evict")
-                    .count()
-                    .to_string(),
-                plan.blocking()
-                    .first()
-                    .map(|check| check.message.clone())
-                    .unwrap_or_default(),
-            ]);
-        }
-        let mut lines = vec![format.headline(colour, word, &summary), String::new()];
-        lines.extend(table.folded(format.width));
-        for plan in self.machines.iter().filter(|_| wide) {
-            lines.extend([String::new(), format!("{}:", plan.machine)]);
-            lines.extend(render::answer(plan, format, true));
-        }
-        lines.push(String::new());
-        if !self.skipped.is_empty() {
-            lines.push(format!(
-                "Skipped (not joined, or being removed): {}",
-                abridged(&self.skipped, 20)
-            ));
-        }
-        lines.extend_from_slice(&self.notes);
-        lines.extend(escaped(
-            self.unseen
-                .iter()
-                .map(|what| format!("Not checked: {what}")),
-        ));
-        lines.extend(self.next.clone().lines());
-        lines
     }
 }

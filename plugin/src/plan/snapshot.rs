@@ -11,8 +11,8 @@ use tokio::sync::OnceCell;
 
 use super::judge::Lock;
 use super::storage::{self, Unchecked};
-use crate::error::Error;
-use crate::session::Session;
+use crate::client::session::Session;
+use crate::ui::error::Error;
 
 /// The objects that the plans of all machines of a cluster share.
 #[derive(Debug)]

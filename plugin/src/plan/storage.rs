@@ -1,46 +1,16 @@
-//! Shows the volumes of a plan, and warns about degraded replicated storage.
+//! Reads replicated storage, and warns if it is degraded.
 
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_storage::{Answer, Assessment, Problem, Recovery};
-use ichor_text::abridged;
+use ichor_storage::{Problem, Recovery};
 
-use crate::error::Error;
-use crate::resources::node_of;
-use crate::session::Session;
+use crate::client::resources::node_of;
+use crate::client::session::Session;
+use crate::ui::error::Error;
 
-/// The most volumes that the short plan names in one line.
-const NAMED: usize = 5;
 /// A shutdown on battery power must not wait for a warning.
 const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// One line for all volumes with the same answer and reason.
-pub(super) fn lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
-    let mut sorted = Vec::from_iter(volumes);
-    sorted.sort_by(|a, b| (a.verdict, &a.message).cmp(&(b.verdict, &b.message)));
-    let groups =
-        sorted.chunk_by(|a, b| !wide && (a.verdict, &a.message) == (b.verdict, &b.message));
-    let lines = groups.map(|group| {
-        let word = match group[0].verdict {
-            Answer::Lost => "Lost",
-            Answer::NotChecked => "Not checked",
-            Answer::Safe => "Safe",
-        };
-        let names: Vec<_> = group.iter().map(|volume| volume.name.as_str()).collect();
-        format!(
-            "  {word}: {} ({})",
-            abridged(&names, NAMED),
-            group[0].message
-        )
-    });
-    volumes
-        .first()
-        .map(|_| "Volumes:".to_owned())
-        .into_iter()
-        .chain(lines)
-        .collect()
-}
 
 /// The warning for a reboot or shutdown of `machine` alone, if the caller can read the storage.
 pub async fn warning(session: &Session, machine: &TalosMachine) -> Option<String> {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use ichor_api::cluster::{LockStatus, Schedulable, TeardownStatus};
 use ichor_api::common::{DrainOptions, set_condition};
-use ichor_api::conditions::BlockedReason;
-use ichor_api::conditions::{HEALTHY, JOINED};
+use ichor_api::conditions::{BlockedReason, HEALTHY, JOINED};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_rules::Verdict;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -14,11 +13,12 @@ use serde_json::json;
 
 use super::judge::{Facts, Lock, checks};
 use super::pods::{Seen, Tried, judge, worth_trying};
-use super::{Plan, PlanCheck, render};
+use super::{Plan, PlanCheck};
 use crate::testing::{
     ago, clock, cluster, control_plane, counted, deleted, format, member, now, removal_condition,
     worker,
 };
+use crate::view::render;
 
 /// Four control planes with a declared count of three, so one can be removed safely.
 fn four() -> (TalosCluster, Vec<TalosMachine>) {

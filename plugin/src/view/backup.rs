@@ -6,7 +6,7 @@ use ichor_api::{TalosCluster, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_text::printable;
 
-use crate::table::Table;
+use crate::ui::table::Table;
 
 /// The age of the last verified backup and the time of the next, if backups are configured.
 pub fn summary(cluster: &TalosCluster, clock: Clock) -> Option<String> {

@@ -12,8 +12,8 @@ use ichor_machine_config::{Difference, is_sealed, left_behind, shown};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use crate::format::escaped;
-use crate::resources::name_of;
+use crate::client::resources::name_of;
+use crate::ui::format::escaped;
 
 /// The document that `-o json` and `-o yaml` print.
 #[derive(Debug, Default, Serialize)]

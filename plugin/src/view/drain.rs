@@ -9,9 +9,9 @@ use ichor_text::count;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
-use crate::format::{Format, escaped};
-use crate::resources::{name_of, namespace_of, node_of};
-use crate::table::Table;
+use crate::client::resources::{name_of, namespace_of, node_of};
+use crate::ui::format::{Format, escaped};
+use crate::ui::table::Table;
 
 /// Summarizes the drain's progress in one line.
 pub fn totals(drain: &DrainStatus) -> String {

@@ -5,18 +5,16 @@ pub mod table;
 
 use std::collections::BTreeMap;
 
-use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
 use ichor_api::conditions::RestoredReason;
 use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType};
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosOperation};
+use ichor_api::{TalosConfigPatch, TalosHistory, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::history::{self, PatchSummary, Present};
 use ichor_diagnosis::operation::action;
 use ichor_diagnosis::{Group, State};
-use ichor_text::printable;
 use kube::Resource;
 
-use crate::resources::{name_of, namespace_of};
+use crate::client::resources::{name_of, namespace_of};
 
 /// The changes of one cluster, oldest first.
 #[derive(Debug)]
@@ -148,50 +146,4 @@ pub fn exception(change: &ChangeRecord) -> Option<&'static str> {
         ChangeResult::NotWiped => "not wiped",
         _ => "result unknown",
     })
-}
-
-/// A removal that has ended.
-#[derive(Debug)]
-pub struct Removal<'c> {
-    record: &'c RemovalRecord,
-}
-
-impl Removal<'_> {
-    /// The name of the machine.
-    pub fn machine(&self) -> &str {
-        &self.record.machine
-    }
-
-    /// How the removal ended.
-    pub fn outcome(&self) -> RemovalOutcome {
-        self.record.outcome
-    }
-
-    /// Describes when and how the removal ended.
-    pub fn sentence(&self, clock: Clock) -> String {
-        let record = self.record;
-        let by = record.requested_by.as_ref();
-        let by = by.map_or_else(String::new, |user| {
-            format!(" requested by {}", printable(user))
-        });
-        let ago = clock.ago(&record.finished_at);
-        let meaning = match record.outcome {
-            RemovalOutcome::NotSeenAgain => {
-                " The machine was reset and has not come back online. Power it on to reuse it."
-            }
-            RemovalOutcome::TakenBack => " The removal was canceled.",
-            RemovalOutcome::Wiped | RemovalOutcome::NotWiped => "",
-        };
-        let outcome = record.outcome.as_str();
-        format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")
-    }
-}
-
-/// Returns the removals of all `clusters`, most recent first.
-pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
-    let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
-    let records = statuses.flat_map(|status| &status.removals);
-    let mut removals: Vec<_> = records.map(|record| Removal { record }).collect();
-    removals.sort_by_key(|removal| std::cmp::Reverse(removal.record.finished_at.0));
-    removals
 }

@@ -18,9 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use self::log::Log;
 use super::history::describe;
 use super::rollout;
-use crate::format::Format;
-use crate::resources::name_of;
-use crate::table::Table;
+use crate::client::resources::name_of;
+use crate::ui::format::Format;
+use crate::ui::table::Table;
 
 const BAR_WIDTH: usize = 20;
 /// With more machines, a watch has rows only for those that are not simply done or waiting.

@@ -12,9 +12,9 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde::Serialize;
 
-use crate::format::{Format, escaped};
-use crate::resources::{name_of, namespace_of, node_of};
-use crate::table::Table;
+use crate::client::resources::{name_of, namespace_of, node_of};
+use crate::ui::format::{Format, escaped};
+use crate::ui::table::Table;
 use crate::view::drain;
 use crate::view::status::{etcd_word, is_cordoned, is_under_pressure};
 

@@ -4,7 +4,7 @@ mod report;
 mod summary;
 
 use anstyle::AnsiColor;
-use ichor_api::cluster::{EtcdStatus, LockStatus, RoleCounts};
+use ichor_api::cluster::{EtcdStatus, RoleCounts};
 use ichor_api::conditions::{
     BlockedReason, ClusterReason, READY, REMOVAL, SCHEDULABLE, SchedulableReason, TRANSITIONING,
 };
@@ -23,14 +23,16 @@ use ichor_rules::availability::is_off;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
-use ichor_text::{abridged, count, lock_holder};
+use ichor_text::{abridged, count};
 
-pub use self::report::{Report, name_lines, report};
-use crate::format::{Format, escaped};
-use crate::resources::{is_active_rollout, name_of, node_of};
-use crate::table::Table;
+use crate::client::resources::{is_active_rollout, name_of, node_of};
+use crate::plan::judge::lock_line;
+use crate::ui::format::{Format, escaped};
+use crate::ui::table::Table;
 use crate::view::backup::size;
 use crate::view::rollout;
+
+pub use self::report::{name_lines, report};
 
 /// The maximum number of issues to show for each cluster.
 const MATTERS: usize = 10;
@@ -181,31 +183,6 @@ fn as_of(etcd: &EtcdStatus, clock: Clock) -> String {
             format!(" (stale: last updated {})", clock.ago(at))
         }
         Some(at) => format!(" (as of {})", clock.ago(at)),
-    }
-}
-
-/// Who holds the lock and since when.
-pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
-    match lock {
-        Some(lock) if !lock.operation.is_empty() || !lock.holder.is_empty() => {
-            let operation = match lock.operation.split(' ').collect::<Vec<_>>()[..] {
-                [purpose, "of", kind, name] => {
-                    format!("while {}", lock_holder(purpose, kind, name))
-                }
-                [""] => "by an unnamed operation".to_owned(),
-                _ => format!("by {}", lock.operation),
-            };
-            let agent = if lock.holder.is_empty() {
-                String::new()
-            } else {
-                format!(" (agent {})", lock.holder)
-            };
-            format!(
-                "held{} {operation}{agent}",
-                clock.lasting(lock.since.as_ref())
-            )
-        }
-        _ => "free".to_owned(),
     }
 }
 

@@ -14,10 +14,10 @@ use ichor_diagnosis::{advice, findings};
 use serde_json::json;
 
 use super::{drain, history, removal, status, why};
-use crate::format::Format;
 use crate::testing::{
     ago, clock, cluster, control_plane, deleted, format, removal_condition, worker,
 };
+use crate::ui::format::Format;
 
 fn joined(lines: &[String]) -> String {
     lines.join("\n")
@@ -380,13 +380,13 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
         "{text}"
     );
     assert_eq!(
-        super::progress::Display::default().lines(&operation, &groups[0], &log),
+        crate::view::progress::Display::default().lines(&operation, &groups[0], &log),
         ["demo: reboot requested", "[ 50%] cp-1: reboot done"]
     );
 
     let mut starting = operation;
     starting.status.as_mut().unwrap().conditions[0].reason = "Pending".to_owned();
-    assert_eq!(super::rollout::own_message(&starting), None);
+    assert_eq!(crate::view::rollout::own_message(&starting), None);
 }
 
 #[test]

@@ -8,8 +8,8 @@ use ichor_diagnosis::{Activity, Finding, Group, Subject};
 use ichor_text::abridged;
 use serde::Serialize;
 
-use crate::format::{Format, escaped};
-use crate::resources::name_of;
+use crate::client::resources::name_of;
+use crate::ui::format::{Format, escaped};
 
 /// How many causes are shown in full when they share their advice.
 const CAUSES: usize = 5;

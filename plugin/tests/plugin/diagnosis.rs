@@ -3,7 +3,7 @@
 mod reports;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use kubectl_ichor::view::doctor::shipped;
+use kubectl_ichor::internal::shipped;
 use serde_json::{Value, json};
 
 use crate::support::{Ran, Server, State, ichor, refusal, status};

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use kubectl_ichor::io::{Env, Io};
+use kubectl_ichor::internal::{Env, Io};
 use serde_json::{Value, json};
 
 /// A recorded request.

@@ -1,6 +1,6 @@
 //! Tests prompts, results for scripts, and output on a terminal of 80 columns.
 
-use kubectl_ichor::io::{Env, Io, Size};
+use kubectl_ichor::internal::{Env, Io, Size};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, condition};

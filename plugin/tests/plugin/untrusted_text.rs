@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ichor_text::is_unprintable;
-use kubectl_ichor::percent::encode;
+use kubectl_ichor::internal::percent::encode;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

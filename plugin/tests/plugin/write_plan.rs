@@ -6,10 +6,11 @@ use ichor_api::cluster::{Approval, GitOpsSpec};
 use ichor_gitops::tracking::{
     ArgoCdMark, ArgoCdOwner, CannotTell, FluxKind, FluxMark, FluxOwner, Tracking, TrackingDecision,
 };
-use kubectl_ichor::write::plan::{
-    AccessReview, Action, AfterWrite, AllowDelete, Edit, Policy, PullRequest, Reason, Snapshot,
-    Source, WritePlan, plan_write,
+use kubectl_ichor::internal::write::{
+    Action, AfterWrite, AllowDelete, Edit, Policy, PullRequest, Reason, Snapshot, WritePlan,
+    plan_write,
 };
+use kubectl_ichor::internal::{AccessReview, Source};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tracked {

@@ -9,10 +9,8 @@ use ichor_lock::Journal;
 use ichor_talos::{
     ClientOptions, Network, Partitions, ResetRequest, Stream, TalosClient, TalosConfig,
 };
-use kubectl_ichor::cli::{self, Cli, Timeout};
-use kubectl_ichor::error::Error;
-use kubectl_ichor::io::{Env, Io, Size};
-use kubectl_ichor::session::Session;
+use kubectl_ichor::cli::{self, Cli};
+use kubectl_ichor::internal::{Env, Error, Io, Session, Size, Timeout};
 use serde_json::{Value, json};
 
 use super::{Invariant, World};

@@ -7,9 +7,9 @@ use ichor_api::machine::ADDRESS_PATTERN;
 use ichor_rules::drain::check_label;
 use regex::Regex;
 
-use crate::error::Error;
-use crate::resources::{name_of, post_params};
-use crate::session::Session;
+use crate::client::resources::{name_of, post_params};
+use crate::client::session::Session;
+use crate::ui::error::Error;
 
 /// Needs no permission, like the pull request.
 pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {

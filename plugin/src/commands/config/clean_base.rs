@@ -1,17 +1,38 @@
 //! `kubectl ichor config clean-base`: removes from base configurations what belongs in patches.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::{Args, ValueHint};
 use ichor_text::{count, decode, printable};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
-use crate::cli::{CleanBaseArgs, Output};
-use crate::commands::config_files::{self, create_private, unreadable};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
+use crate::commands::config::files::{self, create_private, unreadable};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Remove the settings that belong in patches from base configurations, without contacting a cluster
+///
+/// For a join Secret, prints the new manifest, which contains the cluster's keys.
+#[derive(Args, Clone, Debug)]
+#[command(
+    name = "clean-base",
+    after_help = "Examples:\n  kubectl ichor config clean-base base --output-dir clean-base"
+)]
+pub struct CleanBaseArgs {
+    /// A directory of base configurations, or a file with the manifest of a join Secret. Use - for stdin
+    #[arg(value_name = "DIR|FILE", value_hint = ValueHint::AnyPath)]
+    pub input: PathBuf,
+    /// A file or key to clean besides controlplane.yaml and worker.yaml, such as worker-1.yaml. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub also: Vec<String>,
+    /// The directory in which to create the cleaned files of DIR. No file is overwritten
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub output_dir: Option<PathBuf>,
+}
 
 const NO_BASE: &str =
     "expected Talos machine configurations, such as controlplane.yaml and worker.yaml";
@@ -75,7 +96,7 @@ fn clean_directory(
     for path in paths {
         let (name, text) = (
             path.file_name().unwrap_or_default(),
-            config_files::read(&path, io)?.text,
+            files::read(&path, io)?.text,
         );
         if text.contains("ENC[") {
             return Err(unreadable(&path, "the file is encrypted. Decrypt it first"));
@@ -108,7 +129,7 @@ fn clean_secret(
     CleanBaseArgs { input, also, .. }: &CleanBaseArgs,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let secret: Option<Secret> = match &config_files::read(input, io)?.objects[..] {
+    let secret: Option<Secret> = match &files::read(input, io)?.objects[..] {
         [only] => serde_json::from_value(only.clone()).ok(),
         _ => None,
     };

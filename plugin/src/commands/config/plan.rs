@@ -1,9 +1,11 @@
 //! `kubectl ichor config plan`: previews patches against the stored patches and machine records.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
+use clap::{Args, ValueHint};
 use ichor_api::machine::EntryState;
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::{MachineRole, TalosCluster, TalosMachine};
 use ichor_machine_config::{
     Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
     forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
@@ -11,13 +13,24 @@ use ichor_machine_config::{
 };
 
 use super::proposed::Input;
-use crate::cli::ConfigPlanArgs;
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use crate::args::parse::role;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
 use crate::view::config::plan::{Action, Change, Patch, Report};
+
+/// Preview which machines a patch reaches and how each path is applied. Changes nothing
+#[derive(Args, Clone, Debug)]
+pub struct ConfigPlanArgs {
+    /// A file with TalosConfigPatch manifests and their Secrets, or a Talos patch. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    pub filename: Vec<PathBuf>,
+    /// The role that a Talos patch targets. Defaults to both roles. Manifests have their own target
+    #[arg(long, value_parser = role())]
+    pub role: Option<MachineRole>,
+}
 
 /// Exits with 3 if a patch is invalid or refused. It only reads, and prints no values.
 pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -27,7 +40,7 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
     let (clusters, machines, stored) = tokio::join!(
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
-        super::patches(session),
+        crate::actions::patch::parsed_patches(session),
     );
     session.tell(io);
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
@@ -93,7 +106,7 @@ fn check(
         ..Patch::default()
     };
     patch.refusals.extend(
-        admit(spec, super::manages_kubernetes(cluster))
+        admit(spec, crate::actions::patch::manages_kubernetes(cluster))
             .err()
             .map(|error| error.to_string()),
     );

@@ -11,10 +11,10 @@ use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 
-use crate::commands::config_files::{self, unreadable};
-use crate::error::Error;
-use crate::io::Io;
-use crate::resources::name_of;
+use crate::client::resources::name_of;
+use crate::commands::config::files::{self, unreadable};
+use crate::ui::error::Error;
+use crate::ui::io::Io;
 
 #[derive(Default)]
 pub struct Input {
@@ -29,7 +29,7 @@ impl Input {
     pub fn read(paths: &[PathBuf], io: &mut Io<'_>) -> Result<Self, Error> {
         let mut input = Self::default();
         for path in paths {
-            let documents = config_files::read(path, io)?;
+            let documents = files::read(path, io)?;
             if documents.objects.is_empty() {
                 input.bare.push((path.clone(), documents.text));
             }

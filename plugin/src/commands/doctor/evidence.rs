@@ -8,19 +8,18 @@ use ichor_diagnosis::reachability::is_cut_off;
 use ichor_rules::etcd::database::reports_no_space;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::LogParams;
-use kube::api::{Api, ObjectMeta};
+use kube::api::{Api, LogParams, ObjectMeta};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::commands::override_::rows;
-use crate::error::Request;
-use crate::resources::{self, namespace_of};
-use crate::session::Session;
-use crate::view::doctor::{
+use crate::actions::overrides;
+use crate::client::resources::{self, namespace_of};
+use crate::client::session::Session;
+use crate::commands::doctor::checks::{
     Evidence, PausedSync, Seen, is_stopped_change, needs_credentials, stopped_changes,
 };
+use crate::ui::error::Request;
 
 #[derive(Deserialize)]
 struct Object {
@@ -71,8 +70,8 @@ pub(super) async fn gather(
                 && namespace_of(&m.metadata) == namespace
                 && m.spec.cluster_ref.name == name
         });
-        let mut secret = Box::pin(super::bases::audit(session, cluster, &own)).await;
-        if let Some(cause) = Box::pin(super::bases::unusable(session, cluster, &own)).await {
+        let mut secret = Box::pin(crate::plan::bases::audit(session, cluster, &own)).await;
+        if let Some(cause) = Box::pin(crate::plan::bases::unusable(session, cluster, &own)).await {
             evidence
                 .unusable_bases
                 .insert((namespace.to_owned(), name.to_owned()), cause);
@@ -80,8 +79,8 @@ pub(super) async fn gather(
             secret.take_if(|secret| secret.audit.is_err());
         }
         evidence.bases.extend(secret);
-        let format = crate::format::Format::plain(session.clock(), session.given.clone());
-        let changes = crate::commands::explain::cluster(
+        let format = crate::ui::format::Format::plain(session.clock(), session.given.clone());
+        let changes = crate::plan::advice::cluster(
             session,
             namespace,
             name,
@@ -109,10 +108,10 @@ pub(super) async fn gather(
 }
 
 async fn paused_syncs(session: &Session, cluster: &TalosCluster) -> Vec<PausedSync> {
-    let mut all = rows::read(session, cluster).await;
+    let mut all = overrides::read(session, cluster).await;
     if all.iter().any(|row| row.paused().next().is_some()) {
         // A failed lookup counts as not merged.
-        let _ = rows::add_pull_requests(session, false, cluster, &mut all).await;
+        let _ = overrides::add_pull_requests(session, false, cluster, &mut all).await;
     }
     let paused = all.iter().filter_map(|row| {
         Some(PausedSync {

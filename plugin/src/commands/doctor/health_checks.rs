@@ -8,10 +8,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::agent_may;
-use crate::error::Error;
-use crate::percent::encode;
-use crate::session::Session;
-use crate::view::doctor::{Access, Matches, Seen};
+use super::checks::{Access, Matches, Seen};
+use crate::client::percent::encode;
+use crate::client::session::Session;
+use crate::ui::error::Error;
 
 /// Remote clusters are left out, because the plugin has no credentials for them.
 pub(super) async fn gather(

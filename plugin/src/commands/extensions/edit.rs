@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use clap::Args;
 use ichor_api::TalosMachine;
 use ichor_api::upgrade::{Component, InstallerChoice, InstallerFacts};
 use ichor_text::shell::Command;
@@ -12,20 +13,43 @@ use serde_json::json;
 
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
-use super::{Selection, from_factory};
-use crate::cli::{DryRun, ExtensionsArgs};
-use crate::commands::upgrade::{self, preview};
-use crate::error::{Error, exit};
-use crate::factory::{Factories, Factory, Schematic};
-use crate::format::escaped;
-use crate::io::Io;
-use crate::propose::Change;
-use crate::resources::name_of;
-use crate::session::Session;
-use crate::write::flow::Call;
-use crate::write::gather::Gathered;
-use crate::write::plan::{Action, Reason, WritePlan, plan_write};
-use crate::{access, output};
+use super::{ExtensionsScope, Selection, from_factory};
+use crate::actions::upgrade;
+use crate::actions::write::flow::Call;
+use crate::actions::write::gather::Gathered;
+use crate::client::access;
+use crate::client::factory::{Factories, Factory, Schematic};
+use crate::client::resources::name_of;
+use crate::client::session::{DryRun, Session};
+use crate::git::Change;
+use crate::plan::upgrade::preview;
+use crate::plan::write::{Action, Reason, WritePlan, plan_write};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::escaped;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Arguments of `extensions add` and `extensions remove`.
+#[derive(Args, Clone, Debug)]
+pub struct ExtensionsArgs {
+    /// Names of extensions, such as iscsi-tools or siderolabs/iscsi-tools
+    #[arg(value_name = "EXTENSION", required = true)]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub scope: ExtensionsScope,
+    /// Skip confirmation prompts. Does not imply --override
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Make the change even if the installation is blocked. It starts once the cause is fixed
+    #[arg(long)]
+    pub queue: bool,
+    /// Change a Git-managed cluster immediately, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+    /// Preview the change. "client" uploads nothing; "server" uploads the schematic, shows the Git change and runs admission
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    pub dry_run: DryRun,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {

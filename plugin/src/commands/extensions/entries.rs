@@ -4,7 +4,7 @@ use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::InstallerChoice;
 use ichor_api::{TalosCluster, TalosMachine};
 
-use crate::resources::name_of;
+use crate::client::resources::name_of;
 
 /// The most entries that the API accepts.
 pub(super) const LIMIT: usize = 32;

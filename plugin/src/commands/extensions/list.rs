@@ -10,15 +10,15 @@ use ichor_upgrade::EMPTY_SCHEMATIC;
 use ichor_upgrade::extensions::{contains, current, has_booted, reported};
 use serde::Serialize;
 
-use super::{Selection, from_factory};
-use crate::cli::{ExtensionsScope, Output};
-use crate::error::{Error, exit};
-use crate::factory::Factories;
-use crate::io::Io;
-use crate::output;
-use crate::resources::name_of;
-use crate::session::Session;
-use crate::table::Table;
+use super::{ExtensionsScope, Selection, from_factory};
+use crate::client::factory::Factories;
+use crate::client::resources::name_of;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::ui::table::Table;
 
 /// How many machines a row names without `-o wide`.
 const SHOWN: usize = 3;

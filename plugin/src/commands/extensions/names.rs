@@ -4,7 +4,7 @@ use ichor_text::printable;
 use ichor_upgrade::Version;
 use ichor_upgrade::extensions::{current, short};
 
-use crate::error::Error;
+use crate::ui::error::Error;
 
 /// Whether `typed` names `extension`. The publisher is optional.
 pub(super) fn is_named(extension: &str, typed: &str) -> bool {

@@ -5,13 +5,13 @@ use ichor_gitops::forecast::{Change, Forecast, InGit, Outcome, forecast};
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
-use crate::cli::Object;
-use crate::commands::where_;
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::session::Session;
-use crate::write::plan::AccessReview;
-use crate::{access, output};
+use crate::actions::write::gather;
+use crate::client::access::{self, AccessReview};
+use crate::client::kinds::Object;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
 
 /// Explains how overrides behave while no agent is running.
 const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions of machines and clusters are rejected.";
@@ -44,14 +44,10 @@ struct Checked {
 }
 
 /// Runs `override check`. Exits with 0 if the caller may override, and with 3 otherwise.
-pub(super) async fn run(
-    session: &Session,
-    object: Option<&Object>,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "override check")?;
     let object = futures::future::OptionFuture::from(
-        object.map(|own| crate::target::declared(session, own)),
+        object.map(|own| crate::client::target::declared(session, own)),
     )
     .await;
     let checked = check(session, object.as_ref()).await;
@@ -142,7 +138,7 @@ async fn check(
     let resource = object.map_or("talosmachines", |object| object.plural);
     let name = object.map(|object| object.name.clone()).unwrap_or_default();
     let gathered = match object {
-        Some(object) => Some(where_::gather(session, object).await?),
+        Some(object) => Some(gather::of_object(session, object).await?),
         None => None,
     };
     let review = access::override_of(session, resource, &name);
@@ -192,7 +188,7 @@ async fn check(
                 matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
             }),
             tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-            forecast: revert.as_ref().map(|forecast| crate::format::notice(&session.given, forecast)),
+            forecast: revert.as_ref().map(|forecast| crate::ui::format::notice(&session.given, forecast)),
             revert,
         },
         review,

@@ -3,15 +3,15 @@
 
 use ichor_api::overrides::OverrideState;
 
-use super::rows::{self, Row};
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::session::Session;
-use crate::table::Table;
-use crate::{output, resources};
+use crate::actions::overrides::{self, Row};
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::ui::table::Table;
 
-/// Runs `override list`.
-pub(super) async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
+pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "override list")?;
     let namespace = (!all).then(|| session.namespace.clone());
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
@@ -19,8 +19,8 @@ pub(super) async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result
     let mut listed = Vec::new();
     let clusters = clusters?;
     for cluster in &clusters {
-        let mut rows = Box::pin(rows::read(session, cluster)).await;
-        let found = Box::pin(rows::add_pull_requests(
+        let mut rows = Box::pin(overrides::read(session, cluster)).await;
+        let found = Box::pin(overrides::add_pull_requests(
             session,
             io.is_interactive(),
             cluster,

@@ -9,11 +9,11 @@ use ichor_machine_config::wanted;
 use ichor_text::printable;
 use tokio::time::Instant;
 
-use crate::commands::config;
-use crate::error::Error;
-use crate::io::Io;
-use crate::resources;
-use crate::session::Session;
+use crate::actions::patch;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
 
 /// Longer than the default settling time and two trials.
 const TIMEOUT: Duration = Duration::from_mins(15);
@@ -38,7 +38,9 @@ pub async fn wait(
                 ),
             ),
             // A machine that was configured with talosctl becomes Ready before it has the condition.
-            None if wanted(&config::patches(session).await?, &machine).is_empty() => return Ok(()),
+            None if wanted(&patch::parsed_patches(session).await?, &machine).is_empty() => {
+                return Ok(());
+            }
             None => (
                 "the agent has not checked its configuration".to_owned(),
                 true,
@@ -98,7 +100,7 @@ fn needs_removal(new: &TalosMachine, old: &TalosMachine) -> bool {
         .condition(CONFIG_APPLIED)
         .and_then(|applied| ConfigurationReason::parse(&applied.reason));
     matches!(reason, Some(Waiting | RebootPending | NeedsUpgrade))
-        && (old.is_control_plane() || !super::is_ready(old))
+        && (old.is_control_plane() || !crate::plan::replace::is_ready(old))
 }
 
 #[cfg(test)]

@@ -12,12 +12,13 @@ use ichor_text::printable;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::in_maintenance;
-use crate::commands::remove::{admitted, is_in_git};
-use crate::error::Error;
-use crate::io::Io;
-use crate::resources::{self, name_of};
-use crate::session::Session;
+use crate::actions::remove::writes::admitted;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::client::tracking::is_in_git;
+use crate::plan::replace::in_maintenance;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
 
 /// How long to wait for the result. This includes a failover of the agent from a failed machine.
 const TIMEOUT: Duration = Duration::from_secs(90);

@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, LogParams};
 use serde_json::{Value, json};
 
-use crate::cli::Output;
-use crate::commands::{version, why};
-use crate::error::{Error, Request};
-use crate::io::Io;
-use crate::percent::encode;
-use crate::resources;
-use crate::session::Session;
+use crate::actions::{version, why};
+use crate::client::percent::encode;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, Request};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
 
 /// How many of the last lines of each log are read.
 const LOG_LINES: i64 = 5000;

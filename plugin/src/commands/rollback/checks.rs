@@ -6,11 +6,12 @@ use ichor_api::names::START;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation};
 
-use crate::cli::{DryRun, RollbackArgs};
-use crate::error::Error;
-use crate::io::Io;
-use crate::session::Session;
-use crate::{access, resources, start};
+use crate::actions::start;
+use crate::client::session::{DryRun, Session};
+use crate::client::{access, resources};
+use crate::commands::rollback::RollbackArgs;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
 
 pub enum Ignored {
     None,
@@ -86,7 +87,7 @@ pub async fn ignore(
             digests
         }
     };
-    crate::commands::start::check_unpaused(session, rollback)?;
+    crate::actions::start::check_unpaused(session, rollback)?;
     let marker = marker(session, cluster, rollback, checks);
     let stored = resources::patch(session, rollback, Start::patch(Some(&marker))).await;
     stored.map(drop).map_err(|error| Error::Failed {

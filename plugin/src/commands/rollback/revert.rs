@@ -6,16 +6,15 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::revert::{self, Refusal, Revert};
 
-use crate::cli::{DryRun, RollbackArgs};
-use crate::commands::operate::Selection;
-use crate::commands::upgrade;
-use crate::error::{Error, exit};
-use crate::io::Io;
-use crate::output;
-use crate::resources::{self, is_active_rollout, name_of};
-use crate::session::Session;
-use crate::write::flow::Call;
-use crate::write::plan::Action;
+use crate::actions::write::flow::Call;
+use crate::actions::{audit, upgrade};
+use crate::client::resources::{self, is_active_rollout, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::commands::rollback::RollbackArgs;
+use crate::plan::selection::Selection;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
 
 const ALL: Selection<'static> = Selection::Matching {
     role: None,
@@ -49,10 +48,10 @@ pub(super) async fn run(
         let line = format!(
             "Nothing to revert: no machine of {name} runs an upgrade that Ichor can undo, and none is pending."
         );
-        output::changed(session, "rollback", cluster, &line, io).await?;
+        audit::changed(session, "rollback", cluster, &line, io).await?;
         return Ok(exit::DONE);
     }
-    let submission = super::submission(session, cluster, &machines, ALL, args);
+    let submission = crate::commands::rollback::submission(session, cluster, &machines, ALL, args);
     let mut rollback = submission
         .existing()
         .await?
@@ -61,7 +60,7 @@ pub(super) async fn run(
     if is_needed {
         submission.check_admission(io).await?;
     }
-    io.out_lines(super::preview(&machines));
+    io.out_lines(crate::commands::rollback::preview(&machines));
     io.out_lines(
         upgrades
             .iter()
@@ -73,18 +72,24 @@ pub(super) async fn run(
             component.key()
         )
     }));
-    let ignored = super::ignored_checks(session, cluster, args, io).await?;
+    let ignored = crate::commands::rollback::ignored_checks(session, cluster, args, io).await?;
     if is_needed {
-        Box::pin(super::warn_of_waits(&submission, cluster, &ignored, io)).await;
+        Box::pin(crate::commands::rollback::warn_of_waits(
+            &submission,
+            cluster,
+            &ignored,
+            io,
+        ))
+        .await;
     }
     if !args.yes && !is_dry {
-        super::confirm(session, cluster, &machines, io)?;
+        crate::commands::rollback::confirm(session, cluster, &machines, io)?;
         // The upgrade may have reached another machine during the prompt.
         let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
         checked_plan(session, cluster, &all, &machines)?;
     }
     if is_dry {
-        output::changed(
+        audit::changed(
             session,
             "rollback",
             cluster,
@@ -98,7 +103,10 @@ pub(super) async fn run(
         rollback = Some((submission.request(io).await?, "created"));
     }
     if let Some((operation, _)) = &rollback {
-        Box::pin(super::ignore(session, cluster, operation, ignored, io)).await?;
+        Box::pin(crate::commands::rollback::ignore(
+            session, cluster, operation, ignored, io,
+        ))
+        .await?;
     }
     let code = Box::pin(withdraw(session, name, &upgrades, &plan, io))
         .await
@@ -133,7 +141,7 @@ async fn check_others(
             .all(|own| own.metadata.name != m.metadata.name)
     });
     others
-        .find_map(|m| super::unbooted(session, m))
+        .find_map(|m| crate::commands::rollback::unbooted(session, m))
         .map_or(exit::DONE, |advice| {
             io.note(&format!(
                 "Warning: the upgrade reached another machine: {advice}"
@@ -153,7 +161,9 @@ fn checked_plan<'m>(
     let plan = revert::plan(cluster, all).map_err(|refusal| {
         let next = match &refusal {
             Refusal::Unbooted(_)
-                if let Some(advice) = all.iter().find_map(|m| super::unbooted(session, m)) =>
+                if let Some(advice) = all
+                    .iter()
+                    .find_map(|m| crate::commands::rollback::unbooted(session, m)) =>
             {
                 return Error::Refused(format!("nothing was changed: {advice}"));
             }
@@ -226,5 +236,5 @@ async fn withdraw(
         silent: true,
         ..Call::new(session, Action::Upgrade, name)
     };
-    Box::pin(upgrade::submit(call, None, false, io)).await
+    Box::pin(crate::actions::upgrade::submit(call, None, false, io)).await
 }

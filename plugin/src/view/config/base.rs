@@ -4,7 +4,7 @@ use ichor_import::BaseAudit;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 
-use crate::resources::name_of;
+use crate::client::resources::name_of;
 
 /// Names the stale values of `source`. The caller adds the command.
 pub fn stale(audit: &BaseAudit, source: &str) -> Option<String> {

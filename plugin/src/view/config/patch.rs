@@ -12,9 +12,9 @@ use ichor_diagnosis::history::Present;
 use ichor_diagnosis::{Group, State, Subject};
 use serde::Serialize;
 
-use crate::format::{Format, escaped};
-use crate::resources::{name_of, namespace_of};
-use crate::table::Table;
+use crate::client::resources::{name_of, namespace_of};
+use crate::ui::format::{Format, escaped};
+use crate::ui::table::Table;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

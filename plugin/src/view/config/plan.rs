@@ -4,8 +4,8 @@ use ichor_machine_config::{Class, Entry, Risk};
 use ichor_text::{abridged, count};
 use serde::Serialize;
 
-use crate::format::escaped;
-use crate::table::Table;
+use crate::ui::format::escaped;
+use crate::ui::table::Table;
 
 #[derive(Default, Serialize)]
 pub struct Report {

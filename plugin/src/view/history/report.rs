@@ -14,8 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
 use super::Timeline;
-use crate::cli::{Kind, Named};
-use crate::resources::{name_of, namespace_of};
+use crate::client::kinds::{Kind, Named};
+use crate::client::resources::{name_of, namespace_of};
 use crate::view::rollout::Machines;
 
 const BACKUP: &str = "EtcdSnapshot";

@@ -11,8 +11,8 @@ use k8s_openapi::jiff::tz::TimeZone;
 
 use super::report::Entry;
 use super::{exception, title};
-use crate::format::Format;
-use crate::table::Table;
+use crate::ui::format::Format;
+use crate::ui::table::Table;
 
 fn started<'a>(entry: &Entry<'a>) -> Option<&'a Time> {
     entry

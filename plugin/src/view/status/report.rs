@@ -11,7 +11,7 @@ use ichor_diagnosis::{Activity, Group, findings};
 use serde::Serialize;
 
 use super::{etcd_word, is_cordoned, ready_word, removal_word, role_counts};
-use crate::resources::{name_of, node_of};
+use crate::client::resources::{name_of, node_of};
 use crate::view::rollout;
 
 /// The output of `-o json` and `-o yaml`.

@@ -17,9 +17,10 @@ use ichor_upgrade::{Plan, extensions};
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
-use crate::resources::name_of;
+use crate::client::resources::name_of;
+use crate::plan::upgrade;
 use crate::view::history::{self, Timeline, describe};
-use crate::view::{backup, progress, rollout, upgrade};
+use crate::view::{backup, progress, rollout};
 
 pub(super) fn lines(
     group: &Group<'_>,

@@ -1,10 +1,9 @@
 //! Tests failures and interruptions at each step of a change.
 
-use kubectl_ichor::cli::{DryRun, GatedArgs, GatedWriteArgs, Timeout};
-use kubectl_ichor::commands::approve;
-use kubectl_ichor::io::Io;
-use kubectl_ichor::kubeconfig;
-use kubectl_ichor::session::Session;
+use kubectl_ichor::internal::write::Action;
+use kubectl_ichor::internal::{
+    Batch, ConnectionFlags, Io, Session, Timeout, kubeconfig, run_until,
+};
 use serde_json::{Value, json};
 
 use super::setup::{CONFLICT, FILE, MACHINES, PAUSE, Setup, json_of};
@@ -239,17 +238,11 @@ fn unknown_user_identity_does_not_block_an_override() {
 /// Runs `approve m1 m2 --override` and interrupts it when `interrupt` completes.
 fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String) {
     let (env, mut out, mut err) = (setup.env(), Vec::new(), Vec::new());
-    let flags = kubectl_ichor::cli::ConnectionFlags::default();
-    let args = GatedArgs {
-        start: false,
-        now: false,
-        write: GatedWriteArgs {
-            names: vec!["m1".into(), "m2".into()],
-            yes: false,
-            dry_run: DryRun::None,
-        },
-        override_: true,
-        replace_member: false,
+    let flags = ConnectionFlags::default();
+    let names = ["m1".into(), "m2".into()];
+    let batch = Batch {
+        overridden: true,
+        ..Batch::new(Action::Approve, &names, false)
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -261,8 +254,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
         session.env = env.clone();
         let mut io = Io::new(&mut out, &mut err, std::io::empty());
         let mut interrupt = std::pin::pin!(interrupt);
-        let action = kubectl_ichor::write::plan::Action::Approve;
-        approve::run_until(&session, action, &args, &mut io, interrupt.as_mut())
+        run_until(&session, batch, &mut io, interrupt.as_mut())
             .await
             .unwrap()
     });

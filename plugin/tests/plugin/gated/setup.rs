@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_git_hosts::{Kind, Reply, Server as GitServer};
-use kubectl_ichor::io::{Env, Io};
+use kubectl_ichor::internal::{Env, Io};
 use serde_json::{Value, json};
 
 use crate::support::{Asked, Ran, Server, kubeconfig, refusal, status};

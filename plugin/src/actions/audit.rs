@@ -1,0 +1,163 @@
+//! The record that commands print with `-o json` or `-o yaml` after a change.
+
+use ichor_gitops::forecast::Forecast;
+use k8s_openapi::jiff::Timestamp;
+use kube::Resource;
+use serde::Serialize;
+
+use crate::client::access;
+use crate::client::resources::name_of;
+use crate::client::session::Session;
+use crate::git::{self, Outcome, PullRequest};
+use crate::ui::error::Error;
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output::{document, name};
+
+/// The result of `approve`, `reject` and similar commands.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditRecord {
+    /// The user who ran the command, according to the API server.
+    pub actor: String,
+    /// `approve`, `approve-override`, ….
+    pub action: String,
+    /// The target object.
+    pub object: ObjectReference,
+    /// The time on the API server's clock, to the second.
+    pub time: String,
+    /// The pull request, if there is one.
+    pub pull_request: Option<PullRequestReference>,
+    /// Additional information, if there is any.
+    pub notice: Option<String>,
+}
+
+/// The fields that a change involving Git adds to its [`AuditRecord`].
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GitOpsReport {
+    /// The result in Git. Absent after a successful dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git: Option<GitResult>,
+    /// The file that holds the change, if no pull request could be opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_change: Option<String>,
+    /// Whether and when a sync will revert the override.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revert: Option<Forecast>,
+    /// Whether an agent received the override. If not, only the API server's audit log has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_confirmed: Option<bool>,
+}
+
+/// The result of bringing a change to Git.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum GitResult {
+    /// An open pull request contains the change.
+    Proposed,
+    /// A branch was pushed, and the user must open the pull request.
+    Pushed,
+    /// Git already contains the change.
+    UpToDate,
+    /// The user must edit the source.
+    Manual,
+    /// Git or its host failed, and a later attempt may succeed.
+    Failed,
+    /// The object was not found, and part of the source was not rendered.
+    CannotTell,
+}
+
+impl From<&Outcome> for GitResult {
+    fn from(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Opened(_) | Outcome::AlreadyOpen(_) | Outcome::Updated(_) => Self::Proposed,
+            Outcome::Pushed { .. } => Self::Pushed,
+            Outcome::AlreadyInGit => Self::UpToDate,
+        }
+    }
+}
+
+impl From<&git::Error> for GitResult {
+    fn from(error: &git::Error) -> Self {
+        match error {
+            git::Error::CannotTell(_) => Self::CannotTell,
+            _ if error.is_permanent() => Self::Manual,
+            _ => Self::Failed,
+        }
+    }
+}
+
+/// A reference to an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ObjectReference {
+    /// Kind.
+    pub kind: String,
+    /// Namespace.
+    pub namespace: String,
+    /// Name.
+    pub name: String,
+}
+
+/// A pull request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PullRequestReference {
+    /// The web URL.
+    pub url: String,
+    /// The source branch.
+    pub branch: String,
+    /// `open`, `merged` or `closed`.
+    pub state: String,
+}
+
+impl From<&PullRequest> for PullRequestReference {
+    fn from(request: &PullRequest) -> Self {
+        Self {
+            url: request.url.clone(),
+            branch: request.branch.clone(),
+            state: request.state.to_string(),
+        }
+    }
+}
+
+/// Formats a timestamp as Kubernetes does.
+pub fn stamp(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
+/// The record of a change that does not go through Git.
+pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> AuditRecord {
+    let actor = access::actor(session).await;
+    AuditRecord {
+        actor: actor.unwrap_or_else(|_| access::UNKNOWN.to_owned()),
+        action: action.to_owned(),
+        object: ObjectReference {
+            kind: kind.to_owned(),
+            namespace: session.namespace.clone(),
+            name: name.to_owned(),
+        },
+        time: stamp(session.clock().now),
+        pull_request: None,
+        notice: None,
+    }
+}
+
+/// Reports a change to `object`: as `line`, as its name, or as a record with `line` as the notice.
+pub async fn changed<K: Resource<DynamicType = ()>>(
+    session: &Session,
+    action: &str,
+    object: &K,
+    line: &str,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    match io.output {
+        Some(form @ (Output::Json | Output::Yaml)) => {
+            let mut record = record(session, action, &K::kind(&()), name_of(object.meta())).await;
+            record.notice = Some(line.to_owned());
+            document(io, form, &record)?;
+        }
+        Some(Output::Name) => name(io, object),
+        Some(Output::Wide) | None => io.out_lines(line.lines()),
+    }
+    Ok(())
+}

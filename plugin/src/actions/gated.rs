@@ -1,0 +1,148 @@
+//! Approves machines, rejects machines or deletes patches, one after another.
+
+use crate::actions::join;
+use crate::actions::start::WithPatch;
+use crate::actions::write::Joining;
+use crate::actions::write::flow::{Call, Interrupt};
+use crate::actions::write::words::words;
+use crate::client::session::{DryRun, Session};
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::ui::{interrupt, output};
+
+/// The same change to each of several objects.
+#[derive(Clone, Copy, Debug)]
+pub struct Batch<'a> {
+    /// The change.
+    pub action: Action,
+    /// The objects.
+    pub names: &'a [String],
+    /// Whether to skip prompts.
+    pub yes: bool,
+    /// How far the change goes.
+    pub dry_run: DryRun,
+    /// Whether to write before Git has the change.
+    pub overridden: bool,
+    /// Whether an approval first removes the machine's old etcd member.
+    pub replace_member: bool,
+    /// Whether a deletion skips the settle time.
+    pub now: bool,
+    /// Whether a deletion also passes the schedule.
+    pub start: bool,
+}
+
+impl<'a> Batch<'a> {
+    /// The request without further flags.
+    pub fn new(action: Action, names: &'a [String], yes: bool) -> Self {
+        Self {
+            action,
+            names,
+            yes,
+            dry_run: DryRun::None,
+            overridden: false,
+            replace_member: false,
+            now: false,
+            start: false,
+        }
+    }
+}
+
+/// Runs `action` for each name in turn. Returns the exit code of the first failure.
+pub async fn run(session: &Session, batch: Batch<'_>, io: &mut Io<'_>) -> Result<u8, Error> {
+    let mut interrupt = std::pin::pin!(interrupt::pressed());
+    run_until(session, batch, io, interrupt.as_mut()).await
+}
+
+/// Like [`run`], but stops when `interrupt` completes.
+pub async fn run_until(
+    session: &Session,
+    batch: Batch<'_>,
+    io: &mut Io<'_>,
+    mut interrupt: Interrupt<'_>,
+) -> Result<u8, Error> {
+    let action = batch.action;
+    output::only(io.output, &output::CHANGES, words(action).command)?;
+    let mut code = exit::DONE;
+    crate::actions::write::flow::check_now(batch.now, batch.start, batch.overridden)?;
+    for (index, name) in batch.names.iter().enumerate() {
+        let name = &match action {
+            Action::DeletePatch => name.clone(),
+            _ => crate::client::target::machine_at(session, name).await?,
+        };
+        let (silent, dry_run) = (batch.yes, batch.dry_run != DryRun::None);
+        let member = if batch.replace_member {
+            Some(join::old_member(session, name, io).await?)
+        } else {
+            None
+        };
+        let member = member.as_deref();
+        let mut fingerprint = if action == Action::Approve {
+            join::confirmed(session, name, batch, io).await?
+        } else {
+            None
+        };
+        let known = fingerprint.clone();
+        let asks = !silent && !dry_run;
+        // An earlier marker would start the values of the patches that are yet to be deleted.
+        let is_last = index + 1 == batch.names.len() && code == exit::DONE;
+        let start = if batch.start && (index == 0 || is_last) {
+            Some(Box::pin(WithPatch::prepare(session, name, batch.names, asks, io)).await?)
+        } else {
+            None
+        };
+        let mut call = Call {
+            start: start.as_ref().filter(|_| is_last),
+            now: batch.now,
+            joining: known.as_deref().map(|fingerprint| Joining {
+                fingerprint,
+                member,
+            }),
+            override_asked: batch.overridden,
+            dry_run,
+            silent,
+            interactive: io.in_is_terminal && io.err_is_terminal,
+            ..Call::new(session, action, name)
+        };
+        let mut ended = call.perform(io, interrupt.as_mut()).await?;
+        if action == Action::Approve && fingerprint.is_none() && ended.completed && !dry_run {
+            let wait = io.output.is_none() && (batch.yes || io.in_is_terminal);
+            let needed = tokio::select! {
+                needed = join::needs_fingerprint(session, name, wait, io) => needed,
+                () = interrupt.as_mut() => Err(Error::Interrupted),
+            };
+            if needed? {
+                fingerprint = join::confirmed(session, name, batch, io).await?;
+            }
+            if let Some(fingerprint) = &fingerprint {
+                call.joining = Some(Joining {
+                    fingerprint,
+                    member,
+                });
+                call.fingerprint_only = true;
+                ended = call.perform(io, interrupt.as_mut()).await?;
+            }
+        }
+        if code == exit::DONE {
+            code = ended.code;
+        }
+        if ended.code == exit::INTERRUPTED {
+            if let Some(rest) = batch.names.get(index + 1..).filter(|r| !r.is_empty()) {
+                io.note(&format!(
+                    "Skipped because of the interruption: {}.",
+                    rest.join(", ")
+                ));
+            }
+            return Ok(exit::INTERRUPTED);
+        }
+        if let Some(fingerprint) = &fingerprint
+            && ended.completed
+            && !dry_run
+            && io.output.is_none()
+        {
+            let followed = join::follow(session, name, fingerprint, io).await?;
+            code = if code == exit::DONE { followed } else { code };
+        }
+    }
+    Ok(code)
+}

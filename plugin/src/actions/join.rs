@@ -1,0 +1,358 @@
+//! Confirms the fingerprint of a machine in maintenance mode, and watches the machine join.
+//!
+//! The machine configuration contains the cluster's secrets, so the user verifies the machine first.
+
+use std::time::Duration;
+
+use ichor_api::conditions::{
+    ClusterReason, JOINING, JoiningReason, MachineReadyReason as Ready, READY,
+};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_diagnosis::age::seconds_between;
+use ichor_diagnosis::findings;
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use tokio::time::Instant;
+
+use super::gated::Batch;
+use crate::client::resources;
+use crate::client::session::{DryRun, Session};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::view::config::base;
+use crate::watch::explain::{self, Topic};
+use crate::watch::{self, Change, Frame};
+
+/// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
+/// mode.
+pub async fn confirmed(
+    session: &Session,
+    name: &str,
+    args: Batch<'_>,
+    io: &mut Io<'_>,
+) -> Result<Option<String>, Error> {
+    // The write that follows reports any problem with the name.
+    let Ok(mut machine) = resources::machine(session, name).await else {
+        return Ok(None);
+    };
+    // The agent is about to probe a newly created machine, so wait for the result.
+    let created = machine.metadata.creation_timestamp.clone();
+    let is_new = created.is_some_and(|at| seconds_between(&at, session.clock().now) < 30);
+    for _ in 0..20 {
+        if !is_new || machine.condition(READY).is_some() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        machine = resources::machine(session, name).await?;
+    }
+    let status = machine.status.as_ref();
+    let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
+        return Ok(None);
+    };
+    let (reader, cluster) = (session.reader(), &machine.spec.cluster_ref.name);
+    let cluster = reader
+        .get::<TalosCluster>(&session.namespace, cluster)
+        .await;
+    let has_configurations = |c: &TalosCluster| c.spec.talos.config_secret_ref.is_some();
+    let Some(cluster) = cluster.ok().flatten().filter(has_configurations) else {
+        let command = Command::new("talosctl")
+            .flag("-n", &machine.spec.address)
+            .words("apply-config --insecure")
+            .flag(
+                "--file",
+                format_args!("{}.yaml", machine.spec.role.as_str()),
+            );
+        io.note(&format!(
+            "{name} is in maintenance mode, but Ichor cannot configure the machine because its TalosCluster does not set spec.talos.configSecretRef. After the approval, apply the machine configuration yourself:\n  {command}"
+        ));
+        return Ok(None);
+    };
+    let disks: Vec<_> = shown.disks.iter().map(|disk| printable(disk)).collect();
+    io.note(&format!(
+        "{name} is in maintenance mode at {}. Joining sends the secrets of cluster {} to this machine.\n  fingerprint    {}\n  hardware UUID  {}\n  disks          {}",
+        printable(&machine.spec.address),
+        machine.spec.cluster_ref.name,
+        printable(&shown.fingerprint),
+        printable(shown.hardware_uuid.as_deref().unwrap_or("none")),
+        if disks.is_empty() { "none reported".to_owned() } else { disks.join("\n                 ") },
+    ));
+    Box::pin(warn_of_base(session, &cluster, &machine, io)).await;
+    if !args.yes && !io.in_is_terminal {
+        io.note(&format!("{name} will not join until its fingerprint is confirmed. Run the command in a terminal, or add --yes to accept this fingerprint."));
+        return Ok(None);
+    }
+    let fingerprint = Ok(Some(shown.fingerprint.clone()));
+    if args.yes || args.dry_run != DryRun::None {
+        return fingerprint;
+    }
+    for warning in findings::obstacles(&without_own_fault(cluster, name), session.clock()) {
+        io.note(&warning);
+    }
+    if io.confirm("Is this the fingerprint on the machine's console?") {
+        return fingerprint;
+    }
+    Err(Error::failed(format!(
+        "fingerprint not confirmed; {name} will not join the cluster"
+    )))
+}
+
+/// A base that was derived from another machine can name that machine's disk.
+async fn warn_of_base(
+    session: &Session,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    io: &mut Io<'_>,
+) {
+    let Some(secret) = crate::plan::bases::audit(session, cluster, &[machine]).await else {
+        return;
+    };
+    let source = format!("Secret {}", secret.name);
+    match &secret.audit {
+        Err(_) => io.note(&format!("Warning: the install disk was not checked, because {source} or a patch could not be read. If no patch names a disk, the join wipes the disk that the Secret names.")),
+        Ok(audit) => {
+            let doctor = format!("kubectl ichor doctor{}", session.given.flags());
+            let stale = base::stale(audit, &source).map(|message| (message, doctor));
+            for (message, command) in base::disks(audit).into_iter().chain(stale) {
+                io.note(&format!("Warning: {}\n  {command}", printable(&message)));
+            }
+        }
+    }
+}
+
+/// The ID of the etcd member that `--replace-member` removes.
+pub async fn old_member(session: &Session, name: &str, io: &mut Io<'_>) -> Result<String, Error> {
+    let machine = resources::machine(session, name).await?;
+    let is_empty = machine.maintenance().is_some();
+    let cluster = session
+        .reader()
+        .get::<TalosCluster>(&session.namespace, &machine.spec.cluster_ref.name)
+        .await?;
+    let cause = match machine.identity().etcd_member_id {
+        _ if cluster.is_none_or(|c| c.spec.talos.config_secret_ref.is_none()) => {
+            "its TalosCluster does not set spec.talos.configSecretRef, so the machine could not join"
+        }
+        Some(id) if is_empty => {
+            io.note(&format!(
+                "Before {name} joins, the agent removes its old etcd member {}.",
+                printable(&id)
+            ));
+            return Ok(id);
+        }
+        Some(_) => "the agent does not report the machine in maintenance mode",
+        None => "the machine has never had one, so omit --replace-member",
+    };
+    Err(Error::Refused(format!(
+        "cannot replace the etcd member of {name}: {cause}. To see its state:\n  {}",
+        session.suggest("kubectl ichor why", name, "")
+    )))
+}
+
+/// How long to wait for a machine that is booting. The agent probes it at once and after 30 seconds.
+const BOOT: Duration = Duration::from_secs(45);
+
+/// After an approval without a fingerprint: whether the machine turns out to be in maintenance
+/// mode and still needs one. Without `wait`, only reports that a second approval may be needed.
+pub async fn needs_fingerprint(
+    session: &Session,
+    name: &str,
+    wait: bool,
+    io: &mut Io<'_>,
+) -> Result<bool, Error> {
+    let Ok(mut machine) = resources::machine(session, name).await else {
+        return Ok(false);
+    };
+    // If Git manages the machine, the approval has only been proposed.
+    if !machine.spec.approved
+        || (machine.spec.join.as_deref() == Some("Any") && machine.identity().reset_by.is_none())
+        || machine.identity().node_id.is_some()
+    {
+        return Ok(false);
+    }
+    let (reader, cluster) = (session.reader(), &machine.spec.cluster_ref.name);
+    let cluster = reader
+        .get::<TalosCluster>(&session.namespace, cluster)
+        .await;
+    if !cluster
+        .iter()
+        .flatten()
+        .any(|c| c.spec.talos.config_secret_ref.is_some())
+    {
+        return Ok(false);
+    }
+    let address = printable(&machine.spec.address).into_owned();
+    let unseen = format!(
+        "{name} is approved, but the agent has not reached it at {address}. A machine in maintenance mode joins only after its fingerprint is confirmed. Once the machine has started, run:\n  {}",
+        session.suggest("kubectl ichor approve", name, "")
+    );
+    let mut started = None;
+    loop {
+        if machine.maintenance().is_some() {
+            return Ok(wait);
+        }
+        let reason = machine
+            .condition(READY)
+            .and_then(|c| Ready::parse(&c.reason));
+        let is_unseen = matches!(
+            reason,
+            None | Some(Ready::NotApproved | Ready::Rejected | Ready::NodeUnreachable)
+        );
+        if !is_unseen || machine.condition(JOINING).is_some() {
+            return Ok(false);
+        }
+        if !wait {
+            io.note(&unseen);
+            return Ok(false);
+        }
+        let started = started.get_or_insert_with(|| {
+            io.note(&format!(
+                "Waiting for {name} to become reachable at {address}."
+            ));
+            Instant::now()
+        });
+        if started.elapsed() > BOOT {
+            io.note(&unseen);
+            return Ok(false);
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        machine = resources::machine(session, name).await?;
+    }
+}
+
+/// Watches the machine until it has joined or needs attention. For a Git-managed machine, the join
+/// starts only after the merge.
+pub async fn follow(
+    session: &Session,
+    name: &str,
+    fingerprint: &str,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let machine = resources::machine(session, name).await?;
+    if machine.spec.join.as_deref() != Some(fingerprint) {
+        return Ok(exit::DONE);
+    }
+    let changes = watch::named::<TalosMachine>(session, name);
+    let (mut code, mut began) = (exit::ERROR, false);
+    let followed = watch::run(session, io, changes, |change, _| {
+        let machine = match change {
+            Some(Change::All(mut all)) => all.pop(),
+            Some(Change::Applied(machine)) => Some(machine),
+            Some(Change::Gone(_)) => None,
+            _ => return Frame::NotYet,
+        };
+        let Some(machine) = machine else {
+            return Frame::End(vec![format!("TalosMachine {name} was deleted.")]);
+        };
+        let ready = machine.condition(READY);
+        match machine.condition(JOINING) {
+            // The condition describes an earlier generation.
+            Some(joining) if joining.observed_generation < machine.metadata.generation => {
+                Frame::NotYet
+            }
+            Some(joining) => {
+                began = true;
+                let line = vec![format!("{name}: {}", printable(&joining.message))];
+                let waits = joining.reason == JoiningReason::ClusterLockHeld.as_str()
+                    || joining.reason == JoiningReason::EtcdUnhealthy.as_str();
+                if joining.status == ConditionStatus::True || waits {
+                    Frame::Show(line)
+                } else {
+                    code = exit::WAIT;
+                    Frame::End(line)
+                }
+            }
+            None if ready.is_some_and(|ready| ready.status == ConditionStatus::True) => {
+                if let Some(pods) = machine.unready_control_plane() {
+                    code = exit::WAIT;
+                    return Frame::End(vec![format!(
+                        "{name} is an etcd voter, but its control plane is not ready: {}.",
+                        printable(&pods.message)
+                    )]);
+                }
+                code = exit::DONE;
+                let role = if machine.is_control_plane() {
+                    " as an etcd voter"
+                } else {
+                    ""
+                };
+                Frame::End(vec![format!("{name} has joined the cluster{role}.")])
+            }
+            None if ready.is_none_or(|r| r.observed_generation < machine.metadata.generation) => {
+                Frame::NotYet
+            }
+            None => match ready.and_then(|r| Ready::parse(&r.reason)) {
+                Some(Ready::Maintenance | Ready::NodeNotReady | Ready::EtcdUnhealthy) | None => {
+                    // After a join, the agent reports the machine as ready on its next probe.
+                    let line = vec![format!("{name}: waiting for the agent to start the join")];
+                    if began {
+                        Frame::NotYet
+                    } else {
+                        Frame::Show(line)
+                    }
+                }
+                Some(_) => {
+                    code = exit::WAIT;
+                    let why = ready.map(|r| r.message.as_str()).unwrap_or_default();
+                    Frame::End(vec![format!("{name} has not joined: {}", printable(why))])
+                }
+            },
+        }
+    })
+    .await;
+    if matches!(followed, Err(Error::Interrupted)) {
+        let command = session.suggest("kubectl ichor status", name, "-w");
+        io.note(&format!(
+            "\nStopped watching. {name} continues to join. To watch again:\n  {command}"
+        ));
+    }
+    followed?;
+    if code == exit::WAIT {
+        let topic = Topic {
+            cluster: machine.spec.cluster_ref.name.clone(),
+            operation: None,
+            reason: String::new(),
+        };
+        explain::print(session, |_, _| Vec::new(), Some(topic), io).await;
+    }
+    if code == exit::DONE && machine.is_control_plane() {
+        is_counted(session, &machine).await;
+    }
+    Ok(code)
+}
+
+/// Waits until the cluster's status lists the machine's etcd member, which later commands rely on.
+async fn is_counted(session: &Session, machine: &TalosMachine) {
+    let (name, cluster) = (&machine.metadata.name, &machine.spec.cluster_ref.name);
+    for _ in 0..60 {
+        let reader = session.reader();
+        let found = reader
+            .get::<TalosCluster>(&session.namespace, cluster)
+            .await;
+        let status = found.ok().flatten().and_then(|cluster| cluster.status);
+        let members = status
+            .and_then(|status| status.etcd)
+            .map(|etcd| etcd.members);
+        let mut members = members.into_iter().flatten();
+        if members.any(|member| member.machine == *name && member.healthy) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// If only this machine's etcd member is unhealthy, the join is the repair, and not blocked by that fault.
+fn without_own_fault(mut cluster: TalosCluster, name: &str) -> TalosCluster {
+    if let Some(status) = &mut cluster.status
+        && let Some(etcd) = &status.etcd
+        && etcd.alarms.is_empty()
+        && etcd
+            .members
+            .iter()
+            .all(|member| member.healthy != (member.machine.as_deref() == Some(name)))
+        && etcd.healthy < etcd.voters
+    {
+        status
+            .conditions
+            .retain(|condition| condition.reason != ClusterReason::EtcdUnhealthy.as_str());
+    }
+    cluster
+}

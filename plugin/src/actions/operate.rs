@@ -1,0 +1,282 @@
+//! Requests a reboot or a shutdown, and reports its progress.
+
+pub mod blocked;
+mod preview;
+
+use ichor_api::names::WAIT_FOR_STORAGE;
+use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
+use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
+use serde::Serialize;
+
+use crate::actions::audit::{self, AuditRecord};
+use crate::actions::submit;
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::plan::selection::Selection;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::operation::{self, lines};
+use crate::view::progress::Display;
+use crate::watch::operation::{first_report, follow};
+
+/// How a reboot or shutdown is requested.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub watch: bool,
+    pub queue: bool,
+    pub wait_for_storage: bool,
+    pub allow_downtime: bool,
+    pub yes: bool,
+    pub dry_run: DryRun,
+}
+
+/// One run of the command.
+struct Operate<'a> {
+    session: &'a Session,
+    selection: Selection<'a>,
+    /// The selected machines, in the order in which the agent processes them.
+    machines: Vec<TalosMachine>,
+    request: TalosOperation,
+    action: NodeAction,
+    args: Options,
+}
+
+/// The output of `-o json` and `-o yaml`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report<'a> {
+    #[serde(flatten)]
+    record: AuditRecord,
+    machines: Vec<&'a str>,
+    dry_run: bool,
+    operation: Option<OperationSummary<'a>>,
+}
+
+#[derive(Serialize)]
+struct OperationSummary<'a> {
+    name: &'a str,
+    phase: OperationPhase,
+    message: &'a str,
+}
+
+/// Requests `action`, or reports on an equivalent operation that already exists.
+pub async fn run(
+    session: &Session,
+    selection: Selection<'_>,
+    args: Options,
+    action: NodeAction,
+    mode: Option<RebootMode>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, &verb(action))?;
+    io.lines_to_stderr = io.output.is_some();
+    let machines = selection.machines(session, selection.reboot()).await?;
+    let request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
+    let this = Operate {
+        session,
+        selection,
+        machines,
+        request,
+        action,
+        args,
+    };
+    let existing = this.existing().await?;
+    if args.dry_run != DryRun::None {
+        return Box::pin(this.dry_run(existing, io)).await;
+    }
+    let created = existing.is_none();
+    let mut operation = if let Some(operation) = existing {
+        operation
+    } else {
+        if !args.watch {
+            Box::pin(this.check_plan()).await?;
+        }
+        if let (Some(_), [machine], false) = (
+            &this.request.spec.node,
+            &this.machines[..],
+            args.wait_for_storage,
+        ) && let Some(warning) = crate::plan::storage::warning(session, machine).await
+        {
+            io.note(&warning);
+        }
+        Box::pin(this.confirm(io)).await?;
+        this.create().await?
+    };
+    session.tell(io);
+    if !args.watch {
+        operation = first_report(session, operation).await;
+        if created && !args.queue {
+            operation = this.cancel_if_blocked(operation).await?;
+        }
+    }
+    this.print_result(&operation, created, io).await?;
+    let advice = this.quorum_advice().await;
+    if args.watch {
+        return follow(session, operation, &this.machines, advice, io).await;
+    }
+    io.out_lines(lines(
+        &mut Display::default(),
+        &operation,
+        &this.machines,
+        advice,
+        &session.format(io),
+    ));
+    let name = name_of(&operation.metadata);
+    match operation.phase() {
+        OperationPhase::Failed => return Ok(exit::ERROR),
+        OperationPhase::Complete => {}
+        _ => io.note(&format!(
+            "To watch:\n  {}\nTo cancel:\n  {}",
+            session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
+            this.cancel_command(name)
+        )),
+    }
+    Ok(exit::DONE)
+}
+
+fn verb(action: NodeAction) -> String {
+    action.as_str().to_lowercase()
+}
+
+fn is_override(spec: &TalosOperationSpec) -> bool {
+    spec.node.as_ref().is_some_and(NodeOperation::is_override)
+}
+
+fn is_power_cycle(spec: &TalosOperationSpec) -> bool {
+    let mode = spec.node.as_ref().and_then(|node| node.mode);
+    mode.or_else(|| spec.reboot.as_ref()?.mode) == Some(RebootMode::PowerCycle)
+}
+
+impl Operate<'_> {
+    /// The kind and name of the machine, or of the cluster for a rolling reboot.
+    fn subject(&self) -> (&'static str, &str) {
+        match &self.request.spec.node {
+            Some(node) => ("TalosMachine", &node.machine_ref.name),
+            None => ("TalosCluster", &self.request.spec.cluster_ref.name),
+        }
+    }
+
+    fn cancel_command(&self, operation: &str) -> String {
+        self.session.suggest("kubectl ichor cancel", operation, "")
+    }
+
+    /// An unfinished operation that does the same. An automatic one does not count, because it
+    /// can wait days for its maintenance window.
+    async fn existing(&self) -> Result<Option<TalosOperation>, Error> {
+        let all = resources::operations(self.session, Some(&self.session.namespace)).await?;
+        // The order of the same selection changes whenever a database primary moves.
+        let target = |spec: &TalosOperationSpec| {
+            let mut target = spec.reboot.clone()?.target;
+            if let (Some(names), Selection::Matching { .. }) =
+                (&mut target.machines, self.selection)
+            {
+                names.sort();
+            }
+            Some(target)
+        };
+        let found = all.into_iter().find(|other| {
+            let same = match (&other.spec.node, &self.request.spec.node) {
+                (Some(a), Some(b)) => a.machine_ref == b.machine_ref && a.action == b.action,
+                _ => {
+                    other.spec.cluster_ref == self.request.spec.cluster_ref
+                        && target(&self.request.spec)
+                            .is_some_and(|own| Some(own) == target(&other.spec))
+                }
+            };
+            same && !other.is_automatic() && !other.phase().is_over() && !other.is_being_deleted()
+        });
+        let Some(other) = found else {
+            return Ok(None);
+        };
+        let waits = other.annotation(WAIT_FOR_STORAGE) == Some("true");
+        let difference = if self.args.allow_downtime && !is_override(&other.spec) {
+            "without --override"
+        } else if is_power_cycle(&self.request.spec) && !is_power_cycle(&other.spec) {
+            "without --mode powercycle"
+        } else if self.request.spec.node.is_some() && self.args.wait_for_storage && !waits {
+            "without --wait-for-storage"
+        } else if waits && !self.args.wait_for_storage && self.args.dry_run == DryRun::None {
+            // A shutdown on battery power must not inherit the wait.
+            let patch = serde_json::json!({"metadata": {"annotations": {WAIT_FOR_STORAGE: null}}});
+            return resources::patch(self.session, &other, patch)
+                .await
+                .map(Some);
+        } else {
+            return Ok(Some(other));
+        };
+        Err(Error::advising(
+            format!(
+                "a {} of {} is already pending {difference}",
+                verb(self.action),
+                self.subject().1
+            ),
+            "Cancel that operation, then run this command again:",
+            &self.cancel_command(name_of(&other.metadata)),
+        ))
+    }
+
+    async fn create(&self) -> Result<TalosOperation, Error> {
+        let mut operation = self.request.clone();
+        if operation.metadata.annotations.is_none()
+            && self.args.wait_for_storage
+            && self.request.spec.node.is_some()
+        {
+            operation.metadata.annotations =
+                Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
+        }
+        let is_dry = self.args.dry_run != DryRun::None;
+        submit::create_operation(self.session, operation, is_dry, self.existing()).await
+    }
+
+    async fn report<'r>(
+        &'r self,
+        operation: Option<&'r TalosOperation>,
+        is_new: bool,
+        notice: Option<String>,
+    ) -> Report<'r> {
+        let suffix = if is_new && self.args.allow_downtime {
+            "-override"
+        } else {
+            ""
+        };
+        let action = verb(self.action) + suffix;
+        let (kind, subject) = self.subject();
+        let record = audit::record(self.session, &action, kind, subject).await;
+        Report {
+            record: AuditRecord { notice, ..record },
+            machines: self.machines.iter().map(|m| name_of(&m.metadata)).collect(),
+            dry_run: self.args.dry_run != DryRun::None,
+            operation: operation.map(|operation| OperationSummary {
+                name: name_of(&operation.metadata),
+                phase: operation.phase(),
+                message: operation::message(operation),
+            }),
+        }
+    }
+
+    /// Prints the name or the audit record, if `-o` requests one.
+    async fn print_result(
+        &self,
+        operation: &TalosOperation,
+        created: bool,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let name = name_of(&operation.metadata);
+        let notice = (!created)
+            .then(|| format!("TalosOperation {name} already exists; no changes were made."));
+        if let Some(notice) = &notice {
+            io.note(notice);
+        }
+        match io.output {
+            Some(form @ (Output::Json | Output::Yaml)) => {
+                let report = self.report(Some(operation), created, notice).await;
+                output::document(io, form, &report)?;
+            }
+            Some(Output::Name) => output::name(io, operation),
+            Some(Output::Wide) | None => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! `kubectl ichor status` and `why` for a TalosConfigPatch.
+
+use ichor_api::overrides::OverrideState;
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_diagnosis::Group;
+use ichor_diagnosis::findings::reverted_override;
+use ichor_gitops::overrides::is_followed;
+use ichor_machine_config::ParsedPatch;
+use serde_json::json;
+
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::config::patch::Report;
+use crate::view::history::Timeline;
+use crate::watch::explain::{self, Topic};
+use crate::watch::store::Known;
+use crate::watch::{self, Frame};
+
+pub async fn get(session: &Session, name: &str) -> Result<TalosConfigPatch, Error> {
+    resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await
+}
+
+/// Without this warning, the rollout of the old value would look like that of the override.
+fn warn_if_reverted(session: &Session, name: &str, group: &Group<'_>, io: &mut Io<'_>) -> bool {
+    let status = group.cluster.iter().flat_map(|cluster| &cluster.status);
+    let mut records = status.flat_map(|status| &status.overrides);
+    let Some(record) = records.find(|record| {
+        record.kind == "TalosConfigPatch"
+            && record.name == name
+            && record.state == OverrideState::Reverted
+            && is_followed(record, session.clock().now)
+    }) else {
+        return false;
+    };
+    io.note(&format!(
+        "Warning: {}. To see the next step:\n  kubectl ichor override list{}",
+        ichor_text::printable(&reverted_override(record)),
+        session.here()
+    ));
+    true
+}
+
+/// The command that shows a patch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum View {
+    Status {
+        watch: bool,
+    },
+    /// Exits with 4 if the patch needs attention or the agent has stopped reporting.
+    Why,
+}
+
+pub async fn show(
+    session: &Session,
+    patch: &TalosConfigPatch,
+    view: View,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let namespace = Some(session.namespace.as_str());
+    let cluster = Some(patch.spec.cluster_ref.name.as_str());
+    // The patch's own status is shown even if nothing else can be read.
+    let stored = resources::histories(session, namespace, cluster).await;
+    let objects = Objects::read(session, namespace, cluster).await;
+    let (stored, objects) = (stored.unwrap_or_default(), objects.unwrap_or_default());
+    session.tell(io);
+    let group = objects.groups(cluster).pop().unwrap_or_default();
+    let has_warned = warn_if_stale(session, &objects.machines, io).await
+        | warn_if_reverted(session, name_of(&patch.metadata), &group, io);
+    if view == (View::Status { watch: true }) {
+        return Box::pin(watch(session, patch, &objects.machines, io)).await;
+    }
+    let (format, here) = (session.format(io), session.here());
+    let patches = objects.has_patches.then_some(group.patches);
+    let timeline = Timeline::of(&group, &stored, patches, format.clock);
+    let mut report = Report::new(patch, &objects.machines, &here);
+    if let Some(present) = timeline.present(patch) {
+        report.add_state(present, &group, &format);
+    }
+    let needs_attention = has_warned || report.needs_attention;
+    match io.output {
+        Some(form) if view == View::Why => {
+            let document = json!({"needsAttention": needs_attention, "items": [report]});
+            output::document(io, form, &document)?;
+        }
+        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &report)?,
+        Some(Output::Name) => output::name(io, patch),
+        _ => io.out_lines(report.lines(view != View::Why, &format)),
+    }
+    Ok(match view {
+        View::Why if needs_attention => exit::WAIT,
+        _ => exit::DONE,
+    })
+}
+
+async fn watch(
+    session: &Session,
+    patch: &TalosConfigPatch,
+    machines: &[TalosMachine],
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
+    let here = session.given.at(namespace);
+    output::only(io.output, &output::TABLES, "status --watch")?;
+    let changes = watch::named::<TalosConfigPatch>(session, name);
+    let form = io.output.filter(|form| *form != Output::Wide);
+    let mut known = Known(None);
+    // The patch's status does not change when a machine has a loss.
+    let cluster = form.is_none().then(|| Topic {
+        cluster: patch.spec.cluster_ref.name.clone(),
+        ..Topic::default()
+    });
+    let shown = explain::follow(session, io, changes, |change, format, topic, _| {
+        topic.clone_from(&cluster);
+        if let Some(change) = change {
+            known.take(change);
+        }
+        let Some(found) = &known.0 else {
+            return Frame::NotYet;
+        };
+        let current = found.values().next();
+        match (current.map(|p| Report::new(p, machines, &here)), form) {
+            (Some(report), Some(form)) => Frame::document(form, &report),
+            (Some(report), None) => Frame::Show(report.lines(true, format)),
+            (None, Some(_)) => Frame::End(Vec::new()),
+            (None, None) => Frame::End(vec![format!("TalosConfigPatch {name} was deleted.")]),
+        }
+    });
+    Box::pin(shown).await?;
+    Ok(exit::DONE)
+}
+
+/// The parsed patches of the session's namespace.
+pub async fn parsed_patches(session: &Session) -> Result<Vec<ParsedPatch>, Error> {
+    let namespace = &session.namespace;
+    let list = resources::patches(session, Some(namespace)).await?;
+    // The rest works without permission to list clusters.
+    let clusters = resources::clusters(session, Some(namespace), None)
+        .await
+        .unwrap_or_default();
+    let parsed = list.into_iter().map(ParsedPatch::new).map(|mut said| {
+        let name = &said.patch.spec.cluster_ref.name;
+        if clusters
+            .iter()
+            .any(|cluster| name_of(&cluster.metadata) == name && manages_kubernetes(cluster))
+        {
+            said.entries = said.entries.map(|entries| entries.without_images(None));
+        }
+        said
+    });
+    Ok(parsed.collect())
+}
+
+/// Whether upgrades own the Kubernetes images, so that the agent ignores them in patches.
+pub fn manages_kubernetes(cluster: &TalosCluster) -> bool {
+    cluster.target_version(Component::Kubernetes).is_some()
+}
+
+/// Warns if the agent has stopped reporting on the cluster of one of `machines`, or cannot read them.
+pub async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io<'_>) -> bool {
+    let clusters = resources::clusters(session, Some(&session.namespace), None)
+        .await
+        .unwrap_or_default();
+    let mut is_stale = false;
+    let leaderless_since = resources::leaderless_since(session).await;
+    for mut group in ichor_diagnosis::group(&clusters, machines, None) {
+        group.leaderless_since.clone_from(&leaderless_since);
+        if let Some(lasting) = group.agents_silence(session.clock())
+            && !group.machines.is_empty()
+        {
+            is_stale = true;
+            io.note(&format!(
+                "Warning: the agent has not reported on TalosCluster {}{lasting}, so this report may be stale.",
+                group.name
+            ));
+        }
+        if let Some(cause) = group.cluster.and_then(ichor_rules::mode::unknown_effect) {
+            is_stale = true;
+            io.note(&format!(
+                "Warning: the values on the machines of TalosCluster {} are unknown, because {cause}.",
+                group.name
+            ));
+        }
+    }
+    is_stale
+}

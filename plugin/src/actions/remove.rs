@@ -1,0 +1,582 @@
+//! Shows the plan of a removal, asks for confirmation and deletes the TalosMachine.
+//! Also resumes a held removal, and cancels a removal.
+
+pub mod reset;
+mod tracked;
+pub mod writes;
+
+use std::collections::BTreeSet;
+
+use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
+use ichor_api::{ConditionStatus, TalosMachine, names};
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_rules::{Rule, Verdict};
+use ichor_text::printable;
+use ichor_text::shell::Command;
+
+use crate::actions::audit;
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::client::target::find;
+use crate::client::tracking::is_in_git;
+use crate::plan::write::Action;
+use crate::plan::{self, gather};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::view::{removal, render};
+use crate::watch::machine::{Around, follow_removal};
+
+/// What becomes of the TalosMachine after the wipe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Afterward {
+    #[default]
+    Deleted,
+    JoinsAgain,
+    /// A reset keeps the TalosMachine.
+    Unapproved,
+}
+
+/// A request to remove machines.
+#[derive(Clone, Debug, Default)]
+pub struct RemovalRequest {
+    pub machines: Vec<String>,
+    pub afterward: Afterward,
+    pub yes: bool,
+    pub watch: bool,
+    pub queue: bool,
+    /// The PersistentVolumeClaims whose data may be lost.
+    pub accept_data_loss: Vec<String>,
+    pub dry_run: DryRun,
+    /// Whether a failed control plane is removed before its replacement joins.
+    pub before_replacement: bool,
+}
+
+/// The audit action of a cancellation.
+const CANCEL: &str = "cancel-removal";
+/// The audit action of resuming a held removal.
+const RESUME: &str = "resume-removal";
+
+/// Annotations to set.
+type Annotations = Vec<(&'static str, String)>;
+
+/// Fails if a wipe needs a confirmation that cannot be asked for.
+pub fn require_confirmation(waived: bool, machines: &str, io: &Io<'_>) -> Result<(), Error> {
+    if waived || io.in_is_terminal {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "wiping {machines} requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes"
+    )))
+}
+
+/// One run of the command.
+struct Remove<'a> {
+    session: &'a Session,
+    args: &'a RemovalRequest,
+    /// The machine's name.
+    name: String,
+    /// The PersistentVolumeClaims whose data loss the user has accepted.
+    accepted: Vec<String>,
+    overridden: bool,
+}
+
+/// Removes the machines in turn, and stops at the first failure. `overridden` is `--override`.
+pub async fn run(
+    session: &Session,
+    args: &RemovalRequest,
+    overridden: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    require_confirmation(
+        args.yes || args.dry_run != DryRun::None,
+        &args.machines.join(", "),
+        io,
+    )?;
+    for name in &args.machines {
+        // Without a prompt, do not accept a Node name, because names are reused.
+        let read = if args.yes {
+            resources::machine(session, name).await
+        } else {
+            find(session, name).await
+        };
+        session.tell(io);
+        let machine = read?;
+        let mut remove = Remove {
+            session,
+            args,
+            name: name_of(&machine.metadata).to_owned(),
+            accepted: args.accept_data_loss.clone(),
+            overridden,
+        };
+        let code = Box::pin(remove.one(machine, io)).await?;
+        if code != exit::DONE {
+            return Ok(code);
+        }
+    }
+    Ok(exit::DONE)
+}
+
+/// Cancels removals.
+pub async fn cancel(
+    session: &Session,
+    args: &RemovalRequest,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    for name in &args.machines {
+        let remove = Remove {
+            session,
+            args,
+            name: name.clone(),
+            accepted: Vec::new(),
+            overridden: false,
+        };
+        remove.cancel(io).await?;
+    }
+    Ok(exit::DONE)
+}
+
+impl Remove<'_> {
+    async fn one(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+        if !machine.is_being_deleted() {
+            return Box::pin(self.begin(machine, io)).await;
+        }
+        let machine = if self.args.afterward == Afterward::JoinsAgain {
+            self.annotate(machine, &|_| Ok(vec![writes::join_again()]))
+                .await?
+        } else {
+            machine
+        };
+        if self.overridden && self.args.dry_run != DryRun::Client {
+            let code = self.propose_again(io).await?;
+            if code != exit::DONE {
+                return Ok(code);
+            }
+            if io.document_format().is_some() {
+                return self.follow(&machine, io).await;
+            }
+        }
+        Box::pin(self.go_on(machine, io)).await
+    }
+
+    /// This command again, with further accepted claims and flags.
+    fn repeat(&self, claims: &[String], flags: &'static str) -> String {
+        let verb = match self.args.afterward {
+            Afterward::Unapproved => "reset",
+            Afterward::JoinsAgain => "replace",
+            Afterward::Deleted => "remove",
+        };
+        let mut command = Command::new("kubectl ichor").words(verb).arg(&self.name);
+        let claims = [&self.args.accept_data_loss[..], claims].concat().join(",");
+        if !claims.is_empty() {
+            command = command.arg(format_args!("--accept-data-loss={claims}"));
+        }
+        let command = command
+            .words(if self.overridden { "--override" } else { "" })
+            .words(flags);
+        format!("{command}{}", self.session.here())
+    }
+
+    fn dry(&self) -> bool {
+        self.args.dry_run == DryRun::Server
+    }
+
+    fn result_line(&self, what: &str) -> String {
+        let dry = match self.args.dry_run {
+            DryRun::None => "",
+            DryRun::Client => " (dry run)",
+            DryRun::Server => " (server dry run)",
+        };
+        format!("talosmachine.{} {:?} {what}{dry}", names::GROUP, self.name)
+    }
+
+    /// Prints the result as text or as a name.
+    fn done(&self, io: &mut Io<'_>, what: &str) {
+        io.out_lines([match io.output {
+            Some(Output::Name) => format!("talosmachine.{}/{}", names::GROUP, self.name),
+            _ => self.result_line(what),
+        }]);
+    }
+
+    /// Prints a result that does not involve Git, in any format.
+    async fn report(
+        &self,
+        machine: &TalosMachine,
+        action: &str,
+        what: &str,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let line = self.result_line(what);
+        audit::changed(self.session, action, machine, &line, io).await
+    }
+
+    /// Prints the plan. Returns an error if its verdict stops the command.
+    async fn plan(&mut self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<(), Error> {
+        let mut marked = machine.clone();
+        if let Some((key, value)) = self.data_loss(machine) {
+            let annotations = marked.metadata.annotations.get_or_insert_default();
+            annotations.insert(key.to_owned(), value);
+        }
+        let planned = gather::plan_for(self.session, &marked, None).await;
+        self.session.tell(io);
+        // Ignore the removal's own blocked state, which must not prevent resuming it.
+        let mut plan = planned?.without(plan::REMOVAL);
+        if self.args.before_replacement {
+            // `replace` has explained this wait. The rule's advice, to join another control plane
+            // first, cannot be followed while a member is down.
+            let waits = plan
+                .checks
+                .iter()
+                .filter(|c| c.reason == Some(BlockedReason::BelowDeclaredCount));
+            let rules: Vec<_> = waits.map(|check| check.rule).collect();
+            plan = rules.into_iter().fold(plan, plan::Plan::without);
+        }
+        let format = self.session.format(io);
+        let lines = render::answer(&plan, &format, io.output == Some(Output::Wide));
+        if io.output == Some(Output::Name) || io.document_format().is_some() {
+            io.note(&lines.join("\n"));
+        } else {
+            io.out_lines(&lines);
+        }
+        let without = plan.clone().without(Rule::LocalData.as_str());
+        let may_ask = io.in_is_terminal && !self.args.yes && self.args.dry_run == DryRun::None;
+        let goes_on = without.verdict == Verdict::Proceed
+            || (without.verdict == Verdict::Wait && self.args.queue);
+        if !plan.lost.is_empty() && may_ask && goes_on {
+            let claims = plan.lost.join(", ");
+            // Require a different phrase than the next prompt, so that the user reads both.
+            self.confirm(
+                io,
+                &format!(
+                    "The data of these volumes will be LOST: {}.",
+                    printable(&claims)
+                ),
+                "lose it",
+            )?;
+            self.accepted.append(&mut plan.lost);
+            plan = without;
+        }
+        let reasons = plan
+            .blocking()
+            .iter()
+            .filter_map(|c| c.reason.map(Into::into))
+            .collect();
+        let queue = self
+            .session
+            .suggest("kubectl ichor remove", &self.name, "--queue");
+        let removal = format!("{} ", Command::new("kubectl ichor remove").arg(&self.name));
+        let removes = |command: &String| {
+            *command == queue
+                || (self.args.afterward == Afterward::Unapproved
+                    && format!("{command} ").starts_with(&removal))
+        };
+        // Only an evacuation has alternatives. The last one accepts the loss, as the message below does.
+        let is_about_data = plan.blocking().first().is_some_and(|check| {
+            check.reason == Some(ichor_api::conditions::BlockedReason::LocalData)
+        });
+        let moves = plan
+            .next
+            .clone()
+            .filter(|_| is_about_data)
+            .and_then(|mut next| next.alternatives.pop().map(|_| next));
+        let moves: String = moves
+            .into_iter()
+            .flat_map(Advice::lines)
+            .map(|line| line + "\n")
+            .collect();
+        let next = plan
+            .next
+            .filter(|next| !next.command.as_ref().is_some_and(removes));
+        let (verb, noun, doing) = if self.args.afterward == Afterward::Unapproved {
+            ("reset", "reset", "resetting")
+        } else {
+            ("remove", "removal", "removing")
+        };
+        let next: String = next
+            .into_iter()
+            .flat_map(Advice::lines)
+            .map(|line| line + "\n")
+            .collect();
+        let name = &self.name;
+        let message = match plan.verdict {
+            Verdict::Proceed => return Ok(()),
+            Verdict::Wait if self.args.queue => return Ok(()),
+            Verdict::Wait if !plan.lost.is_empty() => format!(
+                "{doing} {name} would lose data; no changes were made.\n{moves}To accept the loss:\n  {}",
+                self.repeat(&plan.lost, "")
+            ),
+            Verdict::Wait => format!(
+                "the {noun} of {name} is blocked; no changes were made.\n{next}To queue the {noun}, so that it continues automatically once it is safe:\n  {}",
+                self.repeat(&[], "--queue")
+            ),
+            Verdict::Refuse => format!(
+                "cannot {verb} {name}; no changes were made.\n{}",
+                next.trim_end()
+            ),
+        };
+        Err(Error::Blocked {
+            is_refused: plan.verdict == Verdict::Refuse,
+            reasons,
+            message,
+        })
+    }
+
+    /// Continues only if the user types `word`.
+    fn confirm(&self, io: &mut Io<'_>, what: &str, word: &str) -> Result<(), Error> {
+        if self.args.yes || self.args.dry_run != DryRun::None {
+            return Ok(());
+        }
+        let shown = if word.contains(' ') {
+            format!("{word:?}")
+        } else {
+            word.to_owned()
+        };
+        let answer = io.ask(&format!("{what}\nType {shown} to continue: "));
+        if answer.as_deref() == Some(word) {
+            return Ok(());
+        }
+        Err(Error::declined())
+    }
+
+    async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+        self.plan(&machine, io).await?;
+        if self.args.dry_run == DryRun::Client {
+            self.report(
+                &machine,
+                &Action::DeleteMachine.audit(false),
+                "would be removed",
+                io,
+            )
+            .await?;
+            return Ok(exit::DONE);
+        }
+        Box::pin(self.decided(machine, self.overridden, false, io)).await
+    }
+
+    async fn follow(&self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+        if self.args.watch {
+            let before = io.lines_to_stderr;
+            io.lines_to_stderr |= io.output == Some(Output::Name);
+            let code = follow_removal(self.session, machine, io).await;
+            io.lines_to_stderr = before;
+            return code;
+        }
+        let command = self
+            .session
+            .suggest("kubectl ichor status", &self.name, "-w");
+        io.note(&format!("To watch:\n  {command}"));
+        Ok(exit::DONE)
+    }
+
+    /// Handles a removal in progress: resumes it if it is held, and otherwise prints its status.
+    async fn go_on(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+        let answers = consents_for(&machine);
+        let keeps_data = machine
+            .condition(REMOVAL_CONDITION)
+            .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str());
+        if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
+            let is_text = matches!(io.output, None | Some(Output::Wide));
+            if !is_text {
+                self.report(
+                    &machine,
+                    &Action::DeleteMachine.audit(false),
+                    "is already being removed",
+                    io,
+                )
+                .await?;
+            }
+            if self.args.watch || !is_text {
+                return self.follow(&machine, io).await;
+            }
+            let around = Around::of(self.session, &machine).await;
+            let format = self.session.format(io);
+            io.out_lines(removal::lines(&machine, &around.group(&machine), &format));
+            return Ok(exit::DONE);
+        }
+        self.plan(&machine, io).await?;
+        if self.args.dry_run == DryRun::Client {
+            self.report(&machine, RESUME, "removal resumed", io).await?;
+            return Ok(exit::DONE);
+        }
+        self.confirm(
+            io,
+            &format!(
+                "The removal of {} will resume, and the machine will be WIPED.",
+                self.name
+            ),
+            &self.name,
+        )?;
+        let machine = self
+            .annotate(machine, &|m| {
+                Ok(consents_for(m)
+                    .into_iter()
+                    .chain(self.data_loss(m))
+                    .collect())
+            })
+            .await?;
+        self.session.tell(io);
+        self.report(&machine, RESUME, "removal resumed", io).await?;
+        if self.dry() {
+            return Ok(exit::DONE);
+        }
+        self.follow(&machine, io).await
+    }
+
+    /// Builds the annotation that accepts data loss, keeping the claims that it already lists.
+    fn data_loss(&self, machine: &TalosMachine) -> Option<(&'static str, String)> {
+        let before = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
+        let named = before.split(',').map(str::trim).filter(|c| !c.is_empty());
+        let mut claims: BTreeSet<&str> = named.collect();
+        claims.extend(self.accepted.iter().map(String::as_str));
+        let claims = claims.into_iter().collect::<Vec<_>>().join(",");
+        (!self.accepted.is_empty()).then_some((names::ACCEPT_DATA_LOSS, claims))
+    }
+
+    /// How to delete a TalosMachine that has no cluster, and no removal to cancel.
+    async fn orphan_advice(&self, machine: &TalosMachine, io: &Io<'_>) -> Option<String> {
+        if machine.is_being_deleted() {
+            return None;
+        }
+        let around = Around::of(self.session, machine).await;
+        let (group, format) = (around.group(machine), self.session.format(io));
+        let advice = advice::blocked(BlockedReason::ClusterMissing, machine, &group, &format);
+        let lines: Vec<_> = advice.lines().collect();
+        group.is_orphaned().then(|| lines.join("\n"))
+    }
+
+    async fn cancel(&self, io: &mut Io<'_>) -> Result<u8, Error> {
+        let read = resources::machine(self.session, &self.name).await;
+        self.session.tell(io);
+        let machine = read?;
+        let orphan_advice = self.orphan_advice(&machine, io).await;
+        let judge = |m: &TalosMachine| {
+            let name = name_of(&m.metadata);
+            if !m.is_being_deleted() {
+                return Err(Error::Failed {
+                    what: format!("{name} is not being removed, so there is nothing to cancel"),
+                    next: orphan_advice.clone().unwrap_or_default(),
+                });
+            }
+            if m.is_past_leave() {
+                return Err(Error::Refused(too_late(m, self.session)));
+            }
+            Ok(vec![(names::CANCEL_REMOVAL, "true".to_owned())])
+        };
+        judge(&machine)?;
+        if self.args.dry_run == DryRun::Client {
+            self.report(&machine, CANCEL, "removal is being canceled", io)
+                .await?;
+            return Ok(exit::DONE);
+        }
+        // The write is conditional on the version just checked. A concurrent change causes a
+        // conflict, and the check runs again.
+        let machine = self.annotate(machine, &judge).await?;
+        self.session.tell(io);
+        if machine.is_past_return() {
+            self.report(&machine, CANCEL, "cancellation requested", io)
+                .await?;
+            io.note(&format!(
+                "The irreversible step {} has started, and its outcome is not known yet. If the step had no effect, the removal is canceled within minutes. Otherwise the removal continues.",
+                step(&machine)
+            ));
+        } else {
+            self.report(&machine, CANCEL, "removal is being canceled", io)
+                .await?;
+        }
+        if self.dry() {
+            return Ok(exit::DONE);
+        }
+        if is_in_git(self.session, &machine).await {
+            io.note(&format!("{} is managed from Git. Close any pull request that deletes the machine, because merging it would restart the removal.", self.name));
+        }
+        self.follow(&machine, io).await
+    }
+}
+
+/// Returns the annotations that resume a held removal, or none if it is not held.
+fn consents_for(machine: &TalosMachine) -> Annotations {
+    let mut answers = Vec::new();
+    let held = machine
+        .condition(REMOVAL_CONDITION)
+        .is_some_and(|c| c.status == ConditionStatus::False && c.reason == "Held");
+    let token = machine.removal().and_then(|r| r.hold.clone());
+    if (held || token.is_some())
+        && machine.reset().is_none()
+        && !machine.consents(names::ALLOW_DELETE)
+    {
+        answers.push((names::ALLOW_DELETE, "true".to_owned()));
+    }
+    if let Some(token) = token
+        && machine.annotation(names::CONTINUE_REMOVAL) != Some(&token)
+    {
+        answers.push((names::CONTINUE_REMOVAL, token));
+    }
+    answers
+}
+
+fn replaced(name: &str) -> Error {
+    Error::Failed {
+        what: format!("TalosMachine {name} was modified or recreated after the plan was computed"),
+        next: "Run the command again.".to_owned(),
+    }
+}
+
+/// The removal's current step.
+fn step(machine: &TalosMachine) -> &str {
+    let removal = machine.removal();
+    removal
+        .and_then(|r| r.step.as_deref())
+        .unwrap_or("LeaveEtcd")
+}
+
+fn too_late(machine: &TalosMachine, session: &Session) -> String {
+    let what = if machine.is_control_plane() {
+        "the machine has already left etcd"
+    } else {
+        "the reset has already been sent"
+    };
+    let name = name_of(&machine.metadata);
+    let add = Command::new("kubectl ichor add")
+        .arg(name)
+        .flag("--address", &machine.spec.address)
+        .flag("--role", machine.spec.role.as_str());
+    format!(
+        "cannot cancel the removal of {name}: {what} (step {}). To reuse the machine after the removal:\n  {add}{}",
+        step(machine),
+        session.here()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{control_plane, deleted, removal_condition};
+
+    #[test]
+    fn only_a_held_removal_needs_new_consent() {
+        let mut machine = deleted(control_plane("cp-1"));
+        assert!(consents_for(&machine).is_empty());
+        removal_condition(&mut machine, ConditionStatus::False, "Held", "");
+        assert_eq!(
+            consents_for(&machine),
+            [(names::ALLOW_DELETE, "true".to_owned())]
+        );
+        let status = machine.status.get_or_insert_default();
+        status.removal.get_or_insert_default().hold = Some("t1".into());
+        assert_eq!(
+            consents_for(&machine),
+            [
+                (names::ALLOW_DELETE, "true".to_owned()),
+                (names::CONTINUE_REMOVAL, "t1".to_owned())
+            ]
+        );
+        machine.metadata.annotations = Some(
+            [
+                (names::ALLOW_DELETE.to_owned(), "true".to_owned()),
+                (names::CONTINUE_REMOVAL.to_owned(), "t1".to_owned()),
+            ]
+            .into(),
+        );
+        assert!(consents_for(&machine).is_empty());
+    }
+}

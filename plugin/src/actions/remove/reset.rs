@@ -1,0 +1,106 @@
+//! Plans and confirms a reset like a removal, then requests a TalosOperation.
+
+use ichor_api::operation::{NodeAction, NodeOperation};
+use ichor_api::{TalosMachine, TalosOperationSpec};
+
+use super::{RemovalRequest, Remove, replaced, require_confirmation};
+use crate::actions::submit::Submission;
+use crate::client::resources::{self, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::client::target::find;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+use crate::ui::output;
+
+/// Wipes a machine and leaves its TalosMachine unapproved. Repeating the command resumes a reset.
+pub async fn run(session: &Session, args: &RemovalRequest, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "reset")?;
+    require_confirmation(
+        args.yes || args.dry_run != DryRun::None,
+        &args.machines[0],
+        io,
+    )?;
+    // Without a prompt, do not accept a Node name, because names are reused.
+    let machine = if args.yes {
+        resources::machine(session, &args.machines[0]).await?
+    } else {
+        find(session, &args.machines[0]).await?
+    };
+    let mut remove = Remove {
+        session,
+        args,
+        name: name_of(&machine.metadata).to_owned(),
+        accepted: args.accept_data_loss.clone(),
+        overridden: false,
+    };
+    if machine.is_being_deleted() && machine.reset().is_some() {
+        return Box::pin(remove.go_on(machine, io)).await;
+    }
+    require_member(session, &machine)?;
+    io.lines_to_stderr = io.output.is_some();
+    Box::pin(request(remove, machine, io)).await
+}
+
+fn require_member(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
+    let name = name_of(&machine.metadata);
+    let cause = if machine.is_being_deleted() {
+        "it is already being removed"
+    } else if !machine.has_finalizer() || machine.identity().node_id.is_none() {
+        "it is not approved or has not joined the cluster"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Refused(format!(
+        "cannot reset {name}: {cause}. To see its state:\n  {}",
+        session.suggest("kubectl ichor status", name, "")
+    )))
+}
+
+async fn request(
+    mut remove: Remove<'_>,
+    machine: TalosMachine,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (session, args, name) = (remove.session, remove.args, remove.name.clone());
+    let submission = Submission {
+        session,
+        spec: TalosOperationSpec {
+            cluster_ref: machine.spec.cluster_ref.clone(),
+            node: Some(NodeOperation::new(&name, NodeAction::Reset, None)),
+            ..TalosOperationSpec::default()
+        },
+        machines: std::slice::from_ref(&machine),
+        watch: args.watch,
+        dry_run: args.dry_run,
+    };
+    if let Some(existing) = submission.existing().await? {
+        return Box::pin(submission.attach(existing, io)).await;
+    }
+    remove.plan(&machine, io).await?;
+    submission.check_admission(io).await?;
+    if args.dry_run == DryRun::None {
+        let question = format!(
+            "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
+            machine.spec.role, machine.spec.cluster_ref.name, session.place
+        );
+        remove.confirm(io, &question, &name)?;
+        // The operation names its machine, which may have been recreated during the prompt.
+        let current = resources::machine(session, &name).await?;
+        if current.metadata.uid != machine.metadata.uid {
+            return Err(replaced(&name));
+        }
+    }
+    // Consent that was stored first would stay after a failure, and apply to a later removal.
+    // Until it is stored, the agent blocks the reset.
+    let accept_data_loss = async {
+        let consent = |m: &TalosMachine| Ok(Vec::from_iter(remove.data_loss(m)));
+        let stored = remove.annotate(machine.clone(), &consent).await;
+        stored.map(drop).map_err(|error| Error::Failed {
+            what: format!(
+                "the reset of {name} was requested, but the data loss was not accepted: {error}"
+            ),
+            next: "Run the command again.".to_owned(),
+        })
+    };
+    Box::pin(submission.submit(accept_data_loss, io)).await
+}

@@ -1,0 +1,203 @@
+//! Removes a machine according to its write plan: directly, through two pull requests, or with
+//! override.
+
+use ichor_api::TalosMachine;
+use ichor_api::machine::MachineRole;
+
+use super::{Afterward, Remove, replaced};
+use crate::actions::write::failure;
+use crate::actions::write::flow::{Call, Failed, Finished, Run, Written};
+use crate::actions::write::outcome::offer_of;
+use crate::plan::judge::is_unadopted;
+use crate::plan::write::{Action, Edit, WritePlan};
+use crate::ui::error::{Error, exit};
+use crate::ui::interrupt;
+use crate::ui::io::Io;
+
+const ACTION: Action = Action::DeleteMachine;
+
+impl Remove<'_> {
+    fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
+        Call {
+            override_asked: overridden,
+            dry_run: self.dry(),
+            silent: self.args.yes,
+            interactive: io.in_is_terminal && io.err_is_terminal,
+            ..Call::new(self.session, ACTION, &self.name)
+        }
+    }
+
+    /// Carries out the write plan. `confirmed` means that the user has already confirmed this
+    /// removal.
+    pub(super) async fn decided(
+        &self,
+        machine: TalosMachine,
+        overridden: bool,
+        confirmed: bool,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let call = self.call(overridden, io);
+        let begun = Box::pin(Run::begin(&call)).await;
+        self.session.tell(io);
+        let mut run = begun.map_err(|failed| failed.error)?;
+        let uid = run.gathered.object["metadata"]["uid"].as_str();
+        if uid != machine.metadata.uid.as_deref() {
+            return Err(replaced(&self.name));
+        }
+        let plan = Box::pin(run.plan()).await;
+        if !matches!(plan, WritePlan::Direct) || io.document_format().is_some() {
+            run.identify().await;
+        }
+        let role = match machine.spec.role {
+            MachineRole::ControlPlane => "control plane",
+            MachineRole::Worker => "worker",
+        };
+        let what = format!(
+            "The {} {} in cluster {} ({})",
+            role, self.name, machine.spec.cluster_ref.name, self.session.place
+        );
+        let fate = if is_unadopted(&machine) {
+            "was never approved, so only its TalosMachine will be deleted"
+        } else {
+            "will be drained, removed from the cluster and WIPED"
+        };
+        match plan {
+            WritePlan::Direct => {
+                let then = if self.args.afterward == Afterward::JoinsAgain {
+                    " Ichor then reinstalls the machine into the same cluster."
+                } else {
+                    ""
+                };
+                let question = format!("{what} {fate}.{then}");
+                self.confirm(io, &question, &self.name)?;
+                self.direct(machine, &run, io).await
+            }
+            WritePlan::Refused { message, .. } => {
+                let refused = Err(run.refused(message));
+                Box::pin(self.ended(machine, refused, false, io)).await
+            }
+            WritePlan::PullRequest(request) => {
+                let what = match request.edit {
+                    Edit::AddAllowDelete => format!(
+                        "{}.\nThis command opens the first pull request. {what} is not affected yet.",
+                        request.why
+                    ),
+                    _ => format!(
+                        "This command opens pull request 2 of 2, which deletes the manifest. {what} {fate} once that is merged and synced."
+                    ),
+                };
+                self.confirm(io, &what, &self.name)?;
+                let proposed = Box::pin(run.through_git(&request)).await;
+                Box::pin(self.ended(machine, proposed, true, io)).await
+            }
+            WritePlan::Override { then, .. } => {
+                run.check_permissions().await?;
+                let warning = run
+                    .imminent_revert()
+                    .filter(|_| !confirmed && io.output.is_none());
+                if let Some(warning) = &warning {
+                    io.note(warning);
+                }
+                if !confirmed {
+                    self.confirm(
+                        io,
+                        &format!("{what} {fate} immediately, without waiting for a review in Git."),
+                        &self.name,
+                    )?;
+                }
+                let deleting = async {
+                    match self.mark_and_delete(machine.clone(), io).await {
+                        Ok(_) => Ok(()),
+                        Err(error) => {
+                            Err(failure::told(self.session, error, ACTION, &self.name).await)
+                        }
+                    }
+                };
+                let mut interrupt = std::pin::pin!(interrupt::pressed());
+                let mut done = Box::pin(run.over(&then, interrupt.as_mut(), deleting)).await;
+                if let (Some(_), Ok(finished)) = (warning, &mut done) {
+                    finished.omit_warning(self.session);
+                }
+                Box::pin(self.ended(machine, done, true, io)).await
+            }
+        }
+    }
+
+    /// Removes a machine that is not managed from Git.
+    async fn direct(
+        &self,
+        machine: TalosMachine,
+        run: &Run<'_>,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let machine = self.mark_and_delete(machine, io).await?;
+        if io.document_format().is_some() {
+            let finished = Ok(run.written(Written::Direct));
+            self.call(false, io).show(&finished, io)?;
+        } else if self.dry() {
+            self.done(io, "would be removed");
+        } else {
+            self.done(io, "is being removed");
+        }
+        if self.dry() {
+            return Ok(exit::DONE);
+        }
+        self.follow(&machine, io).await
+    }
+
+    /// Prints the result, then offers an override or watches the removal that started.
+    async fn ended(
+        &self,
+        machine: TalosMachine,
+        ended: Result<Finished, Box<Failed>>,
+        confirmed: bool,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        self.session.tell(io);
+        let shown = self.call(false, io);
+        let code = shown.show(&ended, io)?;
+        if let Some(offer) = offer_of(&ended).filter(|_| shown.may_ask(io)) {
+            if shown.asked("", offer, io).await {
+                return Box::pin(self.decided(machine, true, confirmed, io)).await;
+            }
+            return Ok(code);
+        }
+        let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
+        if begun && !self.dry() {
+            let followed = self.follow(&machine, io).await?;
+            return Ok(if followed == exit::DONE {
+                code
+            } else {
+                followed
+            });
+        }
+        Ok(code)
+    }
+
+    /// Opens the pull request for a removal that is already in progress. This is needed if the pull
+    /// request failed after an override, or if the TalosMachine was deleted by other means.
+    pub(super) async fn propose_again(&self, io: &mut Io<'_>) -> Result<u8, Error> {
+        let call = self.call(true, io);
+        let begun = Box::pin(Run::begin(&call)).await;
+        self.session.tell(io);
+        let mut run = begun.map_err(|failed| failed.error)?;
+        let ended = match run.plan().await {
+            // The machine is not managed from Git, so there is nothing to propose.
+            WritePlan::Direct if io.document_format().is_none() => return Ok(exit::DONE),
+            WritePlan::Direct | WritePlan::PullRequest(_) => {
+                run.identify().await;
+                Ok(run.written(Written::Already))
+            }
+            WritePlan::Refused { message, .. } => Err(run.refused(message)),
+            WritePlan::Override { then, .. } => {
+                run.identify().await;
+                let mut interrupt = std::pin::pin!(interrupt::pressed());
+                // The deletion has already been requested, so there is nothing to write.
+                let nothing = std::future::ready(Ok(()));
+                Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await
+            }
+        };
+        self.session.tell(io);
+        self.call(false, io).show(&ended, io)
+    }
+}

@@ -1,0 +1,197 @@
+//! Annotates and deletes a TalosMachine, handling conflicts and lost responses. If the deletion
+//! fails, the machine's deletion protection is restored.
+
+use std::time::Duration;
+
+use ichor_api::{TalosMachine, names};
+use ichor_text::shell::Command;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{Afterward, Annotations, Remove, replaced};
+use crate::client::resources::{self, name_of};
+use crate::ui::error::Error;
+use crate::ui::interrupt::{self, Listening};
+use crate::ui::io::Io;
+
+/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
+const TRIES: usize = 5;
+
+/// How long admission may be unavailable after a control plane has lost power.
+const ADMISSION_OUTAGE: Duration = Duration::from_secs(90);
+
+/// Repeats `write` while admission is unavailable. Such a failure changes nothing.
+pub async fn admitted<T>(
+    io: &mut Io<'_>,
+    write: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let started = Instant::now();
+    let mut announced = false;
+    loop {
+        let error = match write().await {
+            Err(error)
+                if error.is_admission_unavailable() && started.elapsed() < ADMISSION_OUTAGE =>
+            {
+                error
+            }
+            result => return result,
+        };
+        if !std::mem::replace(&mut announced, true) {
+            io.note(&format!(
+                "The Ichor admission webhook is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
+            ));
+        }
+        let _listening = Listening::begin();
+        tokio::select! {
+            () = interrupt::pressed() => return Err(Error::Interrupted),
+            () = tokio::time::sleep(Duration::from_secs(2)) => {}
+        }
+    }
+}
+
+/// The annotation that makes the agent recreate the TalosMachine after the wipe.
+pub(super) fn join_again() -> (&'static str, String) {
+    (names::JOIN_AGAIN, "true".to_owned())
+}
+
+impl Remove<'_> {
+    /// Sets the allow-delete annotation and deletes the TalosMachine. A dry run cannot test the
+    /// deletion unless the annotation is already stored, and prints a note instead.
+    pub(super) async fn mark_and_delete(
+        &self,
+        machine: TalosMachine,
+        io: &mut Io<'_>,
+    ) -> Result<TalosMachine, Error> {
+        let marked_before = machine.consents(names::ALLOW_DELETE);
+        let wanted = |m: &TalosMachine| {
+            if m.is_being_deleted() {
+                return Err(Error::advising(
+                    format!(
+                        "TalosMachine {} was deleted by another client while this command was running",
+                        name_of(&m.metadata)
+                    ),
+                    "To check the removal:",
+                    &self.session.suggest("kubectl ichor status", &self.name, ""),
+                ));
+            }
+            let allowed = (names::ALLOW_DELETE, "true".to_owned());
+            let again = (self.args.afterward == Afterward::JoinsAgain).then(join_again);
+            let all = std::iter::once(allowed).chain(again);
+            Ok(all.chain(self.data_loss(m)).collect())
+        };
+        let machine = admitted(io, async || self.annotate(machine.clone(), &wanted).await).await?;
+        self.session.tell(io);
+        if self.dry() && !marked_before {
+            // Admission would check the deletion against the stored, unannotated object.
+            io.note("The server dry run covered only the allow-delete annotation. The deletion requires that annotation to be stored, so only the plan checked it.");
+            return Ok(machine);
+        }
+        if let Err(error) = admitted(io, async || self.delete(&machine).await).await {
+            self.session.tell(io);
+            if !marked_before && !self.dry() {
+                self.unmark(&machine, io).await;
+            }
+            return Err(error);
+        }
+        self.session.tell(io);
+        Ok(machine)
+    }
+
+    /// Sets the annotations that `wanted` returns, conditional on the version that was passed to
+    /// it. Sends no request if they are already set.
+    pub(super) async fn annotate(
+        &self,
+        machine: TalosMachine,
+        wanted: &dyn Fn(&TalosMachine) -> Result<Annotations, Error>,
+    ) -> Result<TalosMachine, Error> {
+        let uid = machine.metadata.uid.clone();
+        let mut machine = machine;
+        let mut last = None;
+        for _ in 0..TRIES {
+            let annotations: serde_json::Map<String, serde_json::Value> = wanted(&machine)?
+                .into_iter()
+                .filter(|(key, value)| machine.annotation(key) != Some(value))
+                .map(|(key, value)| (key.to_owned(), value.into()))
+                .collect();
+            if annotations.is_empty() {
+                return Ok(machine);
+            }
+            match self.patch(&machine, annotations).await {
+                Ok(patched) => return Ok(patched),
+                // The agent wrote concurrently, or the response was lost. Read the machine again.
+                Err(error) if error.is_conflict() || error.is_unknown_outcome() => {
+                    last = Some(error);
+                }
+                Err(error) => return Err(error),
+            }
+            machine = resources::machine(self.session, &self.name).await?;
+            if machine.metadata.uid != uid {
+                return Err(replaced(&self.name));
+            }
+        }
+        Err(last.unwrap_or_else(|| replaced(&self.name)))
+    }
+
+    async fn patch(
+        &self,
+        machine: &TalosMachine,
+        annotations: serde_json::Map<String, serde_json::Value>,
+    ) -> Result<TalosMachine, Error> {
+        let patch = json!({
+            "metadata": {
+                "resourceVersion": machine.metadata.resource_version,
+                "annotations": annotations,
+            }
+        });
+        resources::try_patch(self.session, machine, patch, self.dry()).await
+    }
+
+    /// Deletes the TalosMachine with this UID. If the response is lost, reads the object again: the
+    /// deletion failed only if the object still exists without a deletion timestamp.
+    async fn delete(&self, machine: &TalosMachine) -> Result<(), Error> {
+        let uid = machine.metadata.uid.clone();
+        let params = resources::delete_params(uid.clone(), self.dry());
+        let error = match self.session.delete(machine, &params).await {
+            Ok(()) => return Ok(()),
+            Err(error) if error.is_conflict() => return Err(replaced(&self.name)),
+            Err(error) => error,
+        };
+        if !error.is_unknown_outcome() || self.dry() {
+            return Err(error);
+        }
+        match resources::machine(self.session, &self.name).await {
+            Ok(now) if now.metadata.uid == uid && !now.is_being_deleted() => Err(error),
+            Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(_) => Err(error),
+        }
+    }
+
+    /// Removes the annotation that this run set, so that a rejected removal does not leave the
+    /// machine unprotected.
+    async fn unmark(&self, machine: &TalosMachine, io: &mut Io<'_>) {
+        let uid = &machine.metadata.uid;
+        for _ in 0..TRIES {
+            let Ok(now) = resources::machine(self.session, &self.name).await else {
+                break;
+            };
+            if now.metadata.uid != *uid
+                || now.is_being_deleted()
+                || now.annotation(names::ALLOW_DELETE).is_none()
+            {
+                return;
+            }
+            let none = std::iter::once((names::ALLOW_DELETE.to_owned(), serde_json::Value::Null));
+            if self.patch(&now, none.collect()).await.is_ok() {
+                return;
+            }
+        }
+        let (name, key) = (&self.name, names::ALLOW_DELETE);
+        let command = Command::new("kubectl annotate tm")
+            .arg(name)
+            .arg(format_args!("{key}-"));
+        io.note(&format!(
+            "Warning: failed to remove the annotation {key}, so {name} is not protected from deletion. To remove the annotation:\n  {command}{}",
+            self.session.here()
+        ));
+    }
+}

@@ -1,0 +1,205 @@
+//! Builds the marker that lets a change start now, for `start`, `--start` and `rollback --ignore-checks`.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use ichor_api::start::{Inputs, Start};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, names};
+use ichor_diagnosis::findings::patch;
+use ichor_diagnosis::objects::is_paused_by_user;
+use ichor_text::printable;
+use kube::api::ObjectMeta;
+
+use crate::client::access;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+
+/// How long a marker applies by default.
+pub const LIFETIME: Duration = Duration::from_hours(4);
+
+/// A cluster with the objects that define its automatic changes.
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub cluster: TalosCluster,
+    pub machines: Vec<TalosMachine>,
+    pub patches: Vec<TalosConfigPatch>,
+}
+
+impl Scope {
+    pub async fn read(session: &Session, cluster: TalosCluster) -> Result<Self, Error> {
+        let (namespace, name) = (Some(session.namespace.as_str()), name_of(&cluster.metadata));
+        let (machines, mut patches) = tokio::try_join!(
+            resources::machines(session, namespace, Some(name)),
+            resources::patches(session, namespace)
+        )?;
+        patches.retain(|patch| patch.spec.cluster_ref.name == name);
+        Ok(Self {
+            cluster,
+            machines,
+            patches,
+        })
+    }
+
+    /// The patches with unsent changes. A machine receives them together.
+    pub fn pending(&self) -> BTreeSet<&str> {
+        patch::pending(&self.patches, &Vec::from_iter(&self.machines))
+    }
+
+    /// A marker for `object` that any later edit makes void.
+    pub fn marker(&self, session: &Session, object: &ObjectMeta, lifetime: Duration) -> Start {
+        let mut marker = Start::new(object, &self.cluster, session.clock().now, lifetime);
+        let versions = self
+            .patches
+            .iter()
+            .map(|p| (p.metadata.uid.clone(), p.metadata.generation));
+        marker.inputs = Some(Inputs::new(&self.cluster, versions, &self.machines));
+        marker
+    }
+
+    /// Refuses if a marker would start nothing.
+    pub fn check(&self, session: &Session) -> Result<(), Error> {
+        let name = name_of(&self.cluster.metadata);
+        let cause = match &self.cluster {
+            cluster if cluster.restore_hold().is_some() => {
+                "holds its work after a possible etcd restore"
+            }
+            cluster if cluster.is_observed() => "is in Observe mode",
+            _ => return Ok(()),
+        };
+        let why = session.suggest("kubectl ichor why", name, "");
+        Err(Error::Refused(format!(
+            "nothing was started, because TalosCluster {name} {cause}. To see how to continue:\n  {why}"
+        )))
+    }
+}
+
+/// The digests of the health checks that fail now, and the lines that name them.
+pub(crate) fn failing_checks(cluster: &TalosCluster) -> (Vec<String>, Vec<String>) {
+    let failed = cluster.failed_health_checks();
+    let mut lines: Vec<_> = failed
+        .iter()
+        .map(|check| format!("Ignored: {}", printable(&check.message)))
+        .collect();
+    if lines.is_empty() {
+        lines.push("The agent reports no failing health check, so none is ignored.".to_owned());
+    }
+    (
+        failed.iter().map(|check| check.digest.clone()).collect(),
+        lines,
+    )
+}
+
+/// Asks `question`, which needs a terminal.
+pub(crate) fn confirm(question: &str, io: &mut Io<'_>) -> Result<(), Error> {
+    if !io.in_is_terminal {
+        return Err(Error::Usage("nothing was started, because the confirmation needs a terminal. To skip the prompt, add --yes".to_owned()));
+    }
+    io.confirm(question)
+        .then_some(())
+        .ok_or_else(Error::declined)
+}
+
+/// The marker of `--start`. It follows the patch's write at once, so that Git cannot delay the fix.
+#[derive(Debug)]
+pub struct WithPatch {
+    cluster: TalosCluster,
+    marker: Start,
+    uid: String,
+    stored: OnceLock<Result<(), Error>>,
+}
+
+impl WithPatch {
+    /// Checks the permission, and confirms the patches that would go along with `name`. `all` are the command's patches.
+    pub(crate) async fn prepare(
+        session: &Session,
+        name: &str,
+        all: &[String],
+        asks: bool,
+        io: &mut Io<'_>,
+    ) -> Result<Self, Error> {
+        let patch: TalosConfigPatch =
+            resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await?;
+        let cluster = &patch.spec.cluster_ref.name;
+        access::require(
+            session,
+            &access::override_of(session, "talosclusters", cluster),
+            &["override", "patch"],
+        )
+        .await?;
+        let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
+        scope.check(session)?;
+        let others: Vec<_> = scope
+            .pending()
+            .into_iter()
+            .filter(|other| all.iter().all(|own| own != other))
+            .collect();
+        if !others.is_empty() {
+            io.note(&format!(
+                "These patches start too, because a machine receives its patches together: {}",
+                others.join(", ")
+            ));
+            if asks {
+                confirm("Start them all?", io)?;
+            }
+        }
+        let mut marker = scope.marker(session, &scope.cluster.metadata, LIFETIME);
+        marker.settled = all.to_vec();
+        Ok(Self {
+            cluster: scope.cluster,
+            marker,
+            uid: patch.metadata.uid.unwrap_or_default(),
+            stored: OnceLock::new(),
+        })
+    }
+
+    /// Stores the marker for this generation of the patch, or for its deletion.
+    pub(crate) async fn store(&self, session: &Session, generation: Option<i64>, dry_run: bool) {
+        let mut marker = self.marker.clone();
+        if let Some(inputs) = &mut marker.inputs {
+            inputs.patches.remove(&self.uid);
+            inputs
+                .patches
+                .extend(generation.map(|new| (self.uid.clone(), new)));
+        }
+        let stored =
+            resources::try_patch(session, &self.cluster, Start::patch(Some(&marker)), dry_run)
+                .await;
+        let _ = self.stored.set(stored.map(drop));
+    }
+
+    /// The marker, unless storing it has failed.
+    pub(crate) fn marker(&self) -> Option<&Start> {
+        (!matches!(self.stored.get(), Some(Err(_)))).then_some(&self.marker)
+    }
+
+    /// Fails if the patch `name` was written, but the marker was not.
+    pub(crate) fn result(&self, session: &Session, name: &str) -> Result<(), Error> {
+        match self.stored.get() {
+            Some(Err(error)) => Err(Error::advising(
+                format!(
+                    "TalosConfigPatch {name} was changed, but may not have been started: {error}"
+                ),
+                "To start it:",
+                &session.suggest("kubectl ichor start", &format!("tcp/{name}"), ""),
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(), Error> {
+    let hold = operation.status.as_ref().and_then(|s| s.hold.as_deref());
+    if !is_paused_by_user(operation)
+        && (hold.is_none() || hold == operation.annotation(names::RESUME))
+    {
+        return Ok(());
+    }
+    let name = name_of(&operation.metadata);
+    let why = session.suggest("kubectl ichor why", name, "");
+    Err(Error::Refused(format!(
+        "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {why}"
+    )))
+}

@@ -1,0 +1,159 @@
+//! Requests a TalosOperation, and reports on it.
+
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
+use ichor_diagnosis::operation::{action, single_machine};
+
+use super::audit;
+use super::remove::writes::admitted;
+use crate::client::resources::{self, name_of, post_params};
+use crate::client::session::{DryRun, Session};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::view::progress::Display;
+use crate::watch::operation::{self, print};
+
+/// An operation to request.
+pub struct Submission<'a> {
+    pub session: &'a Session,
+    pub spec: TalosOperationSpec,
+    /// The machines that it acts on.
+    pub machines: &'a [TalosMachine],
+    pub watch: bool,
+    pub dry_run: DryRun,
+}
+
+impl Submission<'_> {
+    /// An unfinished operation that does the same.
+    pub async fn existing(&self) -> Result<Option<TalosOperation>, Error> {
+        let all = resources::operations(self.session, Some(&self.session.namespace)).await?;
+        let is_same = |other: &TalosOperationSpec| match (&other.rollback, &self.spec.rollback) {
+            // The machines that it has finished are no longer selected.
+            (Some(rollback), Some(_)) => {
+                other.cluster_ref == self.spec.cluster_ref
+                    && !self.machines.is_empty()
+                    && self.machines.iter().all(|m| rollback.target.includes(m))
+            }
+            _ => *other == self.spec,
+        };
+        Ok(all.into_iter().find(|other| {
+            is_same(&other.spec) && !other.phase().is_over() && !other.is_being_deleted()
+        }))
+    }
+
+    /// Fails if admission would deny the operation, so that the user is not asked in vain.
+    pub async fn check_admission(&self, io: &mut Io<'_>) -> Result<(), Error> {
+        if self.dry_run != DryRun::Client {
+            admitted(io, async || self.create(true).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the operation.
+    pub async fn request(&self, io: &mut Io<'_>) -> Result<TalosOperation, Error> {
+        admitted(io, async || self.create(false).await).await
+    }
+
+    /// Creates the operation, runs `then`, and reports. A dry run only says so.
+    pub async fn submit(
+        &self,
+        then: impl Future<Output = Result<(), Error>>,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let kind = match self.dry_run {
+            DryRun::None => {
+                let operation = self.request(io).await?;
+                then.await?;
+                return Box::pin(self.report(operation, "created", io)).await;
+            }
+            DryRun::Client => "dry run",
+            DryRun::Server => "server dry run",
+        };
+        let verb = action(&self.operation());
+        for machine in self.machines {
+            let name = name_of(&machine.metadata);
+            let line = format!("The {verb} of {name} would be requested ({kind}).");
+            audit::changed(self.session, &verb, machine, &line, io).await?;
+        }
+        Ok(exit::DONE)
+    }
+
+    /// Reports on the operation that [`Self::existing`] found.
+    pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
+        Box::pin(self.report(operation, "already exists; no changes were made", io)).await
+    }
+
+    /// The object to create.
+    pub fn operation(&self) -> TalosOperation {
+        TalosOperation::new("", self.spec.clone())
+    }
+
+    async fn create(&self, dry_run: bool) -> Result<TalosOperation, Error> {
+        create_operation(self.session, self.operation(), dry_run, self.existing()).await
+    }
+
+    pub async fn report(
+        &self,
+        operation: TalosOperation,
+        result: &str,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        let (session, verb) = (self.session, action(&operation));
+        let name = name_of(&operation.metadata).to_owned();
+        session.tell(io);
+        let line = format!("TalosOperation {name} {result}.");
+        audit::changed(session, &verb, &operation, &line, io).await?;
+        if self.dry_run != DryRun::None {
+            return Ok(exit::DONE);
+        }
+        if self.watch {
+            return Box::pin(operation::follow(
+                session,
+                operation,
+                self.machines,
+                None,
+                io,
+            ))
+            .await;
+        }
+        let operation = operation::first_report(session, operation).await;
+        print(session, &operation, self.machines, Display::default(), io).await;
+        if !operation.phase().is_over() {
+            io.note(&format!(
+                "To watch:\n  {}\nTo cancel:\n  {}",
+                session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
+                session.suggest("kubectl ichor cancel", &name, "")
+            ));
+        }
+        Ok(match operation.phase() {
+            OperationPhase::Failed => exit::ERROR,
+            OperationPhase::Paused => exit::WAIT,
+            _ => exit::DONE,
+        })
+    }
+}
+
+/// Creates `request` with a generated name. After a lost response, `existing` looks for the result.
+pub async fn create_operation(
+    session: &Session,
+    mut request: TalosOperation,
+    dry_run: bool,
+    existing: impl Future<Output = Result<Option<TalosOperation>, Error>>,
+) -> Result<TalosOperation, Error> {
+    let backup = request.spec.etcd_snapshot.as_ref();
+    let verb = backup.map_or_else(|| action(&request), |_| "backup".to_owned());
+    let namespace = session.namespace.as_str();
+    let subject = single_machine(&request).unwrap_or(&request.spec.cluster_ref.name);
+    request.metadata.generate_name = Some(format!("{verb}-{subject}-"));
+    request.metadata.name = None;
+    let params = post_params(dry_run);
+    match session.create(Some(namespace), &request, &params).await {
+        Err(error) if error.is_unknown_outcome() && !dry_run => {
+            let list = format!("kubectl get talosoperations{}", session.given.at(namespace));
+            let hint = format!("The {verb} may have been requested anyway. To check:");
+            let found = existing.await.ok().flatten();
+            found.ok_or_else(|| Error::advising(error.to_string(), &hint, &list))
+        }
+        result => result,
+    }
+}

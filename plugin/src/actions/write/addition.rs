@@ -1,0 +1,136 @@
+//! Proposes the manifest of a new TalosMachine in the source that deploys its TalosCluster.
+
+use ichor_api::{TalosMachine, names};
+use ichor_text::shell::Command;
+use serde_json::Value;
+
+use super::gather::Gathered;
+use super::gitops;
+use super::markdown::escape;
+use crate::client::resources::name_of;
+use crate::client::session::Session;
+use crate::git::{Change, Description, Error, Object, Outcome, Proposal, Work};
+use crate::plan::write::PullRequest;
+
+/// A new machine for a cluster that Git manages.
+#[derive(Clone, Copy, Debug)]
+pub struct Addition<'a> {
+    /// The connection.
+    pub session: &'a Session,
+    /// The TalosCluster and its GitOps state.
+    pub cluster: &'a Gathered,
+    /// The new machine.
+    pub machine: &'a TalosMachine,
+    /// The manifest of `machine`.
+    pub manifest: &'a Value,
+    /// Whether the TalosMachine has already been created.
+    pub overridden: bool,
+    /// Whether to only prepare the change.
+    pub dry_run: bool,
+    /// Whether Git's credential helper may prompt the user.
+    pub interactive: bool,
+}
+
+/// The result of [`Addition::propose`].
+#[derive(Debug)]
+pub struct Proposed {
+    /// `None` on a dry run, unless Git already contains the machine.
+    pub outcome: Option<Outcome>,
+    /// The change in the format of `git apply`.
+    pub patch: String,
+    /// What the user needs to know.
+    pub notes: Vec<String>,
+}
+
+impl Addition<'_> {
+    /// Opens the pull request.
+    ///
+    /// # Errors
+    /// If that is impossible, or Git has a different machine with this name.
+    pub async fn propose(&self, request: &PullRequest) -> Result<Proposed, Error> {
+        let (session, cluster) = (self.session, self.cluster);
+        let checkout = gitops::open(session, self.interactive, cluster, request).await?;
+        let sources = gitops::sources(cluster, request);
+        let object = Object {
+            group: names::GROUP.to_owned(),
+            kind: "TalosMachine".to_owned(),
+            namespace: session.namespace.clone(),
+            name: name_of(&self.machine.metadata).to_owned(),
+        };
+        // With these fields, a corrected command replaces the change in its open pull request.
+        let paths: [&'static [&'static str]; 4] = [
+            &["spec", "address"],
+            &["spec", "role"],
+            &["spec", "clusterRef", "name"],
+            &["spec", "nodeName"],
+        ];
+        let changes = paths.map(|path| Change {
+            path,
+            value: path.iter().fold(self.manifest, |at, key| &at[*key]).clone(),
+        });
+        let changes = changes.into_iter().filter(|change| !change.value.is_null());
+        let work = Work::Set(changes.collect(), Some(self.manifest.clone()));
+        let prepared = checkout.prepare(&sources, &object, &work).await?;
+        if let Some(before) = &prepared.before {
+            let mut labels = self.machine.metadata.labels.iter().flatten();
+            if !prepared.patch.is_empty()
+                || labels.any(|(key, value)| before["metadata"]["labels"][key] != *value)
+            {
+                return Err(Error::Impossible(format!(
+                    "Git already contains {object} with other settings"
+                )));
+            }
+        }
+        let mut notes = prepared.notes.clone();
+        let outcome = if self.dry_run {
+            prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
+        } else {
+            let proposal = Proposal {
+                prepared: &prepared,
+                sources: &sources,
+                object: &object,
+                work: &work,
+                description: &self.description(&object, &notes),
+            };
+            let published = Box::pin(checkout.propose(proposal)).await?;
+            notes.extend(published.warnings);
+            Some(published.outcome)
+        };
+        Ok(Proposed {
+            outcome,
+            patch: prepared.patch,
+            notes,
+        })
+    }
+
+    /// Repositories are often public, so the text contains nothing about the user's connection.
+    fn description(&self, object: &Object, notes: &[String]) -> Description {
+        let state = if self.overridden {
+            "**The TalosMachine already exists.** Merge this pull request to make Git match the cluster. After the sync, record the approval in Git with:"
+        } else {
+            "The machine does not join until it is approved. After this pull request is merged and synced, run:"
+        };
+        let approve = Command::new("kubectl ichor approve")
+            .arg(&object.name)
+            .namespace(&object.namespace);
+        let mut paragraphs = vec![
+            format!(
+                "Adds {} to cluster {} as a {}.",
+                escape(&object.to_string()),
+                escape(&self.cluster.name),
+                self.machine.spec.role
+            ),
+            // By this line, a later pull request for the same machine finds this one and warns.
+            "- `spec.address`: see the diff".to_owned(),
+            state.to_owned(),
+            format!("    {approve}"),
+        ];
+        paragraphs.extend(notes.iter().map(|note| escape(note)));
+        Description {
+            verb: "add",
+            title: format!("add {object}"),
+            body: paragraphs.join("\n\n"),
+            overridden: self.overridden,
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Asks the admission webhook who manages an object, for users who lack permission to read the
+//! Argo CD and Flux objects themselves.
+
+use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
+use kube::api::Patch;
+use serde_json::{Value, json};
+
+use super::failure;
+use crate::client::access;
+use crate::client::session::Session;
+use crate::plan::write::Action;
+use crate::ui::error::Error;
+
+/// Set only in a dry run, so never stored. Admission does not check a write that changes nothing.
+const ASKED: &str = "ichor.maesh.dev/asked-at-admission";
+
+/// Determines whether Git manages the object when `why` prevents reading that directly, by sending
+/// a harmless write through admission as a server dry run. Callers with `override` are always
+/// admitted, so the dry run would prove nothing and is skipped for them.
+///
+/// # Errors
+/// If the caller has no permission to write the object.
+pub async fn asked(
+    session: &Session,
+    action: Action,
+    name: &str,
+    object: &Value,
+    why: CannotTell,
+) -> Result<TrackingDecision, Error> {
+    let review = access::override_of(session, action.resource(), name);
+    if !matches!(access::may(session, &review).await, Ok(false)) {
+        // The advice to add --override would not help.
+        if let Err(denied @ Error::Refused(_)) =
+            access::require(session, &review, action.write_verbs()).await
+        {
+            return Err(denied);
+        }
+        return Ok(TrackingDecision::CannotTell(why));
+    }
+    let (api, request) = super::flow::Call::new(session, action, name).api("patch");
+    let params = crate::client::resources::patch_params(true);
+    let patch = Patch::Merge(json!({"metadata": {
+        "uid": object["metadata"]["uid"],
+        "annotations": {ASKED: "true"},
+    }}));
+    let answer = session.bounded(request, api.patch(name, &params, &patch));
+    let Err(error) = answer.await else {
+        return Ok(TrackingDecision::Known(Tracking::NotTracked));
+    };
+    let cause = match failure::gate_said(&error) {
+        Some(said) => format!(
+            "{}. Opening a pull request requires the ClusterRole ichor-gitops-reader. A dry run of a direct change was rejected: {said}",
+            why.cause
+        ),
+        None if error.is_forbidden() => return Err(access::explained(session, error).await),
+        None => why.cause,
+    };
+    Ok(TrackingDecision::CannotTell(CannotTell { cause, ..why }))
+}

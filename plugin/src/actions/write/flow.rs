@@ -1,0 +1,496 @@
+//! Runs one change according to its write plan: directly, as a pull request, or with override.
+
+mod description;
+mod overriding;
+mod proposal;
+mod timing;
+mod upgrade_effect;
+mod write;
+
+use std::pin::Pin;
+
+use ichor_gitops::forecast::InGit;
+use serde_json::Value;
+
+use super::content::Content;
+use super::gather::Gathered;
+use super::words::{Words, is_deletion, words};
+use super::{Wanted, gitops, wanted};
+use crate::actions::audit::{AuditRecord, GitOpsReport, GitResult, ObjectReference, stamp};
+use crate::client::access;
+use crate::client::session::Session;
+use crate::git::{Change, Checkout, Error as GitError, Outcome};
+use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
+use crate::ui::error::{Error, exit};
+
+/// Completes when the user interrupts. It is polled only once an override starts writing. Before
+/// that there is no partial state to report, and Ctrl-C exits the program as usual.
+pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
+
+/// A request for one gated write.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
+pub struct Call<'a> {
+    /// The connection.
+    pub session: &'a Session,
+    /// The action to perform.
+    pub action: Action,
+    /// Name of the object.
+    pub name: &'a str,
+    /// For [`Action::UpdatePatch`]: the new content.
+    pub content: Option<&'a Content>,
+    /// For [`Action::Approve`]: the consent for a machine in maintenance mode.
+    pub joining: Option<super::Joining<'a>>,
+    /// For [`Action::Upgrade`] and [`Action::Extensions`]: the new versions or installers.
+    pub versions: &'a [Change],
+    /// The value from which the new one was computed. The object must still have it.
+    pub base: Option<&'a Change>,
+    /// `--override`.
+    pub override_asked: bool,
+    /// `--now`.
+    pub now: bool,
+    /// `--start`.
+    pub start: Option<&'a crate::actions::start::WithPatch>,
+    /// The change in the user's terms, for the pull request. Empty if the fields say it all.
+    pub summary: &'a str,
+    /// Whether the API server validates the write without persisting it. Nothing is proposed.
+    pub dry_run: bool,
+    /// Whether Git's credential helper may prompt the user.
+    pub interactive: bool,
+    /// Whether to skip prompts.
+    pub silent: bool,
+    /// Whether the write only adds the fingerprint to an approval that was already reported.
+    pub fingerprint_only: bool,
+}
+
+impl<'a> Call<'a> {
+    /// The request without content or flags.
+    pub fn new(session: &'a Session, action: Action, name: &'a str) -> Self {
+        Self {
+            session,
+            action,
+            name,
+            content: None,
+            joining: None,
+            versions: &[],
+            base: None,
+            override_asked: false,
+            now: false,
+            start: None,
+            summary: "",
+            dry_run: false,
+            interactive: false,
+            silent: false,
+            fingerprint_only: false,
+        }
+    }
+}
+
+/// What was written to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// Nothing, because the change goes through Git.
+    No,
+    /// Nothing, because the object already had the change.
+    Already,
+    /// The object was written, and no override was needed.
+    Direct,
+    /// The object was written with an override.
+    Override,
+}
+
+/// A gated write that completed.
+#[derive(Debug)]
+pub struct Finished {
+    /// The machine-readable result.
+    pub record: AuditRecord,
+    /// Printed as further fields of the record.
+    pub report: GitOpsReport,
+    /// What was written.
+    pub written: Written,
+    /// The outcome of the pull request, if one was needed and could be opened.
+    pub proposal: Option<Outcome>,
+    /// On a dry run: what the pull request would change.
+    pub patch: Option<String>,
+    /// The edit that was needed in Git, if any.
+    pub edit: Option<Edit>,
+    /// The override to offer instead, or `None` if it would make no difference.
+    pub offer: Option<Offer>,
+}
+
+impl Finished {
+    /// Success, unless it is unknown whether Git contains the object.
+    pub fn exit_code(&self) -> u8 {
+        match self.report.git {
+            Some(GitResult::CannotTell) => exit::ERROR,
+            _ => exit::DONE,
+        }
+    }
+
+    /// Removes the warning of an imminent revert, which the user has seen before the write.
+    pub fn omit_warning(&mut self, session: &Session) {
+        if let Some(forecast) = self
+            .report
+            .revert
+            .as_ref()
+            .filter(|forecast| forecast.is_imminent())
+            && let Some(notice) = &mut self.record.notice
+        {
+            let reminder = "Warning: the sync is not paused. If it reverts the change, pause it as shown above and repeat the override.";
+            *notice = notice.replace(
+                &crate::ui::format::notice(&session.given, forecast),
+                reminder,
+            );
+        }
+    }
+
+    /// Appends a line to the notice.
+    fn note(&mut self, line: &str) {
+        let notice = self.record.notice.get_or_insert_default();
+        if !notice.is_empty() {
+            notice.push('\n');
+        }
+        notice.push_str(line);
+    }
+}
+
+/// A gated write that failed.
+#[derive(Debug)]
+pub struct Failed {
+    /// The cause.
+    pub error: Error,
+    /// The change to apply to Git manually, if that is the remaining option.
+    pub patch: Option<String>,
+    /// After an interruption, describes the current state.
+    pub state: Option<String>,
+    /// The override to offer instead, or `None` if it would make no difference.
+    pub offer: Option<Offer>,
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self {
+            error,
+            patch: None,
+            state: None,
+            offer: None,
+        }
+    }
+}
+
+/// Describes what `--override` would do, for the prompt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// Whether a pull request follows the write. Otherwise a patch is saved.
+    pub proposes: bool,
+    /// A prediction of whether the write would be reverted.
+    pub forecast: String,
+}
+
+/// The user's response to the warning that a sync will revert an override.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The user was not asked.
+    None,
+    /// The user continues, possibly after pausing the sync.
+    Confirmed,
+    /// The user cancels the command.
+    Declined,
+}
+
+/// Checks that `--now` and `--start` come with `--override`.
+///
+/// # Errors
+/// [`Error::Usage`] otherwise.
+pub fn check_now(now: bool, start: bool, overridden: bool) -> Result<(), Error> {
+    if (now || start) && !overridden {
+        let flag = if now { "--now" } else { "--start" };
+        return Err(Error::Usage(format!(
+            "{flag} skips a safety delay, so it requires --override"
+        )));
+    }
+    Ok(())
+}
+
+/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
+const TRIES: usize = 5;
+
+/// Performs a gated write. After a conflict, reads the object and plans the write again, provided
+/// that only its status and metadata changed. A changed spec could change the meaning of the
+/// request. `warn` shows the forecast of an imminent revert before the write.
+///
+/// # Errors
+/// [`Failed`]. Nothing was written, unless its `error` or `state` reports otherwise.
+pub async fn run(
+    call: &Call<'_>,
+    mut interrupt: Interrupt<'_>,
+    warn: impl FnOnce(&str) -> Response,
+) -> Result<Finished, Box<Failed>> {
+    let mut run = Run::begin(call).await?;
+    run.check_permissions().await.map_err(Failed::from)?;
+    match run.imminent_revert().as_deref().map(warn) {
+        Some(Response::Declined) => return Err(Box::new(Error::declined().into())),
+        Some(Response::Confirmed) => run.gathered.owner = Run::begin(call).await?.gathered.owner,
+        Some(Response::None) | None => {}
+    }
+    run.identify().await;
+    for _ in 1..TRIES {
+        match run.carry_out(interrupt.as_mut()).await {
+            Err(failed) if failed.error.is_conflict() => {
+                let again = Run {
+                    actor: run.actor.clone(),
+                    ..Run::begin(call).await?
+                };
+                if again.version() != run.version() {
+                    return Err(failed);
+                }
+                run = again;
+            }
+            ended => return ended,
+        }
+    }
+    run.carry_out(interrupt).await
+}
+
+/// A gated write with all the inputs for its plan. [`run`] performs it in full. Commands that write
+/// in their own way, such as `remove`, call the steps individually.
+#[derive(Debug)]
+pub struct Run<'a> {
+    call: &'a Call<'a>,
+    /// The state read from the cluster.
+    pub gathered: Gathered,
+    wanted: Wanted,
+    actor: String,
+    consent_in_git: Option<bool>,
+    /// The checkout of the repository, if it has already been opened.
+    checkout: Option<Checkout>,
+}
+
+impl<'a> Run<'a> {
+    /// Reads the object and its GitOps state.
+    ///
+    /// # Errors
+    /// If the object cannot be read, or its state does not allow the action.
+    pub async fn begin(call: &'a Call<'a>) -> Result<Self, Box<Failed>> {
+        let boxed = |error: Error| Box::new(Failed::from(error));
+        let gathered = Gathered::read(call.session, call.action, call.name, call.override_asked)
+            .await
+            .map_err(boxed)?;
+        let flags = call.session.given.at(&gathered.namespace);
+        let wanted = wanted(
+            call.action,
+            call.name,
+            &gathered.object,
+            call.content,
+            call.versions,
+            &flags,
+        )
+        .map_err(boxed)?;
+        if let Some(base) = call.base
+            && !wanted.is_live
+            && !base.is_made(&gathered.object)
+        {
+            return Err(boxed(Error::Failed {
+                what: format!(
+                    "{} {} was not updated, because {base} changed while the command ran",
+                    call.action.kind(),
+                    call.name
+                ),
+                next: "Run the command again.".to_owned(),
+            }));
+        }
+        let wanted = match call.joining {
+            Some(joining) => wanted.joining(joining, &gathered.object),
+            None => wanted,
+        };
+        Ok(Self {
+            call,
+            gathered,
+            wanted,
+            actor: access::UNKNOWN.to_owned(),
+            consent_in_git: None,
+            checkout: None,
+        })
+    }
+
+    /// Looks up the caller's username. A failure is ignored, so that it cannot block an emergency.
+    pub async fn identify(&mut self) {
+        if let Ok(actor) = access::actor(self.call.session).await {
+            self.actor = actor;
+        }
+    }
+
+    async fn carry_out(&mut self, interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
+        match self.plan().await {
+            WritePlan::Direct => self.direct().await,
+            WritePlan::PullRequest(request) => Box::pin(self.through_git(&request)).await,
+            WritePlan::Refused { message, .. } => Err(self.refused(message)),
+            WritePlan::Override { then, .. } => {
+                Box::pin(self.over(&then, interrupt, self.write())).await
+            }
+        }
+    }
+
+    /// The object's UID and generation.
+    fn version(&self) -> [&Value; 2] {
+        let metadata = &self.gathered.object["metadata"];
+        [&metadata["uid"], &metadata["generation"]]
+    }
+
+    /// Plans the write. If a deletion takes two merges, checks that Git contains the first before
+    /// proposing the second.
+    pub async fn plan(&mut self) -> WritePlan {
+        let plan = self.decide();
+        if let WritePlan::PullRequest(request) = &plan
+            && request.edit == Edit::RemoveDocument
+            && self.call.action != Action::DeletePatch
+        {
+            let (call, gathered) = (self.call, &self.gathered);
+            let opened = gitops::open(call.session, call.interactive, gathered, request).await;
+            if let Ok(checkout) = opened {
+                let (sources, object) =
+                    (gitops::sources(gathered, request), gitops::object(gathered));
+                let found = checkout.find(&sources, &object).await.ok();
+                self.consent_in_git = found.map(|f| gitops::allow_delete().is_made(&f.value));
+                self.checkout = Some(checkout);
+            }
+            return self.decide();
+        }
+        plan
+    }
+
+    fn decide(&self) -> WritePlan {
+        let call = self.call;
+        plan_write(
+            &self
+                .gathered
+                .snapshot(call.action, self.consent_in_git, call.override_asked),
+        )
+    }
+
+    fn words(&self) -> Words {
+        words(self.call.action)
+    }
+
+    /// The object's kind and name, as in `TalosMachine m1`.
+    fn object(&self) -> String {
+        format!("{} {}", self.call.action.kind(), self.gathered.name)
+    }
+
+    fn record(&self, overridden: bool) -> AuditRecord {
+        AuditRecord {
+            actor: self.actor.clone(),
+            action: self.call.action.audit(overridden),
+            object: ObjectReference {
+                kind: self.call.action.kind().to_owned(),
+                namespace: self.gathered.namespace.clone(),
+                name: self.gathered.name.clone(),
+            },
+            time: stamp(self.call.session.clock().now),
+            pull_request: None,
+            notice: None,
+        }
+    }
+
+    fn offer(&self, proposes: bool) -> Offer {
+        Offer {
+            proposes,
+            forecast: crate::ui::format::notice(
+                &self.call.session.given,
+                &self.forecast(InGit::Unknown),
+            ),
+        }
+    }
+
+    /// Builds the failure for a refused plan.
+    pub fn refused(&self, message: String) -> Box<Failed> {
+        Box::new(Failed {
+            patch: Some(self.by_hand(None)),
+            offer: Some(self.offer(false)),
+            ..Failed::from(Error::Refused(message))
+        })
+    }
+
+    /// The result of the write itself, before anything is proposed.
+    pub fn written(&self, written: Written) -> Finished {
+        Finished {
+            record: self.record(written == Written::Override),
+            report: GitOpsReport::default(),
+            written,
+            proposal: None,
+            patch: None,
+            edit: None,
+            offer: None,
+        }
+    }
+
+    async fn direct(&self) -> Result<Finished, Box<Failed>> {
+        if self.wanted.is_live {
+            return Ok(self.already().await.map_err(Failed::from)?);
+        }
+        let receipts = self.call.session.override_receipts();
+        self.write()
+            .await
+            .map_err(|failed| Box::new(Failed::from(failed)))?;
+        let mut finished = self.written(Written::Direct);
+        // Skipping the settle time is an override even outside Git.
+        if self.call.now {
+            self.check_receipt(&mut finished, receipts);
+        }
+        self.add_timing(&mut finished).await;
+        Ok(finished)
+    }
+
+    /// Proposes the change without writing to the cluster.
+    ///
+    /// # Errors
+    /// If no pull request could be opened.
+    pub async fn through_git(&self, request: &PullRequest) -> Result<Finished, Box<Failed>> {
+        let proposed = match self.propose(request, false).await {
+            Ok(proposed) => proposed,
+            Err((why, patch)) => return Err(self.not_proposed(request.edit, &why, patch)),
+        };
+        let is_there = matches!(proposed.outcome, Some(Outcome::AlreadyInGit));
+        if is_there && self.wanted.is_live && !is_deletion(self.call.action) {
+            return Ok(self.written(Written::Already));
+        }
+        let mut finished = self.written(Written::No);
+        finished.note(&format!("{}.", request.why));
+        finished.add_proposal(request.edit, proposed);
+        if let Some(note) = self.unpruned(request.edit) {
+            finished.note(&note);
+        }
+        finished.offer = (!self.wanted.is_live).then(|| self.offer(true));
+        Ok(finished)
+    }
+
+    fn not_proposed(&self, edit: Edit, why: &GitError, patch: Option<String>) -> Box<Failed> {
+        let what = format!(
+            "{} was not {}, and no pull request was opened: {why}",
+            self.object(),
+            self.words().written
+        );
+        let mut next = why.next().to_owned();
+        match why {
+            GitError::NotInGit(_) if edit == Edit::AddAllowDelete => {
+                "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
+            }
+            GitError::CannotTell(_) if !self.call.dry_run => {
+                next = format!(
+                    "{next}\n{}",
+                    self.save(patch.as_deref(), Some(edit)).message
+                );
+            }
+            _ => {}
+        }
+        let error = match why {
+            GitError::Impossible(_) => Error::Refused(format!("{what}\n{next}")),
+            _ => Error::Failed { what, next },
+        };
+        Box::new(Failed {
+            patch: patch.or_else(|| Some(self.by_hand(Some(edit)))),
+            offer: (!self.wanted.is_live).then(|| self.offer(!why.is_permanent())),
+            ..Failed::from(error)
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! Writes the title and body of a pull request. The title is also the commit message.
+//!
+//! Repositories are often public, so the text contains nothing about the user's connection: no
+//! flags, no API errors and no live patch content. All variable text passes through [`escape`].
+
+use std::fmt::Write as _;
+
+use ichor_api::overrides::digest;
+use ichor_gitops::forecast::{Forecast, Outcome};
+use ichor_text::shell::Command;
+use serde_json::Value;
+
+use super::Run;
+use super::proposal::pointer;
+use crate::actions::write::gitops;
+use crate::actions::write::markdown::escape;
+use crate::git::{Change, Description, Work};
+use crate::plan::write::{Action, Edit};
+
+/// What a pull request describes.
+#[derive(Clone, Copy)]
+pub(super) struct Facts<'f> {
+    pub edit: Edit,
+    pub work: &'f Work,
+    /// The object in Git before the change, if it is there.
+    pub in_git: Option<&'f Value>,
+    pub overridden: bool,
+    pub notes: &'f [String],
+    pub forecast: Option<&'f Forecast>,
+}
+
+impl Run<'_> {
+    pub(super) async fn description(&self, facts: Facts<'_>) -> Description {
+        let Facts {
+            edit,
+            work,
+            in_git,
+            overridden,
+            notes,
+            forecast,
+        } = facts;
+        let (verb, object) = (self.call.action.verb(), gitops::object(&self.gathered));
+        let live = &self.gathered.object;
+        let cluster = escape(
+            live["spec"]["clusterRef"]["name"]
+                .as_str()
+                .unwrap_or(&self.gathered.name),
+        );
+        let (user, subject) = (self.public_user(), escape(&object.to_string()));
+        let mut body = if overridden {
+            format!(
+                "{user} used an override to {verb} {subject} in cluster {cluster}. **The object in the cluster already has the change.** Merge this pull request to make Git match the cluster."
+            )
+        } else {
+            format!(
+                "{user} proposes to {verb} {subject} in cluster {cluster}. The cluster does not change until this pull request is merged and synced."
+            )
+        };
+        let changes = match work {
+            Work::Remove => vec![format!("- Delete the manifest of {subject}.")],
+            // The diff is against Git, which can differ from the cluster.
+            Work::Set(changes, _) => {
+                let added = in_git
+                    .is_none()
+                    .then(|| format!("- Add the manifest of {subject}."));
+                let before = in_git.unwrap_or(live);
+                let pending = changes.iter().filter(|change| !change.is_made(before));
+                let summary = Some(self.call.summary)
+                    .filter(|text| !text.is_empty())
+                    .map(|text| format!("- {}", escape(text)));
+                added
+                    .into_iter()
+                    .chain(summary)
+                    .chain(pending.map(field))
+                    .collect()
+            }
+        };
+        let notes: Vec<String> = notes.iter().map(|note| escape(note)).collect();
+        let (impact, steps) = match self.impact(edit, overridden, &cluster) {
+            Some(impact) => (impact, String::new()),
+            None => self.upgrade_effect(in_git).await,
+        };
+        let warning = forecast.filter(|_| overridden).map(revert_warning);
+        for (heading, text) in [
+            ("Changes", changes.join("\n")),
+            ("Impact", impact),
+            ("Upgrade steps", steps),
+            ("Notes", notes.join("\n\n")),
+            ("Until this is merged", warning.unwrap_or_default()),
+        ] {
+            if !text.is_empty() {
+                let _ = write!(body, "\n\n## {heading}\n\n{text}");
+            }
+        }
+        let (uid, changed) = (
+            self.version()[0].as_str().unwrap_or_default(),
+            self.changed(),
+        );
+        let digests: Vec<_> = match edit {
+            Edit::RemoveDocument => vec![digest(uid, "/spec", &Value::Null)],
+            _ => self
+                .wanted
+                .write
+                .changes()
+                .iter()
+                .map(|change| digest(uid, &pointer(change), &changed))
+                .collect(),
+        };
+        let _ = write!(body, "\n\n{}", crate::git::values_mark(&digests));
+        let step = match (self.call.action, edit) {
+            (Action::Pause, _) => " (pause automatic rollouts)",
+            (Action::Resume, _) => " (resume automatic rollouts)",
+            (Action::Extensions, _) => " (system extensions)",
+            _ if self.is_revert() => " (revert)",
+            _ if overridden => "",
+            (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
+            (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
+            _ => "",
+        };
+        Description {
+            verb,
+            // The API server allows only DNS names for these objects and their namespaces.
+            title: format!("{verb} {object}{step}"),
+            body,
+            overridden,
+        }
+    }
+
+    /// Of the commands that set versions, only `rollback --revert` has a summary.
+    fn is_revert(&self) -> bool {
+        self.call.action == Action::Upgrade && !self.call.summary.is_empty()
+    }
+
+    /// With `--as`, the user name is that flag's value, so only the cluster's records have it.
+    fn public_user(&self) -> String {
+        if self.call.session.given.impersonates() {
+            "The author, impersonating another Kubernetes user,".to_owned()
+        } else {
+            format!("User {}", escape(&self.actor))
+        }
+    }
+
+    /// `None` if the impact depends on the upgrade plan.
+    fn impact(&self, edit: Edit, overridden: bool, cluster: &str) -> Option<String> {
+        let name = escape(&self.gathered.name);
+        let spec = &self.gathered.object["spec"];
+        let role = match spec["role"].as_str() {
+            Some("controlplane") => "control plane and etcd member",
+            _ => "worker",
+        };
+        let targets = targets(&spec["target"]);
+        Some(match self.call.action {
+            Action::Approve => {
+                format!("Machine {name} is allowed to join cluster {cluster} as a {role}.")
+            }
+            Action::Reject => format!(
+                "Machine {name} is not allowed to join cluster {cluster}. The machine itself is not modified."
+            ),
+            Action::UpdatePatch => {
+                format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
+            }
+            Action::Upgrade if self.is_revert() => "The upgrade is canceled, and a rollback has been requested for any upgraded machine. Merging ends the hold on automatic upgrades.".to_owned(),
+Action::Upgrade | Action::Extensions => return None,
+            Action::Pause => format!(
+                "Automatic upgrades and reboots of cluster {cluster} start no further machine."
+            ),
+            Action::Resume => {
+                format!("Pending automatic upgrades and **reboots** of cluster {cluster} continue.")
+            }
+            Action::DeletePatch => format!(
+                "Ichor reverts the settings from patch {name} on {targets} in cluster {cluster}."
+            ),
+            Action::DeleteMachine if edit == Edit::AddAllowDelete => format!(
+                "This allows deleting machine {name}, but does not remove it. After the merge is synced, open the second pull request with:\n\n    {}",
+                Command::new("kubectl ichor remove")
+                    .arg(&self.gathered.name)
+                    .namespace(&self.gathered.namespace)
+            ),
+            Action::DeleteMachine if overridden => format!(
+                "Machine {name} ({role}) is already being drained, removed from cluster {cluster} and **wiped**."
+            ),
+            Action::DeleteMachine => format!(
+                "When a sync prunes the TalosMachine, machine {name} ({role}) is drained, removed from cluster {cluster} and **wiped**."
+            ),
+        })
+    }
+}
+
+fn revert_warning(forecast: &Forecast) -> String {
+    // The cause may be an API error that names the server or the user.
+    if matches!(forecast.outcome, Outcome::CannotTell { .. }) {
+        return "Argo CD or Flux may revert the change at any time.".to_owned();
+    }
+    let paragraph = |line: &str| {
+        if line.starts_with("  ") {
+            format!("  {line}")
+        } else {
+            escape(line)
+        }
+    };
+    let paragraphs: Vec<_> = forecast.notice.lines().map(paragraph).collect();
+    paragraphs.join("\n\n")
+}
+
+/// Text values are left to the diff, because the live one may hold a secret that Git does not.
+fn field(change: &Change) -> String {
+    match &change.value {
+        Value::Bool(new) => format!("- `{change}`: `{}` → `{new}`", !new),
+        Value::String(new) if change.path.last() == Some(&"version") => {
+            format!("- `{change}`: {}", escape(new))
+        }
+        _ => format!("- `{change}`: see the diff"),
+    }
+}
+
+fn targets(target: &Value) -> String {
+    match (target["role"].as_str(), target["machines"].as_array()) {
+        (Some("controlplane"), _) => "the control planes".to_owned(),
+        (Some(_), _) => "the workers".to_owned(),
+        (None, Some(names)) => {
+            let names: Vec<String> = names.iter().filter_map(Value::as_str).map(escape).collect();
+            names.join(", ")
+        }
+        (None, None) => "the machines that match `spec.target`".to_owned(),
+    }
+}

@@ -1,0 +1,208 @@
+//! Performs an override: checks the permission, writes the object, then brings the change to Git.
+//!
+//! The command reports whether a sync will revert the write, even if the pull request fails.
+
+use ichor_api::names;
+use ichor_gitops::forecast::{Forecast, InGit};
+
+use super::{Failed, Finished, Interrupt, Run, Written};
+use crate::actions::audit::GitResult;
+use crate::actions::write::failure;
+use crate::actions::write::words::is_deletion;
+use crate::client::access;
+use crate::plan::write::{Action, AfterWrite, Edit, WritePlan};
+use crate::ui::error::Error;
+use crate::ui::interrupt::Listening;
+
+impl Run<'_> {
+    /// Checks every permission that an override needs, so that one message names all missing ones.
+    ///
+    /// # Errors
+    /// If the user lacks one.
+    pub async fn check_permissions(&self) -> Result<(), Error> {
+        let call = self.call;
+        if !self.overrides() && !call.now {
+            return Ok(());
+        }
+        let mut verbs = [&[names::OVERRIDE_VERB], call.action.write_verbs()].concat();
+        if (call.action == Action::DeleteMachine && !self.gathered.consents())
+            || (call.action == Action::DeletePatch && call.now)
+        {
+            verbs.push("patch");
+        }
+        let mut changes = self.wanted.write.changes().iter();
+        if changes.any(|change| {
+            matches!(change.path, [_, "join" | "replaceMember"])
+                && !change.is_made(&self.gathered.object)
+        }) {
+            verbs.push("approve");
+        }
+        let review = access::override_of(call.session, call.action.resource(), call.name);
+        access::require(call.session, &review, &verbs).await
+    }
+
+    fn overrides(&self) -> bool {
+        !self.wanted.is_live && matches!(self.decide(), WritePlan::Override { .. })
+    }
+
+    /// The warning to show before the write, if a sync is about to revert it.
+    pub fn imminent_revert(&self) -> Option<String> {
+        // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
+        let in_git = match self
+            .wanted
+            .write
+            .changes()
+            .first()
+            .map(|change| change.read(&self.gathered.object))
+        {
+            Some(serde_json::Value::Null) => InGit::No,
+            _ if self.call.action == Action::UpdatePatch => InGit::Yes,
+            _ => InGit::Unknown,
+        };
+        let forecast = self.forecast(in_git);
+        (self.overrides() && !self.call.dry_run && forecast.is_imminent())
+            .then(|| crate::ui::format::notice(&self.call.session.given, &forecast))
+    }
+
+    /// Overrides the object by running `write`, then proposes the change. `write` does not start
+    /// if the object already has the change. Call [`Self::check_permissions`] first.
+    ///
+    /// # Errors
+    /// If the write fails, or the user interrupts.
+    pub async fn over(
+        &self,
+        then: &AfterWrite,
+        mut interrupt: Interrupt<'_>,
+        write: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Finished, Box<Failed>> {
+        let mut finished = if self.wanted.is_live {
+            self.already().await.map_err(Failed::from)?
+        } else {
+            self.write_override(&mut interrupt, write).await?
+        };
+        let request = match then {
+            AfterWrite::Propose(request) => request,
+            AfterWrite::LeavePatch { notice } => {
+                finished.report.git = Some(GitResult::Manual);
+                finished.note(&format!("{notice}."));
+                self.hand_over(&mut finished, None, None);
+                return Ok(finished);
+            }
+        };
+        match unless(&mut interrupt, self.propose(request, true)).await {
+            Some(Ok(mut proposed)) => {
+                let forecast = proposed.forecast.take();
+                finished.add_proposal(request.edit, proposed);
+                match forecast {
+                    Some(forecast) => self.warn_of_revert(&mut finished, forecast),
+                    None if !is_deletion(self.call.action) => finished
+                        .note("A sync of the latest Git revision will not revert the change."),
+                    None => finished.note(&format!(
+                        "A sync of the current revision will not recreate {}.",
+                        self.object()
+                    )),
+                }
+            }
+            Some(Err((why, patch))) => {
+                finished.report.git = Some(GitResult::from(&why));
+                finished.note(&format!("No pull request was opened: {why}."));
+                finished.note(why.next());
+                if !why.is_permanent() && is_deletion(self.call.action) && !self.call.dry_run {
+                    finished.note(&format!(
+                        "You can run the command again while {} still exists in the cluster. Once it is gone, open the pull request manually.",
+                        self.object()
+                    ));
+                }
+                self.hand_over(&mut finished, patch, Some(request.edit));
+            }
+            None if self.call.dry_run => return Err(Box::new(Error::Interrupted.into())),
+            None => {
+                self.hand_over(&mut finished, None, Some(request.edit));
+                return Err(interrupted(format!(
+                    "Interrupted: {} was {} in the cluster, but the pull request may not have been opened. While the object exists, you can run the command again to open one.\n{}",
+                    self.object(),
+                    self.words().written,
+                    finished.record.notice.unwrap_or_default()
+                )));
+            }
+        }
+        Ok(finished)
+    }
+
+    async fn write_override(
+        &self,
+        interrupt: &mut Interrupt<'_>,
+        write: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Finished, Box<Failed>> {
+        let (call, session) = (self.call, self.call.session);
+        let receipts = session.override_receipts();
+        let Some(written) = unless(interrupt, write).await else {
+            return Err(interrupted(format!(
+                "Interrupted: {} may or may not have been {}; no pull request was opened.\n{}",
+                self.object(),
+                self.words().written,
+                failure::retry_advice(session, call.action, call.name)
+            )));
+        };
+        written.map_err(Failed::from)?;
+        let mut finished = self.written(Written::Override);
+        self.check_receipt(&mut finished, receipts);
+        self.add_timing(&mut finished).await;
+        Ok(finished)
+    }
+
+    /// Warns unless the webhook has confirmed an override since the session had `receipts`.
+    pub(super) fn check_receipt(&self, finished: &mut Finished, receipts: usize) {
+        let (call, session) = (self.call, self.call.session);
+        if !call.dry_run {
+            // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
+            let confirmed =
+                call.action == Action::DeleteMachine || session.override_receipts() > receipts;
+            finished.report.agent_confirmed = Some(confirmed);
+            if !confirmed {
+                finished.note(&format!(
+                    "Warning: no Ichor agent confirmed the override of {}. An override made while no agent is running is recorded only in the API server's audit log, not in Events or the override list. To check the agent:\n  kubectl ichor doctor{}",
+                    self.object(),
+                    session.given.at(&self.gathered.namespace)
+                ));
+            }
+        }
+    }
+
+    /// Gives the user the change that did not reach Git, and the revert warning.
+    fn hand_over(&self, finished: &mut Finished, patch: Option<String>, edit: Option<Edit>) {
+        if self.call.dry_run {
+            finished.patch = patch.or_else(|| Some(self.by_hand(edit)));
+        } else {
+            let saved = self.save(patch.as_deref(), edit);
+            finished.note(&saved.message);
+            finished.report.saved_change = saved.path;
+        }
+        self.warn_of_revert(finished, self.forecast(InGit::Unknown));
+    }
+
+    fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
+        finished.note(&crate::ui::format::notice(
+            &self.call.session.given,
+            &forecast,
+        ));
+        finished.report.revert = Some(forecast);
+    }
+}
+
+fn interrupted(state: String) -> Box<Failed> {
+    Box::new(Failed {
+        state: Some(state),
+        ..Failed::from(Error::Interrupted)
+    })
+}
+
+/// Returns the result of `work`, or `None` if the user interrupts first.
+async fn unless<T>(interrupt: &mut Interrupt<'_>, work: impl Future<Output = T>) -> Option<T> {
+    let _listening = Listening::begin();
+    tokio::select! {
+        biased;
+        () = interrupt.as_mut() => None,
+        done = work => Some(done),
+    }
+}

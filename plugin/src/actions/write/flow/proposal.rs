@@ -1,0 +1,293 @@
+//! Opens the pull request for a change, or saves the change to a file.
+
+use ichor_gitops::forecast::{self, Forecast, InGit, Owner, forecast};
+use ichor_gitops::tracking::Answer;
+use ichor_text::printable;
+use serde_json::{Value, json};
+
+use super::description::Facts;
+use super::{Finished, Run};
+use crate::actions::audit::{GitResult, PullRequestReference};
+use crate::actions::write::gather::Gathered;
+use crate::actions::write::{Write, gitops};
+use crate::git::{Change, Error, Outcome, Prepared, Proposal, Work, patch_file};
+use crate::plan::write::{self, Edit};
+
+/// A change that passed the build check.
+pub(super) struct Proposed {
+    /// `None` on a dry run, unless Git already contains the change.
+    pub outcome: Option<Outcome>,
+    pub patch: String,
+    pub notes: Vec<String>,
+    /// `None` if Git already contains the change.
+    pub forecast: Option<Forecast>,
+}
+
+/// The result of saving a change.
+pub(super) struct Saved {
+    /// `None` if no directory was writable. The message then contains the change.
+    pub path: Option<String>,
+    pub message: String,
+}
+
+impl Finished {
+    pub(super) fn add_proposal(&mut self, edit: Edit, proposed: Proposed) {
+        for note in &proposed.notes {
+            self.note(&printable(note));
+        }
+        let outcome = proposed.outcome.as_ref();
+        self.record.pull_request = outcome
+            .and_then(Outcome::request)
+            .map(PullRequestReference::from);
+        self.report.git = outcome.map(GitResult::from);
+        self.patch = outcome.is_none().then_some(proposed.patch);
+        self.edit = Some(edit);
+        self.proposal = proposed.outcome;
+    }
+}
+
+impl Run<'_> {
+    /// Whether and when the GitOps controller reverts the write.
+    pub(super) fn forecast(&self, in_git: InGit) -> Forecast {
+        let change = match &self.wanted.write {
+            Write::Deletion => forecast::Change::Deletion,
+            // The first change is the action's main field.
+            Write::Fields(changes) => forecast::Change::Fields {
+                paths: changes.first().map(pointer).into_iter().collect(),
+                in_git,
+            },
+        };
+        let session = self.call.session;
+        let (gathered, now) = (&self.gathered, session.clock().now);
+        forecast(&gathered.subject, &change, &gathered.owner, now)
+            .for_update(&gathered.object, &self.changed())
+    }
+
+    /// The object with the new values.
+    pub(super) fn changed(&self) -> Value {
+        let mut object = self.gathered.object.clone();
+        for change in self.wanted.write.changes() {
+            change.make(&mut object);
+        }
+        object
+    }
+
+    /// Opens the pull request. A dry run only prepares the change.
+    ///
+    /// # Errors
+    /// The cause of the failure, and the patch if one was produced.
+    pub(super) async fn propose(
+        &self,
+        request: &write::PullRequest,
+        overridden: bool,
+    ) -> Result<Proposed, (Error, Option<String>)> {
+        let (call, gathered) = (self.call, &self.gathered);
+        let opened;
+        let checkout = if let Some(checkout) = &self.checkout {
+            checkout
+        } else {
+            opened = gitops::open(call.session, call.interactive, gathered, request)
+                .await
+                .map_err(|error| (error, None))?;
+            &opened
+        };
+        let (sources, object) = (gitops::sources(gathered, request), gitops::object(gathered));
+        let work = gitops::work(gathered, &self.wanted.write, request.edit);
+        let prepared = checkout.prepare(&sources, &object, &work).await;
+        let prepared = prepared.map_err(|error| (error, None))?;
+        gitops::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
+            .map_err(|error| (error, None))?;
+        self.check_synced(&prepared, overridden)
+            .map_err(|error| (error, None))?;
+        let forecast =
+            (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
+        let mut notes = prepared.notes.clone();
+        notes.extend(self.drifted(&prepared, &work));
+        let outcome = if call.dry_run {
+            prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
+        } else {
+            let facts = Facts {
+                edit: request.edit,
+                work: &work,
+                in_git: prepared.before.as_ref(),
+                overridden,
+                notes: &notes,
+                forecast: forecast.as_ref(),
+            };
+            let proposal = Proposal {
+                prepared: &prepared,
+                sources: &sources,
+                object: &object,
+                work: &work,
+                description: &Box::pin(self.description(facts)).await,
+            };
+            let published = Box::pin(checkout.propose(proposal)).await;
+            let published = published.map_err(|error| (error, Some(prepared.patch.clone())))?;
+            notes.extend(published.warnings);
+            Some(published.outcome)
+        };
+        Ok(Proposed {
+            outcome,
+            patch: prepared.patch,
+            notes,
+            forecast,
+        })
+    }
+
+    /// A value that was computed from the cluster's would undo a change that only Git has.
+    fn check_synced(&self, prepared: &Prepared, overridden: bool) -> Result<(), Error> {
+        let (Some(base), Some(git)) = (self.call.base, &prepared.before) else {
+            return Ok(());
+        };
+        if prepared.patch.is_empty() || base.is_made(git) {
+            return Ok(());
+        }
+        // Git lags behind an earlier override, so only an entry that the cluster lacks is conclusive.
+        let targets = |list: &Value| -> Vec<Value> {
+            list.as_array()
+                .into_iter()
+                .flatten()
+                .map(|entry| entry["target"].clone())
+                .collect()
+        };
+        let live = targets(base.read(&self.gathered.object));
+        let (what, next) = if !overridden {
+            (
+                "Git and the cluster have different values for",
+                "Wait for the sync, or merge the pull request of an override. Then run the command again.",
+            )
+        } else if targets(base.read(git))
+            .iter()
+            .any(|target| !live.contains(target))
+        {
+            (
+                "it would delete entries that only Git has from",
+                "Add the new entries to those in Git manually.",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::Failed {
+            what: format!("{what} {base}"),
+            next: next.to_owned(),
+        })
+    }
+
+    /// Reports fields that already differed between Git and the cluster. Rendered values are never
+    /// quoted, because a repository can make a build output data that it should not have access to.
+    fn drifted(&self, prepared: &Prepared, work: &Work) -> Option<String> {
+        let (Some(git), Work::Set(changes, _)) = (&prepared.before, work) else {
+            return None;
+        };
+        let live = &self.gathered.object;
+        let differs = |change: &&Change| {
+            let (ours, theirs) = (change.read(live), change.read(git));
+            ours != theirs
+                && !change.is_made(git)
+                && !(is_like_absent(ours) && is_like_absent(theirs))
+        };
+        let each = changes.iter().filter(differs);
+        let each: Vec<String> = each.map(ToString::to_string).collect();
+        (!each.is_empty()).then(|| {
+            format!(
+                "Git and the cluster already had different values for {}. Review the diff, because this change overwrites the value in Git.",
+                each.join(", ")
+            )
+        })
+    }
+
+    /// Warns if merging the manifest's removal will not delete the object, because the GitOps
+    /// manager does not prune it.
+    pub(super) fn unpruned(&self, edit: Edit) -> Option<String> {
+        if edit != Edit::RemoveDocument {
+            return None;
+        }
+        let annotation = |key: &str, value: &str| {
+            let found = self.gathered.subject.annotations.get(key)?;
+            let has = found.split(',').any(|part| part.trim() == value);
+            has.then(|| format!("the object has the annotation {key}: {value}"))
+        };
+        let on = |owner: &Value, pointer: &str| owner.pointer(pointer) == Some(&json!(true));
+        let why = match &self.gathered.owner {
+            Owner::ArgoCd {
+                application: Answer::Found(application),
+                ..
+            } => annotation("argocd.argoproj.io/sync-options", "Prune=false").or_else(|| {
+                (!on(application, "/spec/syncPolicy/automated/prune")).then(|| {
+                    "the Application does not enable spec.syncPolicy.automated.prune".to_owned()
+                })
+            }),
+            Owner::Flux {
+                object: Answer::Found(object),
+                owner,
+            } if owner.kind == ichor_gitops::tracking::FluxKind::Kustomization => {
+                annotation("kustomize.toolkit.fluxcd.io/prune", "disabled").or_else(|| {
+                    (!on(object, "/spec/prune"))
+                        .then(|| "the Kustomization does not enable spec.prune".to_owned())
+                })
+            }
+            _ => None,
+        }?;
+        Some(format!(
+            "A sync will not delete {} automatically, because {why}. Prune the object manually once the manifest is gone from Git.",
+            self.object()
+        ))
+    }
+
+    /// Describes the change for a manual edit.
+    pub(super) fn by_hand(&self, edit: Option<Edit>) -> String {
+        gitops::by_hand(&self.gathered, &self.wanted.write, edit)
+    }
+
+    /// Saves the change to a file.
+    pub(super) fn save(&self, patch: Option<&str>, edit: Option<Edit>) -> Saved {
+        // Use the `.patch` extension only for a file that `git apply` accepts.
+        let (text, ending) = match patch {
+            Some(patch) => (patch.to_owned(), "patch"),
+            None => (self.by_hand(edit), "txt"),
+        };
+        let verb = self.words().command;
+        let Gathered {
+            namespace, name, ..
+        } = &self.gathered;
+        let stem = format!("ichor-{verb}-{namespace}-{name}");
+        match patch_file::leave(&self.call.session.env, &stem, ending, &text) {
+            Ok(path) => Saved {
+                message: format!("Saved the change to {}.", path.display()),
+                path: Some(path.display().to_string()),
+            },
+            Err(error) => Saved {
+                message: format!(
+                    "Failed to save the change to a file ({error}). The change is:\n{text}"
+                ),
+                path: None,
+            },
+        }
+    }
+}
+
+/// Whether Git's manifest sets a written field or, for a deletion, whether Git has the object.
+fn in_git(prepared: &Prepared, work: &Work) -> InGit {
+    let has = |object: &Value| match work {
+        Work::Set(changes, _) => changes.iter().any(|change| !change.read(object).is_null()),
+        Work::Remove => true,
+    };
+    if prepared.before.as_ref().is_some_and(has) {
+        InGit::Yes
+    } else {
+        InGit::No
+    }
+}
+
+/// A field as a JSON pointer.
+pub(super) fn pointer(change: &Change) -> String {
+    let steps = change.path.iter();
+    steps.fold(String::new(), |pointer, step| {
+        pointer + "/" + &step.replace('~', "~0").replace('/', "~1")
+    })
+}
+
+/// Whether `value` is equivalent to an absent field.
+fn is_like_absent(value: &Value) -> bool {
+    matches!(value, Value::Null | Value::Bool(false)) || value == ""
+}

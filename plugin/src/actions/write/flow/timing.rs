@@ -1,0 +1,168 @@
+//! Tells the user when an overridden patch reaches the machines, and what can delay it.
+
+use ichor_api::TalosCluster;
+use ichor_api::conditions::READY;
+use ichor_diagnosis::advice;
+use ichor_diagnosis::findings::obstacles;
+use ichor_fleet::Request;
+use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, is_managed, settle_time};
+use ichor_machine_config as machine_config;
+use ichor_machine_config::{DocumentRules, ParsedPatch, changes, on_record, wanted};
+use ichor_rollout::Wait;
+use k8s_openapi::jiff::SignedDuration;
+
+use super::{Finished, Run};
+use crate::actions::write::gather::Cluster;
+use crate::client::resources::{self, name_of};
+use crate::plan::judge::lock_line;
+use crate::plan::snapshot::Snapshot;
+use crate::plan::write::Action;
+use crate::ui::error::Error;
+
+/// The assessment of the machine that changes first.
+#[derive(Default)]
+struct First {
+    waits: Vec<Wait>,
+    /// An unhealthy machine, or other work that holds the cluster lock.
+    other: Option<String>,
+    /// Whether the waits apply only to the settings that restart a service.
+    is_gated: bool,
+    unchecked: Vec<String>,
+}
+
+impl Run<'_> {
+    pub(super) async fn add_timing(&self, finished: &mut Finished) {
+        let call = self.call;
+        let (Action::UpdatePatch | Action::DeletePatch, Cluster::Found(cluster), true) =
+            (call.action, &self.gathered.cluster, call.override_asked)
+        else {
+            return;
+        };
+        let patches = self.patches().await;
+        let defaults = [
+            SETTLE,
+            if patches.is_ok() {
+                SETTLE_WITHOUT_PATCHES
+            } else {
+                SETTLE
+            },
+        ];
+        let defaults = defaults.map(|text| {
+            text.parse()
+                .map(SignedDuration::unsigned_abs)
+                .unwrap_or_default()
+        });
+        let settle = settle_time(cluster, patches.as_deref().unwrap_or_default(), defaults);
+        let settle = SignedDuration::try_from(settle).unwrap_or_default();
+        let first = Box::pin(async { self.first(cluster, &patches?).await }).await;
+        let is_started = call.start.is_some_and(|start| start.marker().is_some());
+        let closed = ichor_schedule::window::check(cluster, call.session.clock().now).err();
+        let first = first.unwrap_or_else(|error| First {
+            waits: Vec::from_iter(closed.filter(|_| !is_started).map(Wait::Closed)),
+            is_gated: true,
+            unchecked: vec![format!("what may delay the change: {error}")],
+            ..First::default()
+        });
+        let waits = first.waits.iter().map(Wait::to_string).chain(first.other);
+        let waits = waits.collect::<Vec<_>>().join("; ");
+        finished.note(&if !waits.is_empty() {
+            let effect = if first.is_gated { "service restarts" } else { "machine changes" };
+            format!("No {effect} yet: {waits}.")
+        } else if call.now || is_started {
+            format!("The first machine changes now, unless another patch changed in the last {settle:#}.")
+        } else {
+            let skip = match call.action {
+                Action::UpdatePatch => "To start now, repeat the command with --now",
+                _ => "To shorten the wait, lower that field of the TalosCluster. Next time, add --now",
+            };
+            format!("The first machine changes in {settle:#} (spec.configuration.settle). {skip}.")
+        });
+        if first.waits.iter().any(|w| matches!(w, Wait::Closed(_))) {
+            let here = call.session.given.at(&self.gathered.namespace);
+            let start = advice::start(&format!("tcp/{}", call.name), &here);
+            finished.note(&start.lines().collect::<Vec<_>>().join("\n"));
+        }
+        for fact in first.unchecked {
+            finished.note(&format!("Not checked: {fact}"));
+        }
+        if call.content.is_some_and(|new| {
+            machine_config::entries(&new.text).is_ok_and(|all| machine_config::wait_for_boot(&all))
+        }) {
+            finished.note("Some settings of the patch take effect only after a reboot, which this command does not start.");
+        }
+        for warning in obstacles(cluster, call.session.clock()) {
+            finished.note(&warning);
+        }
+    }
+
+    /// The patches after the change, which a dry run has not stored.
+    async fn patches(&self) -> Result<Vec<ParsedPatch>, Error> {
+        let call = self.call;
+        let stored = resources::patches(call.session, Some(&self.gathered.namespace)).await?;
+        let changed = stored.into_iter().filter_map(|patch| {
+            if name_of(&patch.metadata) != call.name {
+                return Some(ParsedPatch::new(patch));
+            }
+            let entries = machine_config::preview_secret(&call.content?.text, DocumentRules::Talos);
+            Some(ParsedPatch { patch, entries })
+        });
+        Ok(changed.collect())
+    }
+
+    async fn first(&self, cluster: &TalosCluster, patches: &[ParsedPatch]) -> Result<First, Error> {
+        let (session, clock) = (self.call.session, self.call.session.clock());
+        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        let all = &snapshot.machines.iter().collect::<Vec<_>>();
+        let patching = Patching {
+            cluster,
+            patches,
+            all,
+            now: clock.now,
+        };
+        let mut candidates = Vec::new();
+        for machine in all {
+            let Some((queued, entries)) = &patching.next(machine) else {
+                continue;
+            };
+            let mut first = First {
+                waits: Vec::from_iter(queued.clone()),
+                ..First::default()
+            };
+            if queued.is_none() && !entries.is_empty() {
+                let start = self.call.start.and_then(|start| start.marker());
+                let request = Request::Patch {
+                    machine,
+                    all,
+                    entries,
+                    start,
+                };
+                let found = snapshot.fleet(session, request).await.assess(0);
+                (first.waits, first.is_gated) = (found.waits, true);
+                first
+                    .unchecked
+                    .extend(found.unchecked.iter().map(|&f| snapshot.unchecked(f)));
+            }
+            let is_free = first.waits.is_empty();
+            candidates.push(first);
+            if is_free {
+                break;
+            }
+        }
+        let first = candidates.into_iter().min_by_key(|c| c.waits.len());
+        let holder = snapshot.lock.holder(cluster, clock).map(|(lock, _)| lock);
+        let holder = holder.filter(|lock| !lock.operation.starts_with("configure "));
+        let lock = holder.map(|l| format!("the cluster lock is {}", lock_line(Some(&l), clock)));
+        let unhealthy = all
+            .iter()
+            .filter(|m| first.is_none() && is_managed(m) && !m.is(READY));
+        let mut unhealthy =
+            unhealthy.filter(|m| !changes(&wanted(patches, m), on_record(m)).is_empty());
+        let unhealthy = unhealthy
+            .next()
+            .map(|m| format!("{} is not Ready", name_of(&m.metadata)));
+        Ok(First {
+            other: unhealthy.or(lock),
+            ..first.unwrap_or_default()
+        })
+    }
+}

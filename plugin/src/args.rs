@@ -1,0 +1,6 @@
+//! The argument types that commands share, with their parsers and completions.
+
+pub mod complete;
+pub mod machines;
+pub mod parse;
+pub mod versions;

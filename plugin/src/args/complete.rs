@@ -1,0 +1,246 @@
+//! Looks up the completion candidates of arguments in the cluster and the kubeconfig.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::time::Duration;
+
+use clap::FromArgMatches as _;
+use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
+use futures::future::join_all;
+
+use crate::client::flags::{ConnectionFlags, Timeout};
+use crate::client::kinds::{self, Kind};
+use crate::client::kubeconfig;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Env;
+
+/// The timeout for a completion. A slower result is not useful.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+thread_local! {
+    // clap's completers are plain functions, so the connection flags and environment are stored
+    // here while a completion runs.
+    static ASKED: RefCell<Option<(ConnectionFlags, Env)>> = const { RefCell::new(None) };
+}
+
+/// Stores the connection flags from an incomplete command line.
+pub fn remember(root: clap::Command, line: &[OsString], env: &Env) {
+    let before = line.get(..line.len().saturating_sub(1)).unwrap_or_default();
+    let flags = root
+        .ignore_errors(true)
+        .try_get_matches_from(before)
+        .ok()
+        .and_then(|matches| ConnectionFlags::from_arg_matches(&matches).ok())
+        .unwrap_or_default();
+    ASKED.with(|asked| *asked.borrow_mut() = Some((flags, env.clone())));
+}
+
+/// Queries the API server. Returns nothing on failure, because completion must not print errors.
+fn ask<F, T>(question: F) -> Vec<T>
+where
+    F: AsyncFnOnce(&Session) -> Result<Vec<T>, Error>,
+{
+    let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
+        return Vec::new();
+    };
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    else {
+        return Vec::new();
+    };
+    let answered = runtime.block_on(async {
+        let resolved = kubeconfig::resolve(&flags, &env, false).await?;
+        let session = Session::connect(resolved, Timeout(Some(PATIENCE)), 0)?;
+        question(&session).await
+    });
+    answered.unwrap_or_default()
+}
+
+fn matching<T: Into<CompletionCandidate>>(
+    current: &OsStr,
+    all: impl IntoIterator<Item = T>,
+) -> Vec<CompletionCandidate> {
+    let current = current.to_string_lossy();
+    all.into_iter()
+        .map(Into::into)
+        .filter(|candidate: &CompletionCandidate| {
+            candidate
+                .get_value()
+                .to_string_lossy()
+                .starts_with(current.as_ref())
+        })
+        .collect()
+}
+
+/// The objects of one type in the namespace.
+async fn objects(session: &Session, kind: Kind) -> Result<Vec<CompletionCandidate>, Error> {
+    let namespace = Some(session.namespace.as_str());
+    let candidate =
+        |name: &str, help: String| CompletionCandidate::new(name).help(Some(help.into()));
+    Ok(match kind {
+        Kind::Cluster => resources::clusters(session, namespace, None)
+            .await?
+            .iter()
+            .map(|cluster| CompletionCandidate::new(name_of(&cluster.metadata)))
+            .collect(),
+        Kind::Machine => resources::machines(session, namespace, None)
+            .await?
+            .iter()
+            .map(|m| {
+                let help = format!("{} of {}", m.spec.role, m.spec.cluster_ref.name);
+                candidate(name_of(&m.metadata), help)
+            })
+            .collect(),
+        Kind::Node => resources::machines(session, namespace, None)
+            .await?
+            .iter()
+            .filter_map(|m| {
+                let help = format!("Node of {}", name_of(&m.metadata));
+                Some(candidate(&resources::node_of(m)?, help))
+            })
+            .collect(),
+        Kind::Operation => resources::operations(session, namespace)
+            .await?
+            .iter()
+            .map(|o| candidate(name_of(&o.metadata), o.phase().as_str().to_owned()))
+            .collect(),
+        Kind::Patch => resources::patches(session, namespace)
+            .await?
+            .iter()
+            .map(|p| (name_of(&p.metadata), &p.spec.cluster_ref.name))
+            .map(|(name, cluster)| candidate(name, format!("patch of {cluster}")))
+            .collect(),
+    })
+}
+
+/// The names of the `bare` types or, after `TYPE/`, of that type if it is one of `typed`.
+fn names(current: &OsStr, bare: &[Kind], typed: &[Kind]) -> Vec<CompletionCandidate> {
+    let text = current.to_string_lossy();
+    let (prefix, kinds) = match text.split_once('/') {
+        Some((kind, _)) => (format!("{kind}/"), Vec::from_iter(Kind::find(kind, typed))),
+        None => (String::new(), bare.to_vec()),
+    };
+    let mut found = ask(async |session| {
+        let lists = join_all(kinds.iter().map(|kind| objects(session, *kind))).await;
+        Ok(lists.into_iter().flatten().flatten().collect::<Vec<_>>())
+    });
+    // A Node usually has the name of its machine.
+    let mut seen = BTreeSet::new();
+    found.retain(|candidate| seen.insert(candidate.get_value().to_owned()));
+    matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
+}
+
+/// Names of the TalosMachines.
+pub fn complete_machine(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, &[Kind::Machine], &[Kind::Machine])
+}
+
+/// Names of the TalosMachines, and of their Nodes where those differ.
+pub fn complete_machine_or_node(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, kinds::MACHINE_OR_NODE, kinds::MACHINE_OR_NODE)
+}
+
+/// Names of the TalosClusters.
+pub fn complete_cluster(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, &[Kind::Cluster], &[Kind::Cluster])
+}
+
+/// Names of the TalosConfigPatches.
+pub fn complete_config_patch(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, &[Kind::Patch], &[Kind::Patch])
+}
+
+/// The argument of `status`.
+pub fn complete_status_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let bare = [Kind::Cluster, Kind::Machine, Kind::Node];
+    names(current, &bare, kinds::STATUS)
+}
+
+/// The argument of `why`.
+pub fn complete_why_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, kinds::MACHINE_OR_NODE, kinds::STATUS)
+}
+
+/// The argument of `where` and `override check`.
+pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, &[Kind::Machine], kinds::DECLARED)
+}
+
+/// The argument of `pause`.
+pub fn complete_pause_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = names(current, &[Kind::Cluster], kinds::PAUSE);
+    all.extend(rollouts(current));
+    all
+}
+
+/// The argument of `resume`.
+pub fn complete_resume_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = names(current, &[Kind::Machine], kinds::STATUS);
+    all.extend(rollouts(current));
+    all
+}
+
+/// The argument of `start` and `cancel`.
+pub fn complete_change(current: &OsStr) -> Vec<CompletionCandidate> {
+    let mut all = rollouts(current);
+    all.extend(names(current, &[Kind::Patch, Kind::Machine], kinds::STATUS));
+    all
+}
+
+/// Names of the unfinished rollouts.
+fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
+    let operations =
+        ask(async |session| resources::operations(session, Some(&session.namespace)).await);
+    let rollouts = operations
+        .iter()
+        .filter(|o| resources::is_active_rollout(o));
+    matching(
+        current,
+        rollouts.map(|o| CompletionCandidate::new(name_of(&o.metadata))),
+    )
+}
+
+/// Names of the namespaces.
+pub fn complete_namespace(current: &OsStr) -> Vec<CompletionCandidate> {
+    #[derive(serde::Deserialize)]
+    struct Named {
+        metadata: Meta,
+    }
+    #[derive(serde::Deserialize)]
+    struct Meta {
+        name: String,
+    }
+    let found = ask(async |session| session.list::<Named>("/api/v1/namespaces", "").await);
+    matching(
+        current,
+        found
+            .into_iter()
+            .map(|n| CompletionCandidate::new(n.metadata.name)),
+    )
+}
+
+/// Names of the contexts. Does not contact the API server.
+pub fn complete_context(current: &OsStr) -> Vec<CompletionCandidate> {
+    let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
+        return Vec::new();
+    };
+    matching(
+        current,
+        kubeconfig::context_names(&flags, &env)
+            .into_iter()
+            .map(CompletionCandidate::new),
+    )
+}
+
+/// Adds the completion of `--context` or `--namespace`.
+pub fn connection_flag(flag: clap::Arg) -> clap::Arg {
+    match flag.get_long() {
+        Some("context") => flag.add(ArgValueCompleter::new(complete_context)),
+        Some("namespace") => flag.add(ArgValueCompleter::new(complete_namespace)),
+        _ => flag,
+    }
+}

@@ -1,0 +1,113 @@
+//! Parses and validates argument values: object names, durations and dry-run modes.
+
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ichor_api::MachineRole;
+use k8s_openapi::jiff::{SignedDuration, Span, SpanRelativeTo};
+
+use crate::client::flags::parse_timeout;
+use crate::client::kinds::{self, Kind, Named, Object, check_name};
+use crate::client::session::DryRun;
+
+/// Gated writes have no client dry run, because everything they show depends on the API server.
+pub fn parse_server_dry_run(text: &str) -> Result<DryRun, String> {
+    match text {
+        "none" => Ok(DryRun::None),
+        "server" => Ok(DryRun::Server),
+        _ => Err("must be \"server\" or \"none\"".to_owned()),
+    }
+}
+
+/// Accepts `NAME`, or `TYPE/NAME` for one of `kinds`, as printed by `-o name`.
+pub fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
+    let Some((kind, name)) = text.split_once('/') else {
+        let is_address = text.parse::<std::net::IpAddr>().is_ok()
+            || text.parse::<std::net::SocketAddr>().is_ok();
+        let name = if is_address && kinds.contains(&Kind::Machine) {
+            text.to_owned()
+        } else {
+            check_name(text)?
+        };
+        return Ok(Named { name, kind: None });
+    };
+    let found = Kind::find(kind, kinds).ok_or_else(|| {
+        let valid: Vec<_> = kinds.iter().map(ToString::to_string).collect();
+        format!(
+            "unsupported resource type {kind:?}; expected one of: {}",
+            valid.join(", ")
+        )
+    })?;
+    Ok(Named {
+        name: check_name(name)?,
+        kind: Some(found),
+    })
+}
+
+pub fn parse_machine(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, &[Kind::Machine])?.name)
+}
+
+pub fn parse_machine_or_node(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, kinds::MACHINE_OR_NODE)?.name)
+}
+
+pub fn parse_cluster(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, &[Kind::Cluster])?.name)
+}
+
+pub fn parse_config_patch(text: &str) -> Result<String, String> {
+    Ok(parse_named(text, &[Kind::Patch])?.name)
+}
+
+pub fn parse_status_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::STATUS)
+}
+
+pub fn parse_pause_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::PAUSE)
+}
+
+pub fn parse_object(text: &str) -> Result<Object, String> {
+    let Named { name, kind } = parse_named(text, kinds::DECLARED)?;
+    let (plural, kind) = match kind {
+        Some(Kind::Cluster) => ("talosclusters", "TalosCluster"),
+        Some(Kind::Patch) => ("talosconfigpatches", "TalosConfigPatch"),
+        _ => ("talosmachines", "TalosMachine"),
+    };
+    Ok(Object { plural, kind, name })
+}
+
+pub fn role() -> impl TypedValueParser<Value = MachineRole> {
+    PossibleValuesParser::new(["controlplane", "worker"]).map(|role| {
+        if role == "worker" {
+            MachineRole::Worker
+        } else {
+            MachineRole::ControlPlane
+        }
+    })
+}
+
+/// The API server validates the key and the value.
+pub fn parse_label(text: &str) -> Result<(String, String), String> {
+    let label = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    let (key, value) = label.ok_or("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_mins(1)..=Duration::from_hours(168);
+    let lifetime = parse_timeout(text)?.0.filter(|time| allowed.contains(time));
+    lifetime.ok_or_else(|| "must be between 1m and 168h".to_owned())
+}
+
+/// A positive duration in seconds. Days and weeks are allowed.
+pub fn parse_period(text: &str) -> Result<i64, String> {
+    let period = text
+        .parse::<Span>()
+        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let period = period.ok().filter(SignedDuration::is_positive);
+    period
+        .map(|period| period.as_secs())
+        .ok_or_else(|| "must be a duration such as 30m, 12h or 7d".to_owned())
+}

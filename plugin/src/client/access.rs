@@ -1,0 +1,380 @@
+//! Looks up the caller's identity and permissions, and suggests how to grant a missing permission.
+
+use ichor_api::names;
+use ichor_diagnosis::Given;
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+    SelfSubjectRulesReview, SelfSubjectRulesReviewSpec,
+};
+use k8s_openapi::api::rbac::v1::ClusterRole;
+use serde::Serialize;
+
+use crate::client::session::Session;
+use crate::ui::error::Error;
+
+/// The permission that the caller needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessReview {
+    /// `override`.
+    pub verb: &'static str,
+    /// `ichor.maesh.dev`.
+    pub group: String,
+    /// The plural resource name.
+    pub resource: String,
+    /// Namespace.
+    pub namespace: String,
+    /// Name.
+    pub name: String,
+}
+
+/// The actor name to use when the API server does not identify the caller.
+pub const UNKNOWN: &str = "unknown";
+
+/// Returns the caller's username or, with `--as`, the impersonated username.
+///
+/// # Errors
+/// If the review fails. By default, every user may create one.
+pub async fn actor(session: &Session) -> Result<String, Error> {
+    let answer = session.review(&SelfSubjectReview::default()).await?;
+    Ok(answer
+        .status
+        .and_then(|status| status.user_info)
+        .and_then(|user| user.username)
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(|| UNKNOWN.to_owned()))
+}
+
+/// Builds the review for the `override` verb, which allows writes to a Git-managed object.
+pub fn override_of(session: &Session, resource: &'static str, name: &str) -> AccessReview {
+    AccessReview {
+        verb: names::OVERRIDE_VERB,
+        group: names::GROUP.to_owned(),
+        resource: resource.to_owned(),
+        namespace: session.namespace.clone(),
+        name: name.to_owned(),
+    }
+}
+
+/// The reviews of those `verbs` that the caller lacks on the object of `review`.
+///
+/// # Errors
+/// If a review fails.
+pub async fn missing(
+    session: &Session,
+    review: &AccessReview,
+    verbs: &[&'static str],
+) -> Result<Vec<AccessReview>, Error> {
+    let mut missing = Vec::new();
+    for verb in verbs {
+        let review = AccessReview {
+            verb,
+            ..review.clone()
+        };
+        if !may(session, &review).await? {
+            missing.push(review);
+        }
+    }
+    Ok(missing)
+}
+
+/// Checks that the caller has all `verbs` on the object of `review`.
+///
+/// # Errors
+/// [`Error::Refused`], with every missing verb and the command that grants them.
+pub async fn require(
+    session: &Session,
+    review: &AccessReview,
+    verbs: &[&'static str],
+) -> Result<(), Error> {
+    let missing = missing(session, review, verbs).await?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let actor = actor(session).await.unwrap_or_else(|_| UNKNOWN.to_owned());
+    let verbs: Vec<_> = missing.iter().map(|review| review.verb).collect();
+    Err(Error::Refused(denied_verbs(
+        review,
+        &verbs,
+        &actor,
+        &session.given,
+    )))
+}
+
+/// Whether the caller passes `review`. Only an explicit allow counts.
+///
+/// # Errors
+/// If the review fails. The permission is then unknown, and nothing is written.
+pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error> {
+    let question = SelfSubjectAccessReview {
+        spec: SelfSubjectAccessReviewSpec {
+            resource_attributes: Some(ResourceAttributes {
+                verb: Some(review.verb.to_owned()),
+                group: Some(review.group.clone()),
+                resource: Some(review.resource.clone()),
+                namespace: Some(review.namespace.clone()),
+                name: Some(review.name.clone()),
+                ..ResourceAttributes::default()
+            }),
+            ..SelfSubjectAccessReviewSpec::default()
+        },
+        ..SelfSubjectAccessReview::default()
+    };
+    let answer = session.review(&question).await?;
+    let status = answer.status.unwrap_or_default();
+    if !status.allowed
+        && let Some(why) = status.evaluation_error.filter(|why| !why.is_empty())
+        && status.denied != Some(true)
+    {
+        return Err(Error::Failed {
+            what: format!(
+                "cannot check your permission to {} {}.{} {} in namespace {}: {}. Nothing was changed",
+                review.verb,
+                review.resource,
+                review.group,
+                review.name,
+                review.namespace,
+                printable(&why)
+            ),
+            next: "Try again when the API server's authorizer is available.".to_owned(),
+        });
+    }
+    Ok(status.allowed)
+}
+
+/// Returns the rules that grant the caller the access in `review`, and whether the API server
+/// reports that the list is incomplete. The API server does not reveal bindings to callers.
+///
+/// # Errors
+/// If the review fails.
+pub async fn rules_for(
+    session: &Session,
+    review: &AccessReview,
+) -> Result<(Vec<String>, bool), Error> {
+    let question = SelfSubjectRulesReview {
+        spec: SelfSubjectRulesReviewSpec {
+            namespace: Some(review.namespace.clone()),
+        },
+        ..SelfSubjectRulesReview::default()
+    };
+    let answer = session.review(&question).await?;
+    let status = answer.status.unwrap_or_default();
+    let rules = status.resource_rules.iter().filter(|rule| {
+        let kinds = [&rule.api_groups, &rule.resources, &rule.resource_names];
+        gives(&rule.verbs, kinds, review)
+    });
+    let shown = rules.map(|rule| {
+        let said = |list: &Option<Vec<String>>| list.clone().unwrap_or_default().join(", ");
+        let mut text = format!(
+            "verbs [{}] on [{}] in API groups [{}]",
+            rule.verbs.join(", "),
+            said(&rule.resources),
+            said(&rule.api_groups)
+        );
+        if rule.resource_names.as_ref().is_some_and(|n| !n.is_empty()) {
+            text = format!("{text} named [{}]", said(&rule.resource_names));
+        }
+        printable(&text).into_owned()
+    });
+    Ok((shown.collect(), status.incomplete))
+}
+
+/// Whether an RBAC rule grants the access in `review`, judging by its verbs, API groups, resources
+/// and resource names.
+fn gives(verbs: &[String], of: [&Option<Vec<String>>; 3], review: &AccessReview) -> bool {
+    let has = |list: &[String], word: &str| list.iter().any(|entry| entry == "*" || entry == word);
+    let [groups, resources, names] = of.map(|list| list.as_deref().unwrap_or_default());
+    has(verbs, review.verb)
+        && has(groups, &review.group)
+        && has(resources, &review.resource)
+        && (names.is_empty() || names.contains(&review.name))
+}
+
+/// If `error` is caused by a missing permission, adds the command that grants it. Admission denials
+/// use the same status code, so an access review distinguishes the two.
+pub async fn explained(session: &Session, error: Error) -> Error {
+    let Error::Api { request, .. } = &error else {
+        return error;
+    };
+    let (resource, group) = request
+        .resource
+        .split_once('.')
+        .unwrap_or((&request.resource, ""));
+    let review = AccessReview {
+        verb: request.verb,
+        group: group.to_owned(),
+        resource: resource.to_owned(),
+        namespace: request.namespace.clone().unwrap_or_default(),
+        name: request.name.clone().unwrap_or_default(),
+    };
+    let by_a_rule = error.rule().is_some();
+    if !error.is_forbidden() || by_a_rule || !matches!(may(session, &review).await, Ok(false)) {
+        return error;
+    }
+    let actor = actor(session).await;
+    let actor = actor.unwrap_or_else(|_| UNKNOWN.to_owned());
+    Error::Refused(denied(&review, &actor, &session.given))
+}
+
+/// The message for a user who lacks the permission in `review`.
+pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
+    denied_verbs(review, &[review.verb], actor, given)
+}
+
+fn denied_verbs(
+    review: &AccessReview,
+    verbs: &[&'static str],
+    actor: &str,
+    given: &Given,
+) -> String {
+    let joined = |before: &str, word: &str| match word {
+        "" => String::new(),
+        word => format!("{before}{word}"),
+    };
+    format!(
+        "permission denied: {} cannot {} {}{}{}{}.\n{}",
+        printable(actor),
+        verbs.join(" or "),
+        review.resource,
+        joined(".", &review.group),
+        joined(" ", &review.name),
+        joined(" in namespace ", &review.namespace),
+        grant_verbs(review, verbs, actor, given)
+    )
+}
+
+/// Explains how to grant `actor` the access in `review` with the least privileged shipped role.
+pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
+    grant_verbs(review, &[review.verb], actor, given)
+}
+
+/// Like [`grant`], for one role that has all `verbs`.
+pub fn grant_verbs(
+    review: &AccessReview,
+    verbs: &[&'static str],
+    actor: &str,
+    given: &Given,
+) -> String {
+    const SHIPPED: &str = include_str!("../../../deploy/base/people-rbac.yaml");
+    let shipped: Vec<ClusterRole> = serde_saphyr::from_multiple(SHIPPED).unwrap_or_default();
+    let has_it = |role: &&ClusterRole| {
+        role.rules.iter().flatten().any(|rule| {
+            let kinds = [&rule.api_groups, &rule.resources, &rule.resource_names];
+            verbs.iter().all(|verb| {
+                gives(
+                    &rule.verbs,
+                    kinds,
+                    &AccessReview {
+                        verb,
+                        ..review.clone()
+                    },
+                )
+            })
+        })
+    };
+    let least = shipped.iter().filter(has_it).min_by_key(|role| {
+        let rules = role.rules.iter().flatten();
+        rules
+            .map(|rule| rule.verbs.len() * rule.resources.iter().flatten().count())
+            .sum::<usize>()
+    });
+    let Some(role) = least.and_then(|role| role.metadata.name.as_deref()) else {
+        return "Ask a cluster administrator to grant this permission.".to_owned();
+    };
+    let service_account = actor
+        .strip_prefix("system:serviceaccount:")
+        .and_then(|rest| rest.split_once(':'));
+    let whom = match service_account {
+        Some((theirs, name)) => format!("--serviceaccount={theirs}:{name}"),
+        None if actor == UNKNOWN => "--user=USER".to_owned(),
+        None => format!("--user={actor}"),
+    };
+    let binding = match review.namespace.as_str() {
+        "" => "clusterrolebinding",
+        _ => "rolebinding",
+    };
+    // Use a per-user name, because the role may already be bound to other users.
+    let name = format!("{role}-{actor}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let command = Command::new("kubectl create")
+        .words(binding)
+        .arg(name)
+        .arg(format_args!("--clusterrole={role}"))
+        .arg(whom);
+    format!(
+        "A cluster administrator can grant this permission:\n  {command}{}",
+        given.by_others(&review.namespace)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::flags::ConnectionFlags;
+
+    fn granted(verb: &'static str, resource: &'static str, namespace: &str, actor: &str) -> String {
+        let flags = ConnectionFlags {
+            context: Some("prod".into()),
+            as_user: Some(actor.into()),
+            ..ConnectionFlags::default()
+        };
+        let review = AccessReview {
+            verb,
+            group: names::GROUP.to_owned(),
+            resource: resource.to_owned(),
+            namespace: namespace.into(),
+            name: "m1".into(),
+        };
+        let text = grant(
+            &review,
+            actor,
+            &crate::client::flags::given(&flags, "default"),
+        );
+        text.lines().last().unwrap_or_default().trim().to_owned()
+    }
+
+    #[test]
+    fn grant_uses_the_least_role_in_the_requested_scope_without_impersonation() {
+        assert_eq!(
+            granted("override", "talosmachines", "shop", "alice@example.com"),
+            "kubectl create rolebinding ichor-override-role-alice-example-com --clusterrole=ichor-override-role --user=alice@example.com -n shop --context prod"
+        );
+        for (verb, resource, role) in [
+            ("list", "talosclusters", "ichor-viewer"),
+            ("patch", "talosmachines", "ichor-editor"),
+            ("delete", "talosconfigpatches", "ichor-admin"),
+        ] {
+            let command = granted(verb, resource, "", "eve");
+            let expected = format!(
+                "kubectl create clusterrolebinding {role}-eve --clusterrole={role} --user=eve --context prod"
+            );
+            assert_eq!(command, expected);
+        }
+        assert!(!granted("list", "nodes", "", "eve").contains("kubectl"));
+    }
+
+    #[test]
+    fn a_grant_does_not_use_the_credentials_that_were_denied() {
+        let flags = ConnectionFlags {
+            context: Some("editor".into()),
+            user: Some("editor".into()),
+            ..ConnectionFlags::default()
+        };
+        assert_eq!(
+            crate::client::flags::given(&flags, "default").by_others("shop"),
+            " -n shop --context ADMIN_CONTEXT"
+        );
+    }
+
+    #[test]
+    fn grant_quotes_the_username_for_the_shell() {
+        let odd = granted("get", "talosmachines", "a", "o'brien $(x)");
+        let words = shlex::split(&odd).unwrap_or_default();
+        assert!(words.contains(&"--user=o'brien $(x)".to_owned()), "{odd}");
+        let bot = granted("get", "talosmachines", "a", "system:serviceaccount:ci:bot");
+        assert!(bot.contains("--serviceaccount=ci:bot -n a"), "{bot}");
+        assert!(granted("get", "talosmachines", "a", UNKNOWN).contains("--user=USER"));
+    }
+}

@@ -1,0 +1,66 @@
+//! Reads the objects from which every command derives the changes and their states.
+
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_diagnosis::{Group, group_all};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::Error;
+
+#[derive(Default)]
+pub struct Objects {
+    pub clusters: Vec<TalosCluster>,
+    pub machines: Vec<TalosMachine>,
+    pub operations: Vec<TalosOperation>,
+    pub patches: Vec<TalosConfigPatch>,
+    /// If not, a patch that is missing may still exist.
+    pub has_patches: bool,
+    /// Why the operations or the patches are missing. A report shows the rest.
+    pub unread: Option<Error>,
+    pub leaderless_since: Option<Time>,
+}
+
+impl Objects {
+    /// Reads one or all clusters of one or all namespaces, in one round trip.
+    pub async fn read(
+        session: &Session,
+        namespace: Option<&str>,
+        cluster: Option<&str>,
+    ) -> Result<Self, Error> {
+        let (leaderless_since, clusters, machines, operations, patches) = tokio::join!(
+            resources::leaderless_since(session),
+            resources::clusters(session, namespace, cluster),
+            resources::machines(session, namespace, cluster),
+            resources::operations(session, namespace),
+            resources::patches(session, namespace),
+        );
+        let mut objects = Self {
+            clusters: clusters?,
+            machines: machines?,
+            leaderless_since,
+            ..Self::default()
+        };
+        match patches {
+            Ok(patches) => (objects.patches, objects.has_patches) = (patches, true),
+            // A role for operations need not include patches.
+            Err(error) if error.is_forbidden() || error.is_not_found() => {}
+            Err(error) => objects.unread = Some(error),
+        }
+        match operations {
+            Ok(operations) => objects.operations = operations,
+            Err(error) => objects.unread = Some(error),
+        }
+        Ok(objects)
+    }
+
+    /// The objects of each cluster, or of the cluster `only`.
+    pub fn groups(&self, only: Option<&str>) -> Vec<Group<'_>> {
+        let mut groups = group_all(&self.clusters, &self.machines, &self.operations, only);
+        for group in &mut groups {
+            group.patches = &self.patches;
+            group.leaderless_since.clone_from(&self.leaderless_since);
+        }
+        groups
+    }
+}

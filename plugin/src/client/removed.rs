@@ -1,0 +1,90 @@
+//! Describes machines that were removed.
+
+use ichor_api::TalosCluster;
+use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
+use ichor_diagnosis::Given;
+use ichor_diagnosis::age::Clock;
+use ichor_text::printable;
+
+use crate::client::resources::{self, namespace_of};
+use crate::client::session::Session;
+
+/// A removal that has ended.
+#[derive(Debug)]
+pub struct Removal<'c> {
+    record: &'c RemovalRecord,
+}
+
+impl Removal<'_> {
+    /// The name of the machine.
+    pub fn machine(&self) -> &str {
+        &self.record.machine
+    }
+
+    /// How the removal ended.
+    pub fn outcome(&self) -> RemovalOutcome {
+        self.record.outcome
+    }
+
+    /// Describes when and how the removal ended.
+    pub fn sentence(&self, clock: Clock) -> String {
+        let record = self.record;
+        let by = record.requested_by.as_ref();
+        let by = by.map_or_else(String::new, |user| {
+            format!(" requested by {}", printable(user))
+        });
+        let ago = clock.ago(&record.finished_at);
+        let meaning = match record.outcome {
+            RemovalOutcome::NotSeenAgain => {
+                " The machine was reset and has not come back online. Power it on to reuse it."
+            }
+            RemovalOutcome::TakenBack => " The removal was canceled.",
+            RemovalOutcome::Wiped | RemovalOutcome::NotWiped => "",
+        };
+        let outcome = record.outcome.as_str();
+        format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")
+    }
+}
+
+/// Returns the removals of all `clusters`, most recent first.
+pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
+    let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
+    let records = statuses.flat_map(|status| &status.removals);
+    let mut removals: Vec<_> = records.map(|record| Removal { record }).collect();
+    removals.sort_by_key(|removal| std::cmp::Reverse(removal.record.finished_at.0));
+    removals
+}
+
+/// Describes the leftovers of a removed machine, or how its removal ended.
+pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
+    let clusters = resources::clusters(session, Some(&session.namespace), None).await;
+    let clusters = clusters.ok()?;
+    let left = clusters
+        .iter()
+        .find_map(|cluster| leftover(cluster, name, &session.given));
+    left.or_else(|| {
+        let removals = removals(&clusters);
+        let of_machine = removals.iter().find(|removal| removal.machine() == name)?;
+        Some(of_machine.sentence(session.clock()))
+    })
+}
+
+/// Describes the leftovers of `machine` that the cluster's status lists.
+pub fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<String> {
+    let status = cluster.status.as_ref()?;
+    let here = given.at(namespace_of(&cluster.metadata));
+    if status
+        .not_wiped
+        .iter()
+        .any(|entry| entry.machine == machine)
+    {
+        return Some(format!(
+            "{machine} was removed WITHOUT being wiped. For next steps:\n  kubectl ichor why{here}"
+        ));
+    }
+    status
+        .abandoned
+        .iter()
+        .any(|entry| entry.machine == machine)
+        .then(|| format!("The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"))
+}

@@ -1,0 +1,468 @@
+//! Gets, lists and patches Ichor's resources, skipping metadata that the plugin does not use.
+
+use std::collections::BTreeMap;
+
+use ichor_api::history::{TalosHistory, TalosHistoryStatus};
+use ichor_api::{
+    TalosCluster, TalosClusterSpec, TalosClusterStatus, TalosMachine, TalosMachineSpec,
+    TalosMachineStatus, TalosOperation, names,
+};
+use ichor_k8s::Namespaced;
+use ichor_text::shell::Command;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::Resource;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::core::ObjectMeta;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::percent::encode;
+use crate::client::session::Session;
+use crate::ui::error::{Error, Request};
+
+pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
+
+/// The metadata fields that the output and the rules need. Decoding skips the rest, notably
+/// `managedFields`, which is often half of an object.
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct LightMeta {
+    name: Option<String>,
+    namespace: Option<String>,
+    uid: Option<String>,
+    resource_version: Option<String>,
+    generation: Option<i64>,
+    creation_timestamp: Option<Time>,
+    deletion_timestamp: Option<Time>,
+    annotations: Option<BTreeMap<String, String>>,
+    labels: Option<BTreeMap<String, String>>,
+    finalizers: Option<Vec<String>>,
+}
+
+impl From<LightMeta> for ObjectMeta {
+    fn from(light: LightMeta) -> Self {
+        Self {
+            name: light.name,
+            namespace: light.namespace,
+            uid: light.uid,
+            generation: light.generation,
+            resource_version: light.resource_version,
+            creation_timestamp: light.creation_timestamp,
+            deletion_timestamp: light.deletion_timestamp,
+            annotations: light.annotations,
+            labels: light.labels,
+            finalizers: light.finalizers,
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Light<S, T> {
+    #[serde(default)]
+    metadata: LightMeta,
+    spec: S,
+    #[serde(default = "none")]
+    status: Option<T>,
+}
+
+fn none<T>() -> Option<T> {
+    None
+}
+
+impl From<Light<TalosMachineSpec, TalosMachineStatus>> for TalosMachine {
+    fn from(light: Light<TalosMachineSpec, TalosMachineStatus>) -> Self {
+        Self {
+            metadata: light.metadata.into(),
+            spec: light.spec,
+            status: light.status,
+        }
+    }
+}
+
+impl From<Light<TalosClusterSpec, TalosClusterStatus>> for TalosCluster {
+    fn from(light: Light<TalosClusterSpec, TalosClusterStatus>) -> Self {
+        Self {
+            metadata: light.metadata.into(),
+            spec: light.spec,
+            status: light.status,
+        }
+    }
+}
+
+/// The API path of an Ichor resource, in one or all namespaces.
+pub fn path(plural: &str, namespace: Option<&str>) -> String {
+    let (group, version) = (names::GROUP, names::VERSION);
+    match namespace {
+        Some(namespace) => format!("/apis/{group}/{version}/namespaces/{namespace}/{plural}"),
+        None => format!("/apis/{group}/{version}/{plural}"),
+    }
+}
+
+fn selecting(field: &str, value: Option<&str>) -> String {
+    value.map_or_else(String::new, |value| {
+        format!("&fieldSelector={}", encode(&format!("{field}={value}")))
+    })
+}
+
+type LightCluster = Light<TalosClusterSpec, TalosClusterStatus>;
+type LightMachine = Light<TalosMachineSpec, TalosMachineStatus>;
+
+/// Lists the objects of kind `K`, each decoded as `T`.
+async fn list<T: DeserializeOwned, K: From<T> + Resource<DynamicType = ()>>(
+    session: &Session,
+    namespace: Option<&str>,
+    query: &str,
+) -> Result<Vec<K>, Error> {
+    let path = path(&K::plural(&()), namespace);
+    session
+        .select(&path, query, |item: T| Some(item.into()))
+        .await
+}
+
+/// Lists the clusters in one or all namespaces, optionally filtered by name.
+pub async fn clusters(
+    session: &Session,
+    namespace: Option<&str>,
+    name: Option<&str>,
+) -> Result<Vec<TalosCluster>, Error> {
+    let query = selecting("metadata.name", name);
+    let clusters = list::<LightCluster, TalosCluster>(session, namespace, &query).await?;
+    for cluster in &clusters {
+        session.check_agent(cluster);
+    }
+    Ok(clusters)
+}
+
+/// If the current namespace has no clusters, lists the namespaces that do and suggests `command`
+/// for one of them. Returns `None` if there are none or they cannot be listed.
+pub async fn elsewhere(session: &Session, command: &'static str) -> Option<String> {
+    let all = clusters(session, None, None).await.ok()?;
+    let mut namespaces: Vec<&str> = all.iter().map(|c| namespace_of(&c.metadata)).collect();
+    namespaces.sort_unstable();
+    namespaces.dedup();
+    let first = namespaces.first()?;
+    if namespaces.contains(&session.namespace.as_str()) {
+        return None;
+    }
+    Some(format!(
+        "Namespaces with TalosClusters: {}. Try:\n  {}{}",
+        namespaces.join(", "),
+        Command::new("kubectl ichor").words(command),
+        session.given.named(first)
+    ))
+}
+
+/// Returns `nothing` if there are `clusters`, because that text would otherwise be an all-clear.
+pub async fn or_elsewhere(
+    session: &Session,
+    clusters: &[TalosCluster],
+    nothing: &str,
+    command: &'static str,
+) -> String {
+    if !clusters.is_empty() {
+        return nothing.to_owned();
+    }
+    let hint = elsewhere(session, command)
+        .await
+        .map(|hint| format!(" {hint}"));
+    format!("No TalosClusters found.{}", hint.unwrap_or_default())
+}
+
+/// Lists the machines in one or all namespaces, optionally filtered by cluster.
+pub async fn machines(
+    session: &Session,
+    namespace: Option<&str>,
+    cluster: Option<&str>,
+) -> Result<Vec<TalosMachine>, Error> {
+    let query = selecting("spec.clusterRef.name", cluster);
+    list::<LightMachine, _>(session, namespace, &query).await
+}
+
+/// Lists the machines in a namespace that match a label selector, in kubectl's `-l` syntax.
+pub async fn labelled(
+    session: &Session,
+    namespace: &str,
+    labels: &str,
+) -> Result<Vec<TalosMachine>, Error> {
+    let query = format!("&labelSelector={}", encode(labels));
+    list::<LightMachine, _>(session, Some(namespace), &query).await
+}
+
+/// Lists the operations in one or all namespaces.
+pub async fn operations(
+    session: &Session,
+    namespace: Option<&str>,
+) -> Result<Vec<TalosOperation>, Error> {
+    list::<TalosOperation, _>(session, namespace, "").await
+}
+
+/// Lists the patches in one or all namespaces.
+pub async fn patches(
+    session: &Session,
+    namespace: Option<&str>,
+) -> Result<Vec<ichor_api::TalosConfigPatch>, Error> {
+    list::<ichor_api::TalosConfigPatch, _>(session, namespace, "").await
+}
+
+/// Lists the histories in one or all namespaces, optionally filtered by cluster.
+pub async fn histories(
+    session: &Session,
+    namespace: Option<&str>,
+    cluster: Option<&str>,
+) -> Result<Vec<TalosHistory>, Error> {
+    list::<TalosHistory, _>(session, namespace, &selecting("metadata.name", cluster)).await
+}
+
+/// The recorded changes of a cluster. Empty if they cannot be read.
+pub async fn history(session: &Session, cluster: &str) -> TalosHistoryStatus {
+    let found = histories(session, Some(&session.namespace), Some(cluster)).await;
+    found
+        .into_iter()
+        .flatten()
+        .find_map(|history| history.status)
+        .unwrap_or_default()
+}
+
+/// The error for a namespace without a cluster. `command` is for the hint.
+pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
+    Error::Failed {
+        what: format!("namespace {} has no TalosCluster", session.namespace),
+        next: elsewhere(session, command).await.unwrap_or_default(),
+    }
+}
+
+/// The parameters of a create request.
+pub fn post_params(dry_run: bool) -> PostParams {
+    PostParams {
+        dry_run,
+        ..PostParams::default()
+    }
+}
+
+/// The TalosMachine called `name`.
+pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
+    let found: LightMachine = object(session, "talosmachines", "TalosMachine", name).await?;
+    Ok(found.into())
+}
+
+/// The TalosCluster called `name`.
+pub async fn cluster(session: &Session, name: &str) -> Result<TalosCluster, Error> {
+    let cluster = object(session, "talosclusters", "TalosCluster", name).await?;
+    session.check_agent(&cluster);
+    Ok(cluster)
+}
+
+/// The TalosCluster `name`, or else the only one in the namespace. `command` is for the hint.
+pub async fn named_or_only_cluster(
+    session: &Session,
+    name: Option<&str>,
+    command: &'static str,
+) -> Result<TalosCluster, Error> {
+    if let Some(name) = name {
+        return cluster(session, name).await;
+    }
+    let namespace = &session.namespace;
+    let mut all = clusters(session, Some(namespace), None).await?;
+    if all.len() > 1 {
+        let names: Vec<_> = all.iter().map(|c| name_of(&c.metadata)).collect();
+        return Err(Error::Usage(format!(
+            "namespace {namespace} has several TalosClusters. Name one of them: {}",
+            names.join(", ")
+        )));
+    }
+    match all.pop() {
+        Some(only) => Ok(only),
+        None => Err(no_cluster(session, command).await),
+    }
+}
+
+/// The TalosOperation called `name`.
+pub async fn operation(session: &Session, name: &str) -> Result<TalosOperation, Error> {
+    object(session, "talosoperations", "TalosOperation", name).await
+}
+
+/// Applies a JSON merge patch to `object`, but never to a recreated object with the same name.
+pub async fn patch<K: Namespaced>(
+    session: &Session,
+    object: &K,
+    patch: serde_json::Value,
+) -> Result<K, Error> {
+    try_patch(session, object, patch, false).await
+}
+
+/// The options of each patch that the plugin sends.
+pub fn patch_params(dry_run: bool) -> PatchParams {
+    PatchParams {
+        dry_run,
+        field_manager: Some(names::FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    }
+}
+
+/// The options that delete only the object with this `uid`.
+pub fn delete_params(uid: Option<String>, dry_run: bool) -> DeleteParams {
+    DeleteParams {
+        dry_run,
+        preconditions: Some(Preconditions {
+            uid,
+            resource_version: None,
+        }),
+        ..DeleteParams::default()
+    }
+}
+
+/// Deletes the operation, unless it is gone.
+pub async fn delete(
+    session: &Session,
+    operation: &TalosOperation,
+    dry_run: bool,
+) -> Result<(), Error> {
+    let params = delete_params(operation.metadata.uid.clone(), dry_run);
+    match session.delete(operation, &params).await {
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Like [`patch`], optionally as a server dry run.
+pub async fn try_patch<K: Namespaced>(
+    session: &Session,
+    object: &K,
+    mut patch: serde_json::Value,
+    dry_run: bool,
+) -> Result<K, Error> {
+    let (name, namespace) = (name_of(object.meta()), &session.namespace);
+    patch["metadata"]["uid"] = object.meta().uid.clone().into();
+    let api: Api<K> = Api::namespaced(session.client(), namespace);
+    let params = patch_params(dry_run);
+    let request = Request::of_path("patch", &format!("{}/{name}", api.resource_url()));
+    session
+        .bounded(request, api.patch(name, &params, &Patch::Merge(patch)))
+        .await
+}
+
+/// Finds a machine by its own name, its Node's name or its address.
+pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
+    let (what, namespace, hint) = match machine(session, name).await {
+        Err(Error::NotFound {
+            what,
+            namespace,
+            hint,
+        }) => (what, namespace, hint),
+        other => return other,
+    };
+    // The caller may be allowed to get a machine but not to list them. Then nothing is suggested.
+    let all = machines(session, Some(&namespace), None).await;
+    let all = all.unwrap_or_default();
+    if let Some(found) = all.iter().find(|m| node_of(m).as_deref() == Some(name)) {
+        return Ok(found.clone());
+    }
+    let is_at = |m: &&TalosMachine| {
+        m.spec.address == name || ichor_rules::owners::host(&m.spec.address) == name
+    };
+    match all.iter().filter(is_at).collect::<Vec<_>>()[..] {
+        [] => {}
+        [only] => return Ok(only.clone()),
+        ref several => {
+            let names: Vec<_> = several.iter().map(|m| name_of(&m.metadata)).collect();
+            return Err(Error::Usage(format!(
+                "several TalosMachines have the address {name}. Name one of them: {}",
+                names.join(", ")
+            )));
+        }
+    }
+    let names = all.iter().map(|m| name_of(&m.metadata));
+    let alike = names.map(|other| (strsim::jaro_winkler(name, other), other));
+    let alike = alike.filter(|(likeness, _)| *likeness > 0.8);
+    let nearest = alike.max_by(|a, b| a.0.total_cmp(&b.0));
+    Err(Error::NotFound {
+        hint: hint.or_else(|| nearest.map(|(_, other)| format!("Did you mean {other}?"))),
+        what,
+        namespace,
+    })
+}
+
+/// Gets an Ichor object as stored, with its full metadata.
+pub async fn object<T: DeserializeOwned>(
+    session: &Session,
+    plural: &str,
+    kind: &str,
+    name: &str,
+) -> Result<T, Error> {
+    let namespace = session.namespace.clone();
+    let path = format!(
+        "{}/{}",
+        path(plural, Some(&namespace)),
+        name.replace('[', "%5B").replace(']', "%5D")
+    );
+    match session.get(&path).await {
+        Err(error) if is_object_missing(&error, name) => Err(Error::NotFound {
+            what: format!("{kind} {name}"),
+            namespace,
+            hint: elsewhere(session, "status").await,
+        }),
+        found => found,
+    }
+}
+
+/// Whether a 404 refers to the object, as opposed to a resource type that is not served.
+fn is_object_missing(error: &Error, name: &str) -> bool {
+    let status = error.status().filter(|status| status.code == 404);
+    let details = status.and_then(|status| status.details.as_ref());
+    details.is_some_and(|details| details.name == name)
+}
+
+/// The agent's Deployment.
+pub async fn agent(session: &Session) -> Result<Deployment, Error> {
+    let (namespace, name) = (names::AGENT_NAMESPACE, names::AGENT_APP);
+    let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments/{name}");
+    session.get(&path).await
+}
+
+/// The container that the agent runs in.
+pub fn agent_container(agent: &Deployment) -> Option<&Container> {
+    let pod = agent.spec.as_ref()?.template.spec.as_ref()?;
+    pod.containers.first()
+}
+
+/// Since when no agent has been the leader. Without permission to read the Lease, that is unknown.
+pub async fn leaderless_since(session: &Session) -> Option<Time> {
+    let lease = session
+        .reader()
+        .get(names::AGENT_NAMESPACE, names::AGENT_APP)
+        .await
+        .ok()??;
+    ichor_diagnosis::election::vacant_since(&lease, session.clock())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn light_decoding_keeps_the_fields_that_rules_need() {
+        let object = serde_json::json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+            "metadata": {
+                "name": "cp-1", "namespace": "default", "uid": "u", "resourceVersion": "7",
+                "creationTimestamp": "2026-01-01T00:00:00Z", "deletionTimestamp": "2026-01-02T00:00:00Z",
+                "annotations": {"ichor.maesh.dev/allow-delete": "true"},
+                "finalizers": ["ichor.maesh.dev/machine-removal"],
+                "managedFields": [{"manager": "x", "fieldsV1": {"f:a": {}}}],
+            },
+            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "approved": true, "address": "192.0.2.1"},
+        });
+        let full: TalosMachine = serde_json::from_value(object.clone()).unwrap();
+        let light: Light<TalosMachineSpec, TalosMachineStatus> =
+            serde_json::from_value(object).unwrap();
+        let mut expected = full;
+        expected.metadata.managed_fields = None;
+        let machine = TalosMachine::from(light);
+        assert_eq!(machine.metadata, expected.metadata);
+        assert_eq!(machine.spec, expected.spec);
+        assert!(machine.has_finalizer() && machine.is_being_deleted());
+    }
+}

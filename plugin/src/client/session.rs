@@ -1,0 +1,463 @@
+//! The connection to the API server. All requests of a command share its credentials, timeout
+//! and request log.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use futures::future::BoxFuture;
+use ichor_api::TalosCluster;
+use ichor_api::names::OVERRIDE_RECEIPT;
+use ichor_diagnosis::Given;
+use ichor_diagnosis::age::Clock;
+use ichor_k8s::{DirectReader, Namespaced, Object};
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use ichor_upgrade::Version;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::Client;
+use kube::api::{Api, DeleteParams, PostParams, ResourceExt as _};
+use kube::client::Body;
+use kube::core::ListMeta;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tower::{BoxError, Service};
+
+use crate::client::flags::{ConnectionFlags, Timeout};
+use crate::client::kubeconfig::Resolved;
+use crate::client::percent::encode;
+use crate::ui::error::{Error, Request};
+use crate::ui::format::Format;
+use crate::ui::io::{Env, Io};
+
+/// How far a dry run goes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum DryRun {
+    /// Make the change
+    #[default]
+    None,
+    /// Only show the plan
+    Client,
+    /// Submit the change to the API server without persisting it
+    Server,
+}
+
+/// The verbosity at which every request is logged, as in kubectl.
+const SHOW_REQUESTS: u8 = 6;
+
+/// State collected from responses: notes for the user, and the offset of the API server's clock.
+#[derive(Debug, Default)]
+struct Journal {
+    notes: VecDeque<String>,
+    warned: BTreeSet<String>,
+    override_receipts: usize,
+    ahead: Option<SignedDuration>,
+    /// When the API server stopped responding.
+    silent_since: Option<Timestamp>,
+}
+
+impl Journal {
+    /// As in kubectl, each warning is printed once.
+    fn warn(&mut self, text: String) {
+        let note = format!("Warning: {}", printable(&text));
+        if self.warned.insert(text) {
+            self.notes.push_back(note);
+        }
+    }
+}
+
+/// A connection to the API server.
+#[derive(Clone)]
+pub struct Session {
+    client: Client,
+    /// The default namespace for requests.
+    pub namespace: String,
+    /// The connection flags of this run.
+    pub given: Given,
+    /// The environment of this run.
+    pub env: Env,
+    /// Identifies the cluster by its context or server address.
+    pub place: String,
+    limit: Option<Duration>,
+    journal: Arc<Mutex<Journal>>,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session")
+            .field("namespace", &self.namespace)
+            .field("limit", &self.limit)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A page of a list. Items are decoded once, directly from the response.
+#[derive(Deserialize)]
+#[serde(bound = "T: DeserializeOwned")]
+struct Page<T> {
+    metadata: ListMeta,
+    #[serde(default = "Vec::new")]
+    items: Vec<T>,
+}
+
+impl Session {
+    /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
+    pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
+        let inner = ichor_k8s::connect::client(resolved.config)?;
+        Ok(Self::over(
+            inner,
+            resolved.namespace,
+            resolved.place,
+            timeout,
+            verbosity,
+        ))
+    }
+
+    /// A session over an existing client.
+    pub fn over(
+        inner: Client,
+        namespace: String,
+        place: String,
+        timeout: Timeout,
+        verbosity: u8,
+    ) -> Self {
+        let journal = Arc::new(Mutex::new(Journal::default()));
+        let observer = Observer {
+            inner,
+            journal: Arc::clone(&journal),
+            show: verbosity >= SHOW_REQUESTS,
+        };
+        Self {
+            client: Client::new(observer, namespace.clone()),
+            given: crate::client::flags::given(&ConnectionFlags::default(), &namespace),
+            place,
+            namespace,
+            env: Env::default(),
+            limit: timeout.0,
+            journal,
+        }
+    }
+
+    /// The client, for typed calls; wrap them in [`Session::bounded`].
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// The uncached reader that provides the counts for the rules.
+    pub fn reader(&self) -> DirectReader {
+        match self.limit {
+            Some(limit) => DirectReader::with_deadline(self.client(), limit),
+            None => DirectReader::with_deadline(self.client(), Duration::from_hours(24)),
+        }
+    }
+
+    /// Runs `call` with the request timeout, and adds `request` to any error.
+    pub async fn bounded<T>(
+        &self,
+        request: Request,
+        call: impl Future<Output = Result<T, kube::Error>>,
+    ) -> Result<T, Error> {
+        let outcome = match self.limit {
+            None => call.await,
+            Some(limit) => match tokio::time::timeout(limit, call).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    return Err(Error::Timeout { request, limit });
+                }
+            },
+        };
+        outcome.map_err(|source| Error::api(request, source))
+    }
+
+    /// Reads `path`, which requires the RBAC `verb`.
+    pub async fn fetch<T: DeserializeOwned>(
+        &self,
+        verb: &'static str,
+        path: &str,
+    ) -> Result<T, Error> {
+        let request = http::Request::get(path).body(Vec::new());
+        let request = request.map_err(kube::Error::HttpError);
+        let call = async { self.client.request(request?).await };
+        self.bounded(Request::of_path(verb, path), call).await
+    }
+
+    /// Lists every object under `path`. `query` has additional parameters, each starting with `&`.
+    pub async fn list<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &str,
+    ) -> Result<Vec<T>, Error> {
+        self.select(path, query, Some).await
+    }
+
+    /// Like [`Self::list`], and collects only the results of `keep`.
+    pub async fn select<D: DeserializeOwned, T>(
+        &self,
+        path: &str,
+        query: &str,
+        keep: impl Fn(D) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
+        let mut items: Vec<T> = Vec::new();
+        let mut next = String::new();
+        loop {
+            let url = format!("{path}?limit=500{query}{next}");
+            let page: Page<D> = self.fetch("list", &url).await?;
+            items.extend(page.items.into_iter().filter_map(&keep));
+            match page.metadata.continue_.filter(|token| !token.is_empty()) {
+                Some(token) => next = format!("&continue={}", encode(&token)),
+                None => return Ok(items),
+            }
+        }
+    }
+
+    /// The object at `path`.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.fetch("get", path).await
+    }
+
+    /// Creates `object`. `namespace` is `None` for a cluster-scoped kind.
+    pub async fn create<K: Object + Serialize>(
+        &self,
+        namespace: Option<&str>,
+        object: &K,
+        params: &PostParams,
+    ) -> Result<K, Error> {
+        let path = K::url_path(&(), namespace);
+        let mut request = Request::of_path("create", &path);
+        request.name.clone_from(&object.meta().name);
+        let call = async {
+            let body = serde_json::to_vec(object).map_err(kube::Error::SerdeError)?;
+            let built = kube::core::Request::new(path).create(params, body);
+            self.client
+                .request(built.map_err(kube::Error::BuildRequest)?)
+                .await
+        };
+        self.bounded(request, call).await
+    }
+
+    /// Deletes `object` from the session's namespace.
+    pub async fn delete<K: Namespaced>(
+        &self,
+        object: &K,
+        params: &DeleteParams,
+    ) -> Result<(), Error> {
+        let (api, name) = (
+            Api::<K>::namespaced(self.client(), &self.namespace),
+            object.name_any(),
+        );
+        let request = Request::of_path("delete", &format!("{}/{name}", api.resource_url()));
+        self.bounded(request, api.delete(&name, params)).await?;
+        Ok(())
+    }
+
+    /// Asks the API server about a user or a permission.
+    pub async fn review<K: Object + Serialize>(&self, question: &K) -> Result<K, Error> {
+        self.create(None, question, &PostParams::default()).await
+    }
+
+    fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {
+        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Prints pending notes: the API server's warnings and, if enabled, the request log. Returns
+    /// whether anything was printed.
+    pub fn tell(&self, io: &mut Io<'_>) -> bool {
+        let notes = std::mem::take(&mut self.journal().notes);
+        for note in &notes {
+            io.note(note);
+        }
+        !notes.is_empty()
+    }
+
+    /// Warns once if the agent that wrote the status of `cluster` is newer than the plugin.
+    pub fn check_agent(&self, cluster: &TalosCluster) {
+        let agent = cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.agent_version.as_deref());
+        let versions =
+            [agent.unwrap_or_default(), env!("CARGO_PKG_VERSION")].map(str::parse::<Version>);
+        if let [Ok(agent), Ok(plugin)] = versions
+            && agent > plugin
+        {
+            self.journal().warn(format!(
+                "the Ichor agent ({agent}) is newer than this plugin ({plugin}), so the results may be wrong or incomplete. To upgrade the plugin: kubectl krew upgrade ichor"
+            ));
+        }
+    }
+
+    /// How many responses have confirmed that an agent received an override.
+    pub fn override_receipts(&self) -> usize {
+        self.journal().override_receipts
+    }
+
+    /// A suggested command about `name`, with the namespace and connection flags of this run.
+    pub fn suggest(&self, words: &'static str, name: &str, flags: &'static str) -> String {
+        let command = Command::new(words).arg(name).words(flags);
+        format!("{command}{}", self.here())
+    }
+
+    /// The namespace and connection flags of this run, for a suggested command.
+    pub fn here(&self) -> String {
+        self.given.at(&self.namespace)
+    }
+
+    /// The output format for `io`.
+    pub fn format(&self, io: &Io<'_>) -> Format {
+        let terminal = (io.size)().filter(|_| io.out_is_terminal);
+        Format {
+            width: terminal.map(|size| size.width),
+            colour: io.colour && io.out_is_terminal && !io.lines_to_stderr,
+            ..Format::plain(self.clock(), self.given.clone())
+        }
+    }
+
+    /// When the API server stopped responding, or `None` if the last request got a response.
+    pub fn silent_since(&self) -> Option<Time> {
+        self.journal().silent_since.map(Time)
+    }
+
+    /// The current time on the API server's clock, so that ages and staleness checks do not depend
+    /// on the local clock being correct.
+    pub fn clock(&self) -> Clock {
+        let ahead = self.journal().ahead.unwrap_or_default();
+        Clock::relative(
+            ichor_clock::now()
+                .saturating_add(ahead)
+                .unwrap_or(Timestamp::MAX),
+        )
+    }
+}
+
+/// Observes every request and response of a client.
+struct Observer {
+    inner: Client,
+    journal: Arc<Mutex<Journal>>,
+    show: bool,
+}
+
+impl Service<http::Request<Body>> for Observer {
+    type Response = http::Response<Body>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
+
+    fn poll_ready(
+        &mut self,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Result<(), BoxError>> {
+        // `Client::send` waits for the inner service itself.
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let inner = self.inner.clone();
+        let journal = Arc::clone(&self.journal);
+        let shown = self
+            .show
+            .then(|| format!("{} {}", request.method(), request.uri()));
+        let started = Instant::now();
+        Box::pin(async move {
+            let outcome = inner.send(request).await;
+            let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(shown) = shown {
+                let said = match &outcome {
+                    Ok(answer) => answer.status().to_string(),
+                    Err(error) => error.to_string(),
+                };
+                journal.notes.push_back(format!(
+                    "{shown} {said} in {} ms",
+                    started.elapsed().as_millis()
+                ));
+            }
+            match &outcome {
+                Ok(answer) => {
+                    journal.silent_since = None;
+                    note_headers(&mut journal, answer.headers());
+                }
+                Err(_) => {
+                    journal.silent_since.get_or_insert(ichor_clock::now());
+                }
+            }
+            outcome.map_err(Into::into)
+        })
+    }
+}
+
+fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
+    for warning in headers.get_all(http::header::WARNING) {
+        if let Some(text) = warning.to_str().ok().and_then(warning_text) {
+            if text == OVERRIDE_RECEIPT {
+                journal.override_receipts += 1;
+            } else {
+                journal.warn(text);
+            }
+        }
+    }
+    let date = headers
+        .get(http::header::DATE)
+        .and_then(|date| date.to_str().ok())
+        .and_then(|date| k8s_openapi::jiff::fmt::rfc2822::parse(date).ok());
+    if let Some(date) = date {
+        let ahead = date.timestamp().duration_since(ichor_clock::now());
+        // The header has one-second resolution, so ignore offsets of up to two seconds.
+        journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
+            ahead
+        } else {
+            SignedDuration::ZERO
+        });
+    }
+}
+
+/// The text of a `Warning` header: `299 - "text"`, with `"` and `\` escaped.
+fn warning_text(header: &str) -> Option<String> {
+    let quoted = header.strip_prefix("299 ")?.split_once('"')?.1;
+    let mut text = String::new();
+    let mut characters = quoted.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => return Some(text),
+            '\\' => text.extend(characters.next()),
+            other => text.push(other),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_header_is_parsed() {
+        assert_eq!(
+            warning_text(r#"299 - "it is \"held\"""#).as_deref(),
+            Some("it is \"held\"")
+        );
+        assert_eq!(warning_text("199 - \"x\""), None);
+        assert_eq!(warning_text("299 - \"x"), None);
+    }
+
+    #[test]
+    fn server_clock_is_used_only_when_it_differs() {
+        let mut journal = Journal::default();
+        let mut headers = http::HeaderMap::new();
+        let at = |t: Timestamp| {
+            t.strftime("%a, %d %b %Y %H:%M:%S GMT")
+                .to_string()
+                .parse()
+                .unwrap()
+        };
+        headers.insert(http::header::DATE, at(ichor_clock::now()));
+        note_headers(&mut journal, &headers);
+        assert_eq!(journal.ahead, Some(SignedDuration::ZERO));
+        headers.insert(
+            http::header::DATE,
+            at(ichor_clock::now() + SignedDuration::from_hours(1)),
+        );
+        note_headers(&mut journal, &headers);
+        let ahead = journal.ahead.unwrap().as_secs();
+        assert!((3590..=3600).contains(&ahead), "{ahead}");
+    }
+}

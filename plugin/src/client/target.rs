@@ -1,0 +1,91 @@
+//! Finds the object that a name on the command line refers to.
+
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+
+use crate::client::kinds::{Kind, Named, Object};
+use crate::client::removed::became;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+
+pub enum Found {
+    Operation(Box<TalosOperation>),
+    Machine(Box<TalosMachine>),
+    Cluster(Box<TalosCluster>),
+}
+
+impl Found {
+    /// A name without a type is an operation, else a machine, else a cluster.
+    pub async fn named(session: &Session, Named { name, kind }: &Named) -> Result<Self, Error> {
+        let get = async |kind| {
+            Ok::<_, Error>(match kind {
+                Kind::Operation => {
+                    Self::Operation(resources::operation(session, name).await?.into())
+                }
+                Kind::Machine | Kind::Node => {
+                    Self::Machine(resources::find_machine(session, name).await?.into())
+                }
+                Kind::Cluster => Self::Cluster(resources::cluster(session, name).await?.into()),
+                Kind::Patch => {
+                    let text = "this command does not apply to a TalosConfigPatch";
+                    return Err(Error::Usage(text.to_owned()));
+                }
+            })
+        };
+        if let Some(kind) = kind {
+            return Box::pin(get(*kind)).await;
+        }
+        let mut hint = None;
+        for kind in [Kind::Operation, Kind::Machine, Kind::Cluster] {
+            match Box::pin(get(kind)).await {
+                Err(Error::NotFound { hint: own, .. }) => hint = hint.or(own),
+                found => return found,
+            }
+        }
+        let what = format!("TalosOperation, TalosMachine or TalosCluster {name}");
+        Err(Error::NotFound {
+            what,
+            namespace: session.namespace.clone(),
+            hint,
+        })
+    }
+}
+
+/// The name of the machine at the address `name`. Any other name costs no request.
+pub async fn machine_at(session: &Session, name: &str) -> Result<String, Error> {
+    if ichor_rules::owners::host(name)
+        .parse::<std::net::IpAddr>()
+        .is_err()
+    {
+        return Ok(name.to_owned());
+    }
+    Ok(name_of(&resources::find_machine(session, name).await?.metadata).to_owned())
+}
+
+/// Replaces a Node name or an address. The command itself reports a machine that does not exist.
+pub async fn declared(session: &Session, object: &Object) -> Object {
+    let mut object = object.clone();
+    if object.kind == "TalosMachine"
+        && let Ok(machine) = resources::find_machine(session, &object.name).await
+    {
+        object.name = machine.metadata.name.unwrap_or_default();
+    }
+    object
+}
+
+/// Finds the machine that `name` refers to. If it was removed, the error describes the removal
+/// instead of suggesting a similar name.
+pub async fn find(session: &Session, name: &str) -> Result<TalosMachine, Error> {
+    match resources::find_machine(session, name).await {
+        Err(Error::NotFound {
+            what,
+            namespace,
+            hint,
+        }) => Err(Error::NotFound {
+            hint: became(session, name).await.or(hint),
+            what,
+            namespace,
+        }),
+        other => other,
+    }
+}

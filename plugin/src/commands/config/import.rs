@@ -1,0 +1,264 @@
+//! `kubectl ichor config import`: converts the patches of other tools to TalosConfigPatches.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+use clap_complete::engine::ArgValueCompleter;
+use ichor_api::MachineRole;
+use ichor_import::{Conversion, Error as ImportError, Manifests, Options};
+use ichor_text::{count, is_unprintable, printable};
+use serde_json::{Value, json};
+
+use super::files::create_private;
+use crate::args::complete::{complete_cluster, complete_machine};
+use crate::args::parse::{parse_cluster, parse_machine, role};
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::{Env, Io};
+use crate::ui::output;
+
+/// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to TalosConfigPatch manifests and print them
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of demo\n  kubectl ichor config import --rendered clusterconfig --of demo"
+)]
+pub struct ImportArgs {
+    /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template. Use - for stdin
+    #[arg(value_name = "FILE", required_unless_present = "rendered", value_hint = ValueHint::FilePath)]
+    pub files: Vec<PathBuf>,
+    /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml. Use - for stdin
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, conflicts_with_all = ["files", "role", "machine", "env_file", "against"])]
+    pub rendered: Option<PathBuf>,
+    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory. They have the cluster's keys and Talos' defaults, but not the settings of the patches
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
+    pub base_dir: Option<PathBuf>,
+    /// The TalosCluster to target. Defaults to the cluster name in the input
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub of: Option<String>,
+    /// The role that plain patch files target. Defaults to both roles
+    #[arg(long, value_parser = role())]
+    pub role: Option<MachineRole>,
+    /// A TalosMachine that plain patch files target. Can be repeated
+    #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+    pub machine: Vec<String>,
+    /// The TalosMachine of a host or Omni machine ID, if it is not named after the host. Can be repeated
+    #[arg(long, value_name = "HOST=MACHINE", value_parser = parse_rename)]
+    pub rename: Vec<(String, String)>,
+    /// A file with variables. Can be repeated. Defaults to the talenv files beside a talconfig.yaml
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub env_file: Vec<PathBuf>,
+    /// Fail if the patches would change a machine configuration in this directory, such as talhelper's clusterconfig
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub against: Option<PathBuf>,
+    /// Write Secrets to this new file instead of printing them
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub secrets_file: Option<PathBuf>,
+    /// The priority of the first patch. Each later patch for the same machines gets the next one
+    #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    pub priority: i32,
+    /// Start the name of every generated object with this text, so that it differs from those of other imports
+    #[arg(long, value_name = "NAME", value_parser = parse_prefix)]
+    pub prefix: Option<String>,
+    /// Print the remaining settings and succeed even if some cannot be imported
+    #[arg(long)]
+    pub partial: bool,
+}
+
+/// Prints the manifests. Prints none on failure, because the output may be piped to `kubectl apply`.
+pub fn run(args: &ImportArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config import")?;
+    let options = Options {
+        files: &args.files,
+        rendered: args.rendered.as_deref(),
+        bases: args.base_dir.is_some(),
+        cluster: args.of.as_deref(),
+        role: args.role,
+        machines: &args.machine,
+        rename: &args.rename,
+        env_files: &args.env_file,
+        against: args.against.as_deref(),
+        priority: args.priority,
+        prefix: args.prefix.as_deref(),
+        partial: args.partial,
+    };
+    let conversion = ichor_import::convert(options, &env.vars, &mut |limit| io.read_all(limit))?;
+    report(&conversion, io);
+    let mut manifests = conversion.manifests().inspect_err(|error| {
+        if let ImportError::Mismatch(changes) | ImportError::Inexact(changes) = error {
+            list("Differences from the machine configurations:", changes, io);
+        }
+    })?;
+    if args.rendered.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
+        return Err(failure(
+            "some settings may contain credentials, which --rendered does not print",
+            "Add --secrets-file FILE.",
+        ));
+    }
+    if let Some(checked) = manifests.checked {
+        io.note(&format!(
+            "Checked {}: the patches change nothing.",
+            count(checked, "machine configuration")
+        ));
+    }
+    write_files(&mut manifests, args, io)?;
+    list(
+        "In plain text. Check these for credentials before you commit the patches:",
+        &manifests.plain_text,
+        io,
+    );
+    print(manifests, io)?;
+    if args.rendered.is_some() {
+        io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
+    }
+    if args.prefix.is_none() {
+        io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
+    }
+    Ok(exit::DONE)
+}
+
+impl From<ImportError> for Error {
+    fn from(error: ImportError) -> Self {
+        let cause = error.to_string();
+        let next = match error {
+            ImportError::NoCluster => return Self::Usage(format!("{cause}. Add --of CLUSTER")),
+            ImportError::UnknownHost(_) => {
+                return Self::Usage(format!("--rename: {}", printable(&cause)));
+            }
+            ImportError::Input { .. } | ImportError::Empty => "",
+            ImportError::Unresolved(_) => "Export them, or add --env-file FILE.",
+            ImportError::Partial => "Correct them, or add --partial to import the rest.",
+            ImportError::Priority => "Set a lower --priority.",
+            ImportError::Inexact(_) => {
+                "Remove these settings from a copy of the input, and import the copy."
+            }
+            ImportError::Mismatch(_) => {
+                "Update the input or the configurations. To accept these changes, omit --against."
+            }
+        };
+        failure(&cause, next)
+    }
+}
+
+fn failure(cause: &str, next: &str) -> Error {
+    Error::Failed {
+        what: format!("nothing was imported: {}", printable(cause)),
+        next: next.to_owned(),
+    }
+}
+
+fn list(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, io: &mut Io<'_>) {
+    for (index, line) in lines.into_iter().enumerate() {
+        if index == 0 {
+            io.note(heading);
+        }
+        io.note(&format!("  {}", printable(line.as_ref())));
+    }
+}
+
+fn report(conversion: &Conversion<'_>, io: &mut Io<'_>) {
+    let unmanaged = conversion.unmanaged().iter().map(|(advice, fields)| {
+        format!(
+            "{}: {advice}",
+            fields
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
+    });
+    list("Left out, and unchanged on the machines:", unmanaged, io);
+    list("Cannot be imported:", conversion.omitted(), io);
+    for warning in conversion.warnings() {
+        io.note(&format!("Warning: {}", printable(warning)));
+    }
+}
+
+/// Moves what contains credentials from `manifests` to the files that `args` name.
+fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) -> Result<(), Error> {
+    let (mut files, mut notes) = (Vec::new(), Vec::new());
+    if let Some(path) = &args.secrets_file
+        && !manifests.secrets.is_empty()
+    {
+        let secrets = std::mem::take(&mut manifests.secrets);
+        files.push((path.clone(), to_yaml(&secrets)?));
+        notes.push(format!(
+            "Wrote {} to {}. Apply that file before the patches, and do not commit it unencrypted.",
+            count(secrets.len(), "Secret"),
+            path.display()
+        ));
+    }
+    if let Some(directory) = &args.base_dir {
+        notes.push(format!(
+            "Wrote {} for new machines to {}. The files contain the cluster's keys, so do not commit them.",
+            count(manifests.bases.len(), "base configuration"),
+            directory.display()
+        ));
+        let path = |role: MachineRole| directory.join(format!("{}.yaml", role.as_str()));
+        let bases = manifests.bases.drain(..);
+        files.extend(bases.map(|(role, text)| (path(role), text)));
+    }
+    create_private(&files)?;
+    for note in notes {
+        io.note(&printable(&note));
+    }
+    Ok(())
+}
+
+fn print(manifests: Manifests, io: &mut Io<'_>) -> Result<(), Error> {
+    let generated = count(manifests.patches.len(), "TalosConfigPatch");
+    let mut objects = manifests.secrets;
+    if !objects.is_empty() {
+        let secrets = count(objects.len(), "Secret");
+        io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
+    }
+    objects.extend(manifests.patches);
+    if io.output == Some(Output::Json) {
+        output::document(
+            io,
+            Output::Json,
+            &json!({"apiVersion": "v1", "kind": "List", "items": objects}),
+        )?;
+    } else {
+        output::print_serialized(io, Output::Yaml, &to_yaml(&objects)?);
+    }
+    io.note(&format!(
+        "Generated {generated} for TalosCluster {}.",
+        printable(&manifests.cluster)
+    ));
+    Ok(())
+}
+
+fn to_yaml(objects: &[Value]) -> Result<String, Error> {
+    let mut documents = Vec::new();
+    for object in objects {
+        // This layout suits a file in Git, but does not escape every unprintable character.
+        let mut text = ichor_yaml_edit::manifest(object);
+        if text.contains(|c| c != '\n' && is_unprintable(c)) {
+            text = output::serialize(Output::Json, object)? + "\n";
+        }
+        documents.push(text);
+    }
+    // kubectl reads a file that starts with a brace as JSON.
+    let start = if documents.first().is_some_and(|text| text.starts_with('{')) {
+        "---\n"
+    } else {
+        ""
+    };
+    Ok(format!("{start}{}", documents.join("---\n")))
+}
+
+fn parse_rename(text: &str) -> Result<(String, String), String> {
+    let (host, machine) = text.split_once('=').ok_or("expected HOST=MACHINE")?;
+    Ok((host.to_owned(), parse_machine(machine)?))
+}
+
+fn parse_prefix(text: &str) -> Result<String, String> {
+    let is_word = |word: &str| {
+        !word.is_empty() && word.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9'))
+    };
+    if text.len() <= 40 && text.split('-').all(is_word) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected up to 40 lowercase letters, digits and hyphens between them".to_owned())
+    }
+}

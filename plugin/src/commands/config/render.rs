@@ -1,0 +1,103 @@
+//! `kubectl ichor config render`: writes the complete configuration of each machine.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+use ichor_import::Rendered;
+use ichor_text::{count, printable};
+use serde_json::json;
+
+use super::files::{self, create_private, failure, unreadable};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::{Env, Io};
+use crate::ui::output;
+use crate::view::config::base;
+
+/// Write each machine's complete Talos configuration from manifests, without contacting a cluster
+#[derive(Args, Clone, Debug)]
+#[command(
+    override_usage = "kubectl ichor config render -f <FILE> --base <DIR> --output-dir <DIR>",
+    after_help = "Examples:\n  kubectl ichor config render -f demo.yaml --base generated --output-dir out"
+)]
+pub struct RenderArgs {
+    /// A file with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    pub filename: Vec<PathBuf>,
+    /// A directory with controlplane.yaml and worker.yaml from talosctl gen config or config import --base-dir, or MACHINE.yaml for one machine
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub base: PathBuf,
+    /// The directory in which to create MACHINE.yaml for each machine. No file is overwritten
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub output_dir: PathBuf,
+}
+
+/// Writes files instead of printing, because the configurations contain the cluster's keys.
+pub fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "config render")?;
+    let mut objects = Vec::new();
+    for path in &args.filename {
+        let documents = files::read(path, io)?;
+        if documents.has_others {
+            return Err(unreadable(
+                path,
+                "expected Kubernetes manifests. To convert a Talos patch: kubectl ichor config import FILE",
+            ));
+        }
+        objects.extend(documents.objects);
+    }
+    let (
+        audit,
+        Rendered {
+            configurations,
+            unused,
+            node_labels,
+            unnamed,
+            unknown_fields,
+            ..
+        },
+    ) = ichor_import::render(&objects, &args.base, &env.vars)
+        .and_then(|rendered| Ok((rendered.audit()?, rendered)))
+        .map_err(|error| failure(&format!("nothing was rendered: {error}"), ""))?;
+    for name in &unused {
+        io.note(&format!(
+            "Warning: TalosConfigPatch {} is in no configuration, because it targets none of the rendered machines. Check its spec.target, or add its TalosMachines with -f FILE.",
+            printable(name)
+        ));
+    }
+    for (machine, label) in &node_labels {
+        io.note(&printable(&format!(
+            "Warning: the configuration of {machine} lacks the label {label}, because a worker's kubelet may not set it. Without Ichor, set it with kubectl label node."
+        )));
+    }
+    for field in &unknown_fields {
+        io.note(&printable(&format!(
+            "Warning: {field} is ignored, because the API has no such field. Check its spelling."
+        )));
+    }
+    for machine in &unnamed {
+        io.note(&format!("Warning: the host name of {machine} is not set to its spec.nodeName, which only a join by Ichor uses. Set the host name in a patch."));
+    }
+    let clean = base::clean(&audit, args.base.display()).words("--output-dir clean-base");
+    let stale = base::stale(&audit, &format!("the directory {}", args.base.display()))
+        .map(|message| (message, clean.to_string()));
+    for (message, command) in stale.into_iter().chain(base::disks(&audit)) {
+        io.note(&format!("Warning: {}", printable(&message)));
+        io.note(&format!("  {command}"));
+    }
+    let (mut files, mut contents) = (Vec::new(), Vec::new());
+    for (name, text) in configurations {
+        let path = args.output_dir.join(format!("{name}.yaml"));
+        files.push(json!({"machine": name, "path": path.to_string_lossy()}));
+        contents.push((path, text));
+    }
+    create_private(&contents)?;
+    if let Some(form) = io.output {
+        output::document(io, form, &json!({"files": files}))?;
+    }
+    io.note(&format!(
+        "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",
+        count(files.len(), "machine configuration"),
+        printable(&args.output_dir.to_string_lossy())
+    ));
+    Ok(exit::DONE)
+}

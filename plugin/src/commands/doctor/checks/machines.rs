@@ -1,0 +1,122 @@
+//! Checks that the approved machines are reachable and healthy.
+
+use ichor_api::conditions::{MachineReadyReason, READY};
+use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::{advice, reachability};
+use ichor_rules::availability::is_off;
+use ichor_text::shell::Command;
+
+use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
+use crate::client::resources::{name_of, namespace_of};
+
+/// Whether the machine's cluster became Ready so recently that the machine's status may be older.
+fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {
+    found.clusters.iter().flatten().flatten().any(|cluster| {
+        let ready = cluster.condition(READY);
+        cluster.metadata.namespace == machine.metadata.namespace
+            && name_of(&cluster.metadata) == machine.spec.cluster_ref.name
+            && is_recent(ready.map(|c| &c.last_transition_time), RELOAD, clock)
+    })
+}
+
+pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
+    const NAME: &str = "machines";
+    let machines = match &found.machines {
+        Ok(machines) => machines.iter().flatten(),
+        Err(why) => return vec![check(NAME, State::Unknown, why)],
+    };
+    let machines: Vec<_> = machines
+        .filter(|m| m.spec.approved && !m.is_being_deleted())
+        .collect();
+    if machines.is_empty() {
+        return vec![wrong(
+            NAME,
+            "no approved TalosMachines found",
+            found.kubectl("ichor init --apply"),
+        )];
+    }
+    let mut checks = Vec::new();
+    let mut unasked = false;
+    let clusters = found.clusters.iter().flatten().flatten();
+    let accepted: Vec<_> = clusters
+        .filter(|cluster| advice::is_ready(cluster))
+        .map(|cluster| (namespace_of(&cluster.metadata), name_of(&cluster.metadata)))
+        .collect();
+    for machine in &machines {
+        let (namespace, name) = (namespace_of(&machine.metadata), name_of(&machine.metadata));
+        let title = format!("machine {name} in {namespace}");
+        let Some(ready) = machine.condition(READY) else {
+            checks.push(check(title, State::Unknown, "not yet checked by the agent"));
+            continue;
+        };
+        if is_off(machine) {
+            checks.push(check(
+                title,
+                State::Ok,
+                "powered off, as its annotation may-be-off allows",
+            ));
+            continue;
+        }
+        let pods = machine
+            .unready_control_plane()
+            .filter(|_| ready.status == ConditionStatus::True);
+        let ready = pods.unwrap_or(ready);
+        let reason = MachineReadyReason::parse(&ready.reason);
+        if ready.status == ConditionStatus::True
+            || (reason == Some(MachineReadyReason::CredentialsInvalid)
+                && !accepted.contains(&(namespace, &machine.spec.cluster_ref.name)))
+        {
+            // A separate check covers the talosconfig.
+            unasked |= ready.status != ConditionStatus::True;
+            continue;
+        }
+        let is_outdated = reason == Some(MachineReadyReason::CredentialsInvalid)
+            && has_new_credentials(found, machine, clock);
+        checks.push(if is_outdated {
+            starting(
+                title,
+                "the agent has not reached the machine with the new talosconfig yet",
+            )
+        } else if let Some(advice) = reachability::new_address(machine, &found.given.named(namespace)) {
+            wrong(title, &ready.message, advice.command.unwrap_or_default()).with_hint(&advice.text)
+        } else if reachability::is_cut_off(machine) {
+            let mut rule = reachability::firewall_rule(&found.evidence.pod_subnets);
+            if reachability::are_most_cut_off(found.machines.iter().flatten().flatten()) {
+                rule = format!("{}. {rule}", reachability::AGENT_IS_CUT_OFF);
+            }
+            let told = format!(
+                "its Node is Ready, but the agent cannot reach its Talos API: {}",
+                ready.message
+            );
+            wrong(
+                title,
+                told,
+                advice::talosctl(&machine.spec.address, "edit machineconfig").into(),
+            )
+            .with_hint(&rule)
+        } else if reason == Some(MachineReadyReason::NodeUnreachable) {
+            let told = format!(
+                "{}. If the command below works, allow traffic from the agent's pods to the machine",
+                ready.message
+            );
+            let command = advice::talosctl(&machine.spec.address, "version").into();
+            wrong(title, told, command)
+        } else {
+            let command = found.command(
+                Command::new("kubectl ichor why")
+                    .arg(name)
+                    .namespace(namespace),
+            );
+            wrong(title, &ready.message, command)
+        });
+    }
+    let is_damaged = machines
+        .iter()
+        .any(|m| ichor_diagnosis::findings::damage(m).is_some());
+    if checks.is_empty() && !unasked && !is_damaged {
+        let told = "all reachable and healthy";
+        checks.push(check(NAME, State::Ok, told));
+    }
+    checks
+}

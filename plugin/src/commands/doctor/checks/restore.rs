@@ -1,0 +1,29 @@
+//! Reports clusters whose work is held after an etcd restore.
+
+use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::{advice, findings};
+
+use super::{Check, Found, State, check};
+use crate::ui::format::Format;
+
+pub(super) fn holds(found: &Found, clock: Clock) -> Vec<Check> {
+    let format = Format::plain(clock, found.given.clone());
+    let groups = ichor_diagnosis::group(
+        found.clusters.iter().flatten().flatten(),
+        found.machines.iter().flatten().flatten(),
+        None,
+    );
+    let checks = groups.iter().filter_map(|group| {
+        let hold = findings::restore_hold(group)?;
+        let mut advice = advice::of(&hold, group, &format);
+        let commands = advice.command.take().into_iter().collect();
+        let lines: Vec<_> = [hold.cause()].into_iter().chain(advice.lines()).collect();
+        let title = format!("restore hold of {} in {}", group.name, group.namespace);
+        Some(Check {
+            message: lines.join("\n"),
+            commands,
+            ..check(title, State::Wrong, "")
+        })
+    });
+    checks.collect()
+}

@@ -1,0 +1,40 @@
+//! `kubectl ichor reboot`.
+
+use clap::{Args, ValueEnum};
+use ichor_api::operation::{NodeAction, RebootMode};
+
+use crate::actions::operate;
+use crate::args::machines::{OperateArgs, SelectionArgs};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+
+/// Drain and reboot one machine, or several in a rollout
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w\n  kubectl ichor reboot --all --dry-run"
+)]
+pub struct RebootArgs {
+    #[command(flatten)]
+    pub selection: SelectionArgs,
+    /// How the machines restart. "powercycle" goes through the firmware instead of using kexec
+    #[arg(long, default_value = "default")]
+    pub mode: Mode,
+    #[command(flatten)]
+    pub how: OperateArgs,
+}
+
+/// The values of `reboot --mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Mode {
+    /// Use kexec where Talos can
+    Default,
+    /// Restart through the firmware
+    Powercycle,
+}
+
+pub async fn run(session: &Session, args: &RebootArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let mode = (args.mode == Mode::Powercycle).then_some(RebootMode::PowerCycle);
+    let (selection, options) = (args.selection.selection()?, args.how.options());
+    operate::run(session, selection, options, NodeAction::Reboot, mode, io).await
+}

@@ -1,0 +1,162 @@
+//! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore, or
+//! resumes automatic rollouts that were paused or canceled.
+
+use ichor_api::conditions::{RESTORED, RestoredReason};
+use ichor_api::restore::{HeldWork, HeldWorkKind};
+use ichor_api::{TalosCluster, names};
+use ichor_diagnosis::{findings, objects};
+use ichor_text::printable;
+use ichor_text::shell::Command;
+use serde_json::json;
+
+use super::ResumeArgs;
+use crate::actions::audit;
+use crate::actions::pause::{Route, route, set_paused};
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+
+/// Acknowledging a restore does not also resume rollouts that a user has stopped.
+pub async fn run(
+    session: &Session,
+    name: &str,
+    args: &ResumeArgs,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let cluster = resources::cluster(session, name).await?;
+    session.tell(io);
+    let hold = objects::hold(&cluster);
+    let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
+    if let Some(token) = cluster.restore_hold() {
+        let code = Box::pin(release(session, &cluster, token, args.yes, io)).await?;
+        if is_stopped {
+            io.note("Automatic rollouts remain paused or canceled. To resume them too, run this command again after the agent has cleared the hold.");
+        }
+        return Ok(code);
+    }
+    // Releasing a hold alone changes nothing that Git defines.
+    let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
+    let route = route(session, &cluster, Action::Resume, overridden).await?;
+    if !is_stopped && route == Route::Direct {
+        return Err(Error::advising(
+            format!("TalosCluster {name} is not paused and has no held work to resume"),
+            "To see what is blocked:",
+            &format!("kubectl ichor why{}", session.here()),
+        ));
+    }
+    if let Some(hold) = hold {
+        io.note(&format!(
+            "The automatic reboot {} was canceled. Resuming starts it again.",
+            printable(&hold.operation)
+        ));
+    }
+    if let Some(hold) = cluster.upgrade_hold() {
+        io.note(&format!("Automatic upgrades are held, because {}. Resuming upgrades every machine to the target versions.", printable(&hold.message)));
+    }
+    let tokens = [
+        hold.map(|hold| (names::RESUME_ROLLOUT, &hold.token)),
+        cluster
+            .upgrade_hold()
+            .map(|hold| (names::RESUME_UPGRADE, &hold.token)),
+    ];
+    if tokens.iter().any(Option::is_some) && !args.yes && io.is_interactive() {
+        for warning in findings::obstacles(&cluster, session.clock()) {
+            io.note(&warning);
+        }
+        if !io.confirm("Continue?") {
+            return Err(Error::declined());
+        }
+    }
+    for (key, token) in tokens.into_iter().flatten() {
+        let patch = json!({"metadata": {"annotations": {key: token}}});
+        resources::patch(session, &cluster, patch).await?;
+    }
+    set_paused(session, &cluster, Action::Resume, route, io).await
+}
+
+/// Lists the held work, asks for confirmation, and acknowledges this hold's token.
+async fn release(
+    session: &Session,
+    cluster: &TalosCluster,
+    token: &str,
+    yes: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (name, here) = (name_of(&cluster.metadata), session.here());
+    io.note(&summary(cluster, &here).join("\n"));
+    if !yes {
+        if !io.in_is_terminal {
+            return Err(Error::Usage(
+                "the held work was not resumed: confirmation needs a terminal. To resume it without a prompt, add --yes".to_owned(),
+            ));
+        }
+        if io.ask(&format!("Type {name} to resume: ")).as_deref() != Some(name) {
+            return Err(Error::failed("not confirmed: the work remains held"));
+        }
+    }
+    let patch = json!({"metadata": {"annotations": {names::RESUME: token}}});
+    let cluster = resources::patch(session, cluster, patch).await?;
+    session.tell(io);
+    if cluster
+        .restore_hold()
+        .is_some_and(|current| current != token)
+    {
+        return Err(Error::Failed {
+            what: format!("TalosCluster {name} was not resumed: the cause of the hold has changed"),
+            next: "Run the command again to review the new hold.".to_owned(),
+        });
+    }
+    let line = format!("TalosCluster {name} resumed.");
+    audit::changed(session, "resume", &cluster, &line, io).await?;
+    Ok(exit::DONE)
+}
+
+fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
+    let condition = cluster.condition(RESTORED);
+    let mut lines = match condition.and_then(|c| RestoredReason::parse(&c.reason)) {
+        Some(RestoredReason::RaftIndexDecreased) => vec![
+            "etcd was restored from a snapshot. Requests that were canceled or completed since then are pending again.".to_owned(),
+            "Ichor has no record of settings that it applied since then, so deleting their patches will not revert them.".to_owned(),
+        ],
+        _ => vec![
+            "etcd may have been restored. If so, requests that were canceled or completed are pending again.".to_owned(),
+        ],
+    };
+    let held = cluster
+        .restore_detection()
+        .map_or(&[][..], |record| &record.held);
+    lines.push(
+        if held.is_empty() {
+            "No work is pending."
+        } else {
+            "Resuming starts this work:"
+        }
+        .to_owned(),
+    );
+    for work in held {
+        let (purpose, command) = alternative(work);
+        lines.push(format!("  {}", printable(&work.to_string())));
+        lines.push(
+            if cluster.is_torn_down() && work.kind == HeldWorkKind::Removal {
+                "    This removal cannot be canceled, because the TalosCluster is being deleted."
+                    .to_owned()
+            } else {
+                format!("    To {purpose} it first: {command}{here}")
+            },
+        );
+    }
+    lines
+}
+
+fn alternative(work: &HeldWork) -> (&'static str, Command) {
+    let (purpose, words) = match work.kind {
+        HeldWorkKind::Removal => ("cancel", "kubectl ichor remove --cancel"),
+        HeldWorkKind::Operation => ("cancel", "kubectl ichor cancel"),
+        HeldWorkKind::Upgrade => ("review", "kubectl ichor plan upgrade"),
+        HeldWorkKind::Join => ("review", "kubectl ichor status"),
+        HeldWorkKind::Configuration => ("review", "kubectl ichor config diff"),
+    };
+    (purpose, Command::new(words).arg(&work.name))
+}

@@ -1,0 +1,91 @@
+//! States the risk before work continues past a damaged machine: `resume --skip` and `--accept-loss`.
+
+use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_diagnosis::advice::next_at_risk;
+use ichor_diagnosis::{findings, objects};
+use serde_json::json;
+
+use crate::actions::audit;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::client::target::find;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+use crate::watch::machine::Around;
+
+/// Warns if one of `machines` is damaged, and asks on a terminal.
+pub async fn skip(
+    session: &Session,
+    operation: &TalosOperation,
+    machines: &[TalosMachine],
+    may_ask: bool,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let names: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
+    let is_damaged = |m: &&TalosMachine| {
+        findings::damage(m).is_some() || objects::has_not_recovered(operation, name_of(&m.metadata))
+    };
+    match machines.iter().find(is_damaged) {
+        Some(damaged) => confirm(session, damaged, &names, may_ask, io).await,
+        None => Ok(()),
+    }
+}
+
+pub async fn accept_loss(
+    session: &Session,
+    name: &str,
+    yes: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let machine = find(session, name).await?;
+    let name = name_of(&machine.metadata);
+    let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
+        return Err(Error::advising(
+            format!("{name} has no loss to accept"),
+            "To see its state:",
+            &session.suggest("kubectl ichor why", name, ""),
+        ));
+    };
+    confirm(session, &machine, &[name], !yes, io).await?;
+    let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});
+    resources::patch(session, &machine, patch).await?;
+    let line = format!("The loss of {name} is accepted, and no longer blocks other machines.");
+    audit::changed(session, "accept-loss", &machine, &line, io).await?;
+    Ok(exit::DONE)
+}
+
+async fn confirm(
+    session: &Session,
+    damaged: &TalosMachine,
+    passed: &[&str],
+    may_ask: bool,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let (around, name) = (
+        Around::of(session, damaged).await,
+        name_of(&damaged.metadata),
+    );
+    let group = around.group(damaged);
+    let cause = findings::damage(damaged).map_or_else(
+        || format!("{name} has not recovered since its restart"),
+        |loss| loss.cause(),
+    );
+    let next = match next_at_risk(&group, passed).and_then(|next| group.machine(next)) {
+        Some(next) => format!(
+            "The {} {} changes next, and may be damaged in the same way",
+            next.spec.role,
+            name_of(&next.metadata)
+        ),
+        None => {
+            "Any machine that gets the same change later may be damaged in the same way".to_owned()
+        }
+    };
+    io.note(&format!(
+        "Warning: {cause}.\n{next}. For safer choices:\n  {}",
+        session.suggest("kubectl ichor why", name, "")
+    ));
+    if may_ask && io.is_interactive() && !io.confirm("Continue anyway?") {
+        return Err(Error::declined());
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! `kubectl ichor resume --skip`: continues a rollout without some machines.
+
+use std::collections::BTreeSet;
+
+use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_text::shell::Command;
+
+use super::resume_patch;
+use crate::actions::audit;
+use crate::actions::pause::require_rollout;
+use crate::client::resources::{self, is_active_rollout, name_of};
+use crate::client::session::Session;
+use crate::client::target::find;
+use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
+
+/// How often the patch is attempted while the agent keeps updating the status.
+const ATTEMPTS: usize = 10;
+
+/// Skips machines in the operation `target`, or in the only rollout that they affect.
+pub async fn run(
+    session: &Session,
+    target: Option<&str>,
+    skip: &[String],
+    yes: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let mut machines = Vec::new();
+    for name in skip {
+        machines.push(find(session, name).await?);
+    }
+    let skipped: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
+    let list = skipped.join(",");
+    let mut candidates = match target.filter(|target| !skipped.contains(target)) {
+        Some(name) => {
+            let operation = resources::operation(session, name).await?;
+            require_rollout(session, &operation, "skip a machine in")?;
+            vec![operation]
+        }
+        None => resources::operations(session, Some(&session.namespace)).await?,
+    };
+    candidates.retain(|o| is_active_rollout(o) && machines.iter().all(|m| affects(m, o)));
+    let here = session.here();
+    let operation = match &candidates[..] {
+        [operation] => operation,
+        [] => {
+            return Err(Error::Failed {
+                what: format!("cannot skip {list}: no matching rollout is in progress"),
+                next: format!("To list the operations:\n  kubectl get talosoperations{here}"),
+            });
+        }
+        several => {
+            let commands: Vec<_> = several
+                .iter()
+                .map(|o| {
+                    let resume = Command::new("kubectl ichor resume").arg(name_of(&o.metadata));
+                    format!("  {}{here}", resume.flag("--skip", &list))
+                })
+                .collect();
+            return Err(Error::Usage(format!(
+                "several rollouts are in progress. Name one:\n{}",
+                commands.join("\n")
+            )));
+        }
+    };
+    Box::pin(crate::commands::resume::consent::skip(
+        session,
+        operation,
+        &machines,
+        !yes && io.output.is_none() && io.out_is_terminal,
+        io,
+    ))
+    .await?;
+    add_to_list(session, operation, &skipped).await?;
+    let name = name_of(&operation.metadata);
+    let line = format!(
+        "talosoperation.{} {name:?} resumed without {}",
+        names::GROUP,
+        skipped.join(", ")
+    );
+    audit::changed(session, "skip", operation, &line, io).await?;
+    Ok(exit::DONE)
+}
+
+/// A worker outside the rollout affects it too, because it counts towards `maxUnavailable`.
+fn affects(machine: &TalosMachine, operation: &TalosOperation) -> bool {
+    let is_target = operation
+        .spec
+        .reboot
+        .as_ref()
+        .is_some_and(|r| r.target.includes(machine))
+        || operation.entry(name_of(&machine.metadata)).is_some();
+    machine.spec.cluster_ref == operation.spec.cluster_ref
+        && (is_target || !machine.is_control_plane())
+}
+
+/// A retry keeps the skips of other users, and does not release a later failure or pause.
+async fn add_to_list(
+    session: &Session,
+    operation: &TalosOperation,
+    skipped: &[&str],
+) -> Result<TalosOperation, Error> {
+    let (mut current, mut attempt) = (operation.clone(), 1);
+    loop {
+        let earlier = current
+            .annotation(names::SKIP)
+            .unwrap_or_default()
+            .split(',');
+        let mut all: BTreeSet<_> = earlier
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .collect();
+        all.extend(skipped);
+        let mut patch = resume_patch(operation);
+        patch["metadata"]["annotations"][names::SKIP] = Vec::from_iter(all).join(",").into();
+        patch["metadata"]["resourceVersion"] = current.metadata.resource_version.clone().into();
+        match resources::patch(session, operation, patch).await {
+            Err(error) if error.is_conflict() && attempt < ATTEMPTS => attempt += 1,
+            result => return result,
+        }
+        current = resources::operation(session, name_of(&operation.metadata)).await?;
+    }
+}

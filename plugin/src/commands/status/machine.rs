@@ -1,0 +1,60 @@
+//! `kubectl ichor status MACHINE`: shows one machine, or watches it until its removal ends.
+
+use ichor_diagnosis::Group;
+
+use crate::client::removed::became;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::removal;
+use crate::watch::machine::{Around, report_removed, watch_machine};
+
+/// Prints or watches the status of one machine.
+pub async fn show(
+    session: &Session,
+    name: &str,
+    watch: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(io.output, &output::TABLES, "status MACHINE")?;
+    let found = resources::find_machine(session, name).await;
+    if let Err(Error::NotFound { .. }) = found
+        && let Some(became) = became(session, name).await
+    {
+        session.tell(io);
+        report_removed(
+            session,
+            name,
+            format!("TalosMachine {name} no longer exists. {became}"),
+            io.output,
+            io,
+        )
+        .await?;
+        return Ok(exit::DONE);
+    }
+    session.tell(io);
+    let found = found?;
+    if watch {
+        Box::pin(watch_machine(session, &found, io.output, io)).await?;
+        return Ok(exit::DONE);
+    }
+    let (around, leaderless_since) = tokio::join!(
+        Around::of(session, &found),
+        resources::leaderless_since(session)
+    );
+    let format = session.format(io);
+    let group = Group {
+        leaderless_since,
+        ..around.group(&found)
+    };
+    match io.output {
+        Some(form @ (Output::Json | Output::Yaml)) => {
+            output::document(io, form, &removal::report(&found, &group, &format))?;
+        }
+        _ => io.out_lines(removal::lines(&found, &group, &format)),
+    }
+    Ok(exit::DONE)
+}

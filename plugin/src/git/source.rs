@@ -1,0 +1,545 @@
+//! Reads the repository, branch and directory from an Argo CD Application or Flux Kustomization.
+
+use std::collections::BTreeMap;
+
+use ichor_gitops::repository::{same_repository, shown};
+use ichor_k8s::json::text;
+use ichor_text::printable;
+use serde_json::{Map, Value, json};
+
+use super::items;
+use super::location::Source as Plan;
+
+pub use super::variables::{VariableSource, Variables, variable_sources};
+
+/// A directory on a branch from which manifests are deployed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Source {
+    /// The repository URL, as written in the GitOps object.
+    pub repository: String,
+    /// The branch, or `None` for the default branch.
+    pub branch: Option<String>,
+    /// The directory, relative to the repository root. Empty for the root.
+    pub path: String,
+    /// Which files are deployed if the directory has no kustomization.
+    pub files: Files,
+    /// The kustomization fields that the Application or Kustomization adds.
+    pub overlay: Map<String, Value>,
+    /// The variables that Flux substitutes, if `spec.postBuild` is set.
+    pub variables: Option<Variables>,
+    /// The namespace for manifests that do not specify one.
+    pub default_namespace: String,
+    /// The GitRepository's `spec.ignore`.
+    pub ignore: String,
+    /// The directories that the GitRepository's `spec.include` fills from other repositories.
+    pub included: Vec<String>,
+    /// Descriptions of the Application's other sources that are not rendered.
+    pub unrendered: Vec<String>,
+    /// The kind and name of the Application or Kustomization.
+    pub manager: (&'static str, String),
+}
+
+impl Source {
+    /// Names the directory in a message.
+    pub(super) fn directory(&self) -> String {
+        match self.path.as_str() {
+            "" => "the root directory".to_owned(),
+            path => format!("the directory {path}"),
+        }
+    }
+}
+
+/// Which files of a folder without a kustomization are deployed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Files {
+    /// Argo CD's directory source.
+    Documents {
+        /// Whether to include subdirectories.
+        recurse: bool,
+        /// Only files that match this pattern are included. Empty includes every file.
+        include: String,
+        /// Files that match this pattern are excluded.
+        exclude: String,
+    },
+    /// Flux's generated kustomization: all files recursively, building any nested kustomizations.
+    Generated,
+}
+
+impl Default for Files {
+    fn default() -> Self {
+        Self::Documents {
+            recurse: true,
+            include: String::new(),
+            exclude: String::new(),
+        }
+    }
+}
+
+/// The directories that an object can come from, or why a pull request cannot change any source.
+pub type Origin = Result<Vec<Source>, String>;
+
+/// The source for the write plan: the last one in the `declared` repository, or else the last one.
+pub fn for_plan(origin: &Origin, declared: Option<&str>) -> Plan {
+    let is_declared =
+        |source: &&Source| declared.is_some_and(|url| same_repository(&source.repository, url));
+    match origin
+        .as_ref()
+        .map(|all| all.iter().rfind(is_declared).or(all.last()))
+    {
+        Ok(Some(source)) => Plan::Documents {
+            repository: source.repository.clone(),
+            branch: source.branch.clone(),
+            path: source.path.clone(),
+        },
+        Ok(None) => {
+            Plan::Unsuitable("the Application has no source that renders manifests".to_owned())
+        }
+        Err(why) => Plan::Unsuitable(printable(why).into_owned()),
+    }
+}
+
+/// The sources in one repository and branch. The others are recorded as unrendered.
+pub fn select(sources: &[Source], repository: &str, branch: Option<&str>) -> Vec<Source> {
+    let (mut selected, others): (Vec<Source>, Vec<Source>) =
+        sources.iter().cloned().partition(|source| {
+            source.branch.as_deref() == branch && same_repository(&source.repository, repository)
+        });
+    let describe =
+        |other: &Source| format!("{} of another repository or branch", other.directory());
+    for source in &mut selected {
+        source.unrendered.extend(others.iter().map(describe));
+    }
+    selected
+}
+
+/// Completes sources that are known only from `spec.gitops`: cleans their paths, and treats
+/// their Flux variables as unknown.
+pub(super) fn normalized(sources: &[Source]) -> Vec<Source> {
+    let mut sources = sources.to_vec();
+    for source in &mut sources {
+        if let Ok(path) = folder(&source.path) {
+            source.path = path;
+        }
+        if source.files == Files::Generated && source.manager.0.is_empty() {
+            source.variables.get_or_insert_with(Variables::unknown);
+        }
+    }
+    sources
+}
+
+fn is_filled(value: Option<&Value>) -> bool {
+    match value {
+        None | Some(Value::Null) => false,
+        Some(Value::Object(map)) => !map.is_empty(),
+        Some(Value::Array(list)) => !list.is_empty(),
+        Some(Value::String(text)) => !text.is_empty(),
+        Some(_) => true,
+    }
+}
+
+/// Copies fields of `value`, renamed to the corresponding kustomization fields.
+fn overlay(value: &Value, fields: &[(&str, &str)]) -> Map<String, Value> {
+    let found = fields.iter().filter_map(|(theirs, name)| {
+        let field = value.pointer(theirs).filter(|f| is_filled(Some(f)))?;
+        Some(((*name).to_owned(), field.clone()))
+    });
+    found.collect()
+}
+
+/// Returns the sources of an Argo CD Application.
+///
+/// # Errors
+/// If none of the sources is a directory on a branch.
+pub fn argocd(application: &Value) -> Origin {
+    let spec = &application["spec"];
+    // Argo CD writes the hydrated branch, so changes must go to the dry source.
+    let sources = match spec.pointer("/sourceHydrator/drySource") {
+        Some(dry) => vec![dry.clone()],
+        None => match spec["sources"].as_array().filter(|all| !all.is_empty()) {
+            Some(all) => all.clone(),
+            None => vec![spec["source"].clone()],
+        },
+    };
+    // A source that only provides files to another source renders nothing.
+    let lends = |source: &Value| {
+        is_filled(source.get("ref"))
+            && !is_filled(source.get("path"))
+            && !is_filled(source.get("chart"))
+    };
+    let (mut found, mut unrendered, mut unsuitable) = (Vec::new(), Vec::new(), None);
+    for (index, source) in sources
+        .iter()
+        .enumerate()
+        .filter(|(_, source)| !lends(source))
+    {
+        let detected = match text(application, &format!("/status/sourceTypes/{index}")) {
+            "" => text(application, "/status/sourceType"),
+            own => own,
+        };
+        match argocd_source(source, detected, text(spec, "/destination/namespace")) {
+            Ok(source) => found.push(source),
+            Err(why) => {
+                unsuitable = unsuitable.or(Some(why));
+                unrendered.push(match text(source, "/chart") {
+                    "" => format!("spec.sources[{index}] of the Application"),
+                    chart => format!("the Helm chart {chart}"),
+                });
+            }
+        }
+    }
+    for source in &mut found {
+        source.unrendered.clone_from(&unrendered);
+        source.manager = (
+            "Application",
+            text(application, "/metadata/name").to_owned(),
+        );
+    }
+    match unsuitable {
+        Some(why) if found.is_empty() => Err(why),
+        _ => Ok(found),
+    }
+}
+
+fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Source, String> {
+    let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
+    let generated = |what: String| {
+        Err(format!(
+            "the GitOps source is {what}, which Ichor cannot edit"
+        ))
+    };
+    if is_filled(source.get("chart")) {
+        return generated(format!(
+            "the Helm chart {} from {}",
+            text(source, "/chart"),
+            shown(url)
+        ));
+    }
+    if url.is_empty() {
+        return Err("the source has no repoURL".to_owned());
+    }
+    if url.starts_with("oci://") {
+        return Err(format!(
+            "the GitOps source is {}, which is not a Git repository",
+            shown(url)
+        ));
+    }
+    if is_filled(source.get("helm")) {
+        return generated(format!("the Helm chart in {path:?}"));
+    }
+    // A plugin that Argo CD discovers can appear in the Application's status only.
+    if source["plugin"].is_object() || detected == "Plugin" {
+        return generated(match text(source, "/plugin/name") {
+            "" => "the output of an Argo CD plugin".to_owned(),
+            name => format!("the output of the Argo CD plugin {name}"),
+        });
+    }
+    if is_filled(source.pointer("/directory/jsonnet")) {
+        return generated(format!("the Jsonnet program in {path:?}"));
+    }
+    let mut overlay = overlay(
+        source,
+        &[
+            ("/kustomize/namePrefix", "namePrefix"),
+            ("/kustomize/nameSuffix", "nameSuffix"),
+            ("/kustomize/namespace", "namespace"),
+            ("/kustomize/patches", "patches"),
+            ("/kustomize/components", "components"),
+            ("/kustomize/commonAnnotations", "commonAnnotations"),
+        ],
+    );
+    if let Some(pairs) = source.pointer("/kustomize/commonLabels") {
+        overlay.insert("labels".to_owned(), json!([{"pairs": pairs}]));
+    }
+    let directory = &source["directory"];
+    Ok(Source {
+        repository: url.to_owned(),
+        branch: revision(text(source, "/targetRevision"))?,
+        path: folder(path)?,
+        files: Files::Documents {
+            recurse: directory["recurse"] == json!(true),
+            include: text(directory, "/include").to_owned(),
+            exclude: text(directory, "/exclude").to_owned(),
+        },
+        overlay,
+        default_namespace: if namespace.is_empty() {
+            "default"
+        } else {
+            namespace
+        }
+        .to_owned(),
+        ..Source::default()
+    })
+}
+
+/// Normalizes a path by removing `.` segments and leading or trailing slashes.
+pub(super) fn folder(path: &str) -> Result<String, String> {
+    let parts: Vec<&str> = path
+        .split('/')
+        .filter(|p| !matches!(*p, "" | "."))
+        .collect();
+    if parts.contains(&"..") {
+        return Err(format!(
+            "the source path {path:?} is outside the repository"
+        ));
+    }
+    Ok(parts.join("/"))
+}
+
+/// The branch that a `targetRevision` names, or `None` for the default branch. A name that could
+/// also be a tag is assumed to be a branch, and the checkout verifies that.
+fn revision(revision: &str) -> Result<Option<String>, String> {
+    let revision = revision.trim();
+    let fixed = |what: &str| {
+        Err(format!(
+            "the GitOps source is {what}, which a pull request cannot change"
+        ))
+    };
+    if revision.is_empty() || revision == "HEAD" {
+        return Ok(None);
+    }
+    if let Some(branch) = revision.strip_prefix("refs/heads/") {
+        return Ok(Some(branch.to_owned()));
+    }
+    if let Some(tag) = revision.strip_prefix("refs/tags/") {
+        return fixed(&format!("the tag {tag}"));
+    }
+    if revision.starts_with("refs/") {
+        return fixed(&format!("the Git reference {revision}"));
+    }
+    let is_hex = revision.bytes().all(|b| b.is_ascii_hexdigit());
+    if is_hex && matches!(revision.len(), 40 | 64) {
+        return fixed(&format!("the commit {revision}"));
+    }
+    if revision.contains(['*', '^', '~', '<', '>', '=', '|', ',', ' '])
+        || revision.split('.').any(|part| part == "x" || part == "X")
+    {
+        return fixed(&format!("the version range {revision:?}"));
+    }
+    Ok(Some(revision.to_owned()))
+}
+
+/// Returns the source of a Flux Kustomization. `repository` is the GitRepository that its
+/// `sourceRef` names, or `None` if that does not exist. `variables` has the data of each of its
+/// [`variable_sources`], or `None` if unreadable.
+///
+/// # Errors
+/// If the source is not a directory on a branch.
+pub fn flux(
+    kustomization: &Value,
+    repository: Option<&Value>,
+    variables: &[Option<BTreeMap<String, String>>],
+) -> Origin {
+    let spec = &kustomization["spec"];
+    let kind = text(spec, "/sourceRef/kind");
+    let name = format!(
+        "{}/{}",
+        match text(spec, "/sourceRef/namespace") {
+            "" => text(kustomization, "/metadata/namespace"),
+            namespace => namespace,
+        },
+        text(spec, "/sourceRef/name")
+    );
+    if kind != "GitRepository" {
+        return Err(format!(
+            "the GitOps source is the {kind} {name}, which is not a Git repository"
+        ));
+    }
+    let repository = repository.ok_or_else(|| format!("the GitRepository {name} was not found"))?;
+    let of = |field: &str| text(repository, &format!("/spec/ref/{field}"));
+    // The fields are in Flux's order of precedence.
+    let reference = match (
+        of("commit"),
+        of("name"),
+        of("semver"),
+        of("tag"),
+        of("branch"),
+    ) {
+        ("", "", "", "", "") => "refs/heads/master".to_owned(),
+        ("", "", "", "", branch) => format!("refs/heads/{branch}"),
+        ("", "", "", tag, _) => format!("refs/tags/{tag}"),
+        ("", "", range, ..) => {
+            return Err(format!(
+                "the GitOps source is the version range {range:?}, which a pull request cannot change"
+            ));
+        }
+        ("", name, ..) => name.to_owned(),
+        (commit, ..) => {
+            return Err(format!(
+                "the GitOps source is the commit {commit}, which a pull request cannot change"
+            ));
+        }
+    };
+    let mut overlay = overlay(
+        spec,
+        &[
+            ("/namePrefix", "namePrefix"),
+            ("/nameSuffix", "nameSuffix"),
+            ("/targetNamespace", "namespace"),
+            ("/patches", "patches"),
+            ("/components", "components"),
+            ("/commonMetadata/annotations", "commonAnnotations"),
+        ],
+    );
+    if let Some(pairs) = spec.pointer("/commonMetadata/labels") {
+        overlay.insert("labels".to_owned(), json!([{"pairs": pairs}]));
+    }
+    let destination = |include: &Value| match text(include, "/toPath") {
+        "" => folder(text(include, "/repository/name")),
+        path => folder(path),
+    };
+    let included = items(&repository["spec"]["include"])
+        .iter()
+        .map(destination);
+    Ok(vec![Source {
+        repository: text(repository, "/spec/url").to_owned(),
+        branch: revision(&reference)?,
+        path: folder(text(spec, "/path"))?,
+        files: Files::Generated,
+        overlay,
+        variables: is_filled(spec.get("postBuild"))
+            .then(|| Variables::new(kustomization, variables)),
+        ignore: text(repository, "/spec/ignore").to_owned(),
+        included: included.collect::<Result<_, _>>()?,
+        unrendered: Vec::new(),
+        manager: (
+            "Kustomization",
+            text(kustomization, "/metadata/name").to_owned(),
+        ),
+        default_namespace: "default".to_owned(),
+    }])
+}
+
+/// Rejects a HelmRelease, because its rendered objects cannot be edited.
+///
+/// # Errors
+/// Always.
+pub fn helm_release(release: &Value) -> Origin {
+    let of = |key: &str| text(release, key).to_owned();
+    Err(format!(
+        "the GitOps source is the chart of HelmRelease {}/{}, which Ichor cannot edit",
+        of("/metadata/namespace"),
+        of("/metadata/name")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn application(source: Value) -> Origin {
+        argocd(&json!({"spec": {"destination": {"namespace": "talos"}, "source": source}}))
+    }
+
+    #[test]
+    fn an_application_names_repository_branch_and_folder() {
+        for (revision, branch) in [
+            ("main", Some("main")),
+            ("refs/heads/x/y", Some("x/y")),
+            ("release-1.2", Some("release-1.2")),
+            ("HEAD", None),
+            ("", None),
+        ] {
+            let source = json!({"repoURL": "u", "path": "./a/b/", "targetRevision": revision,
+                "kustomize": {"namePrefix": "p-", "components": ["../c"], "commonLabels": {"l": "1"}}});
+            let source = application(source).unwrap().remove(0);
+            assert_eq!(
+                (source.branch.as_deref(), source.path.as_str()),
+                (branch, "a/b")
+            );
+            assert_eq!(source.default_namespace, "talos");
+            let added = json!({"namePrefix": "p-", "components": ["../c"], "labels": [{"pairs": {"l": "1"}}]});
+            assert_eq!(Value::Object(source.overlay), added);
+        }
+    }
+
+    #[test]
+    fn pinned_and_generated_sources_are_rejected_by_name() {
+        let commit = "0123456789abcdef0123456789abcdef01234567";
+        for (source, said) in [
+            (json!({"targetRevision": "refs/tags/v1"}), "v1"),
+            (json!({"targetRevision": commit}), commit),
+            (json!({"targetRevision": "1.x"}), "1.x"),
+            (json!({"targetRevision": ">=1 <2"}), ">=1 <2"),
+            (json!({"chart": "ichor"}), "charts.example/x"),
+            (json!({"helm": {"releaseName": "x"}}), "Helm"),
+            (json!({"plugin": {"name": "cue"}}), "cue"),
+            (json!({"plugin": {}}), "plugin"),
+            (
+                json!({"directory": {"jsonnet": {"libs": ["x"]}}}),
+                "Jsonnet",
+            ),
+            (json!({"repoURL": "oci://me:hunter2@x/y"}), "oci://x/y"),
+            (json!({"path": "../x"}), "../x"),
+        ] {
+            let mut whole = json!({"repoURL": "me:hunter2@charts.example/x", "path": "p"});
+            for (key, value) in source.as_object().unwrap() {
+                whole[key] = value.clone();
+            }
+            let why = application(whole).unwrap_err();
+            assert!(
+                why.contains(said) && !why.contains("hunter2"),
+                "{said}: {why}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_discovered_plugin_is_not_rendered() {
+        let [a, b] = ["a", "b"].map(|path| json!({"repoURL": "u", "path": path}));
+        let one = json!({"spec": {"source": a}, "status": {"sourceType": "Plugin"}});
+        assert!(argocd(&one).is_err());
+        let types = ["Directory", "Plugin"];
+        let two = json!({"spec": {"sources": [a, b]}, "status": {"sourceTypes": types}});
+        let found = argocd(&two).unwrap();
+        assert!(matches!(&found[..], [only] if only.path == "a" && only.unrendered.len() == 1));
+    }
+
+    #[test]
+    fn only_sources_that_render_manifests_are_used() {
+        let spec = json!({"source": {"repoURL": "no", "path": "no"}, "sources": [
+            {"repoURL": "u", "path": "a"}, {"repoURL": "charts", "chart": "c"},
+            {"repoURL": "values", "ref": "values"}, {"repoURL": "u", "path": "b"}]});
+        let found = argocd(&json!({"spec": spec})).unwrap();
+        let paths: Vec<_> = found.iter().map(|s| s.path.as_str()).collect();
+        assert_eq!(paths, ["a", "b"]);
+        let dry = json!({"source": {"repoURL": "wet", "path": "w"},
+            "sourceHydrator": {"drySource": {"repoURL": "dry", "path": "d"}}});
+        assert_eq!(argocd(&json!({"spec": dry})).unwrap()[0].repository, "dry");
+    }
+
+    #[test]
+    fn flux_sources_must_track_a_branch() {
+        let kustomization = |kind: &str| {
+            json!({"metadata": {"namespace": "flux-system"}, "spec": {
+            "path": "./a", "targetNamespace": "talos", "components": ["../c"], "postBuild": {"substitute": {"a": "b"}},
+            "sourceRef": {"kind": kind, "name": "fleet"}}})
+        };
+        let with = |reference: Value| {
+            let repository = json!({"spec": {"url": "u", "ref": reference}});
+            flux(&kustomization("GitRepository"), Some(&repository), &[])
+        };
+        for (reference, branch) in [
+            (json!({"branch": "main"}), "main"),
+            (json!({"name": "refs/heads/dev", "branch": "main"}), "dev"),
+            (Value::Null, "master"),
+        ] {
+            let source = with(reference).unwrap().remove(0);
+            assert_eq!(source.branch.as_deref(), Some(branch));
+            assert_eq!(
+                (&source.overlay["namespace"], source.variables.is_some()),
+                (&json!("talos"), true)
+            );
+        }
+        for (reference, said) in [
+            (json!({"branch": "main", "commit": "abc"}), "abc"),
+            (json!({"branch": "main", "tag": "v1"}), "v1"),
+            (json!({"semver": ">1", "tag": "v1"}), ">1"),
+            (json!({"name": "refs/pull/1/head"}), "refs/pull/1/head"),
+        ] {
+            let why = with(reference).unwrap_err();
+            assert!(why.contains(said), "{why}");
+        }
+        let why = flux(&kustomization("Bucket"), None, &[]).unwrap_err();
+        assert!(why.contains("Bucket flux-system/fleet"), "{why}");
+    }
+}

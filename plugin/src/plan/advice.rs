@@ -1,0 +1,118 @@
+//! Completes the advice of `ichor_diagnosis` with the facts that need further reads.
+
+use ichor_api::TalosCluster;
+use ichor_api::conditions::BlockedReason;
+use ichor_api::machine::DrainPodStatus;
+use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::{Finding, Group, Subject, findings};
+
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::plan::hold::{hold, lifted};
+use crate::ui::format::Format;
+
+/// Renders the findings of one cluster that `is_shown` selects. Empty if the cluster cannot be read.
+pub async fn cluster<T>(
+    session: &Session,
+    namespace: &str,
+    name: &str,
+    format: &Format,
+    is_shown: impl Fn(&Finding<'_>, &Group<'_>) -> bool,
+    render: impl FnOnce(&[(Finding<'_>, Advice)], &Group<'_>) -> Vec<T>,
+) -> Vec<T> {
+    let objects = Objects::read(session, Some(namespace), Some(name)).await;
+    let objects = objects.unwrap_or_default();
+    let Some(group) = objects.groups(Some(name)).pop() else {
+        return Vec::new();
+    };
+    let mut matters = findings::merged(&findings::all(&group, format.clock), &group);
+    matters.retain(|matter| is_shown(matter, &group));
+    render(&explained(session, matters, &group, format).await, &group)
+}
+
+/// Pairs each finding with its advice.
+pub async fn explained<'a>(
+    session: &Session,
+    matters: Vec<Finding<'a>>,
+    group: &Group<'_>,
+    format: &Format,
+) -> Vec<(Finding<'a>, Advice)> {
+    let mut explained = Vec::new();
+    for mut matter in matters {
+        let advice = advise(session, &mut matter, group, format).await;
+        explained.push((matter, advice));
+    }
+    explained
+}
+
+/// The advice for `matter`, with the details that need further reads. They can also correct its cause.
+async fn advise(
+    session: &Session,
+    matter: &mut Finding<'_>,
+    group: &Group<'_>,
+    format: &Format,
+) -> Advice {
+    if group.agents_silence(format.clock).is_some() {
+        return advice::of(matter, group, format);
+    }
+    if let Subject::Machine(machine) = matter.subject
+        && matter.on.reason == BlockedReason::LocalData.as_str()
+        && group.cluster.is_some_and(TalosCluster::is_local)
+        && let Some(node) = resources::node_of(machine)
+        && let Ok(seen) = Box::pin(ichor_storage::read(
+            &session.reader(),
+            &node,
+            &machine.identity(),
+        ))
+        .await
+    {
+        return advice::of(matter, group, format)
+            .after_evacuations(&seen.evacuations, &format.given);
+    }
+    let is_draining = (matches!(matter.subject, Subject::Machine(_))
+        || blocking_pod(matter).is_some())
+        && matter.on.reason == BlockedReason::DrainFailed.as_str();
+    if !is_draining || matter.is_held(group) {
+        return advice::of(matter, group, format);
+    }
+    // The agent's report is from the time of the pause.
+    if matter.is_paused()
+        && group.cluster.is_some_and(ichor_api::TalosCluster::is_local)
+        && let Some(pod) = blocking_pod(matter)
+        && let Some(budget) = lifted(session, pod).await
+    {
+        matter.on.message = format!(
+            "the drain has paused, but PodDisruptionBudget {budget} now allows an eviction"
+        );
+    }
+    match blocking_pod(matter) {
+        Some(pod) => {
+            advice::drain(pod, &hold(session, pod).await, format).then_resume(matter, group, format)
+        }
+        None => Advice::note("The agent keeps retrying the drain."),
+    }
+}
+
+/// The first pod that blocks a drain.
+fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
+    let machine = match matter.subject {
+        Subject::Machine(machine) => machine,
+        Subject::Operation(operation) => {
+            let mut entries = operation.status.as_ref()?.machines.iter();
+            let is_subject = |name: &str| {
+                name == matter.on.name || name_of(&operation.metadata) == matter.on.name
+            };
+            return entries.find_map(|entry| {
+                entry
+                    .blocking_pod
+                    .as_ref()
+                    .filter(|_| is_subject(&entry.name))
+            });
+        }
+        _ => return None,
+    };
+    let drain = machine.drain_under_way()?;
+    let stays = |pod: &&DrainPodStatus| pod.budget.is_some();
+    drain.pods.iter().find(stays).or(drain.pods.first())
+}

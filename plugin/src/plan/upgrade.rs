@@ -1,0 +1,406 @@
+//! Plans an upgrade: its steps, its start and everything that would block it.
+
+pub mod availability;
+pub mod clients;
+pub mod differences;
+pub mod obstacles;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::conditions::READY;
+use ichor_api::reason::Reason;
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_diagnosis::age::{Clock, about};
+use ichor_diagnosis::history::Pace;
+use ichor_rollout::{Gate, Wait};
+use ichor_rules::availability::is_off;
+use ichor_rules::drain::workloads::Interruption;
+use ichor_rules::membership::may_be_member;
+use ichor_rules::nodes::{NodeSummary, foreign};
+use ichor_schedule::window::Closed;
+use ichor_text::abridged;
+use ichor_text::shell::Command;
+use ichor_upgrade::{Plan, untested};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde::Serialize;
+
+use crate::client::factory::Factories;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+
+/// How many machines and blockers are listed without `-o wide`.
+pub const SHOWN: usize = 8;
+
+/// The result of `plan upgrade`.
+#[derive(Debug, Serialize)]
+pub struct Preview {
+    pub cluster: String,
+    /// The planner's result.
+    #[serde(flatten)]
+    pub plan: Plan,
+    pub reboots: usize,
+    #[serde(skip)]
+    pub extensions: Option<String>,
+    /// Holds and safety rules that stop the upgrade until somebody acts.
+    pub(crate) holds: Vec<String>,
+    /// Where the upgrade would stop if the cluster stayed as it is. These do not prevent setting the versions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub obstacles: Vec<Obstacle>,
+    /// Everything that the next machine would wait for. These do not change the exit code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Obstacle>,
+    /// The pause or the window among them.
+    #[serde(skip)]
+    pub closed: Option<Closed>,
+    /// When the next machine starts, if that is known.
+    #[serde(rename = "startsAt", skip_serializing_if = "Option::is_none")]
+    pub starts_at: Option<Time>,
+    /// Set if earlier upgrades cover every hop.
+    #[serde(rename = "estimatedSeconds", skip_serializing_if = "Option::is_none")]
+    pub estimated_seconds: Option<i64>,
+    /// Both of these, as text.
+    #[serde(skip)]
+    pub timing: Vec<String>,
+    /// What the upgrade may wait for.
+    pub notes: Vec<String>,
+    /// The workloads that the drains interrupt.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub interruptions: BTreeMap<Interruption, BTreeSet<String>>,
+    /// Why the Kubernetes API is interrupted, if it is.
+    #[serde(rename = "apiInterruption", skip_serializing_if = "Option::is_none")]
+    pub api_interruption: Option<ApiInterruption>,
+}
+
+/// A check that would stop an upgrade.
+#[derive(Debug, Serialize)]
+pub struct Obstacle {
+    /// The reason that the agent would report.
+    pub reason: &'static str,
+    /// The machine at which the upgrade would stop, if it stops at only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
+    /// The cause.
+    pub message: String,
+}
+
+impl Obstacle {
+    pub(crate) fn new(reason: Reason, machine: Option<&str>, message: String) -> Self {
+        Self {
+            reason: reason.as_str(),
+            machine: machine.map(str::to_owned),
+            message,
+        }
+    }
+
+    /// The released form of a wait in `notes`.
+    pub fn warning(&self) -> String {
+        let cause = self.message.trim_start_matches("waiting for ");
+        format!("Warning: the upgrade would wait for {cause}")
+    }
+}
+
+impl From<&Wait> for Obstacle {
+    fn from(wait: &Wait) -> Self {
+        Self::new(wait.reason(), None, wait.to_string())
+    }
+}
+
+/// Why an upgrade interrupts the Kubernetes API.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub enum ApiInterruption {
+    /// The cluster has one control plane.
+    SoleControlPlane,
+    /// `spec.rollout.moveVirtualIP` is not set.
+    HandoverDisabled,
+    /// Ichor cannot move the cluster's virtual IP.
+    HandoverUnsupported,
+}
+
+impl Preview {
+    /// Plans the upgrade. `here` holds the flags for suggested commands.
+    pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
+        let plan = ichor_upgrade::plan(cluster, machines);
+        let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
+        let (holds, mut notes) = if plan.hops.is_empty() {
+            (Vec::new(), Vec::new())
+        } else {
+            (
+                holds(cluster, &members, &plan, here),
+                notes(cluster, &members, &plan),
+            )
+        };
+        if let Some(consent) = untested::consent(cluster, &members) {
+            notes.extend(["To permit the untested version, set this annotation in Git, or with the role ichor-admin:".to_owned(), format!("  {consent}{here}")]);
+        }
+        Self {
+            cluster: name_of(&cluster.metadata).to_owned(),
+            reboots: plan.reboots(),
+            extensions: ichor_upgrade::extensions::request(cluster, members.iter().copied()),
+            plan,
+            holds,
+            notes,
+            obstacles: Vec::new(),
+            waits: Vec::new(),
+            closed: None,
+            starts_at: None,
+            estimated_seconds: None,
+            timing: Vec::new(),
+            interruptions: BTreeMap::new(),
+            api_interruption: None,
+        }
+    }
+
+    pub(crate) fn add_wait(&mut self, wait: &Wait) {
+        if let Wait::Closed(closed) = wait {
+            self.closed = Some(closed.clone());
+        } else if wait.gate() == Gate::Pause && matches!(self.closed, Some(Closed::Paused(_))) {
+            // The pause of the cluster also holds its operation.
+            return;
+        } else if matches!(wait.gate(), Gate::Losses | Gate::HealthChecks) {
+            self.notes.push(Obstacle::from(wait).warning());
+        }
+        self.waits.push(wait.into());
+    }
+
+    /// Adds the start, which follows from the waits, and the duration.
+    pub fn add_timing(&mut self, cluster: &TalosCluster, pace: Pace, clock: Clock) {
+        let is_independent = self.plan.talos_is_independent || self.plan.kubernetes_is_independent;
+        let start;
+        (self.starts_at, start) = match &self.closed {
+            _ if cluster.is_observed() => (None, "after Observe mode ends".to_owned()),
+            _ if self.is_blocked() && !(is_independent && self.holds.is_empty()) => {
+                (None, "when the upgrade is no longer blocked".to_owned())
+            }
+            closed if self.waits.len() > closed.iter().len() => {
+                (None, "when the upgrade no longer has to wait".to_owned())
+            }
+            Some(Closed::Until(next)) => {
+                let at = Time(next.timestamp());
+                let text = format!(
+                    "{} ({}), in the next maintenance window",
+                    next.strftime("%a %F %R %Q"),
+                    clock.until(&at)
+                );
+                (Some(at), text)
+            }
+            Some(closed) => (None, opening(closed, clock)),
+            None => (Some(Time(clock.now)), "now".to_owned()),
+        };
+        self.timing.push(format!("Start:     {start}"));
+        let each = self.plan.hops.iter().map(|hop| {
+            pace.seconds(hop.component, hop.machines.len())
+                .ok_or(hop.component)
+        });
+        let known = each.clone().flatten().reduce(i64::saturating_add);
+        let unknown = each.clone().find_map(Result::err);
+        self.estimated_seconds = known.filter(|_| unknown.is_none());
+        let without = unknown
+            .map(|component| format!(" without {component}"))
+            .unwrap_or_default();
+        self.timing.extend(known.map(|seconds| {
+            format!(
+                "Duration:  {}{without}, estimated from this cluster's earlier upgrades",
+                about(seconds)
+            )
+        }));
+    }
+
+    /// Checks the version skew of the Nodes that have no TalosMachine, if the `nodes` are known.
+    pub fn add_foreign_nodes(&mut self, nodes: Option<&[NodeSummary]>, machines: &[TalosMachine]) {
+        let Some(nodes) = nodes else {
+            return self.notes.push("The Nodes could not be listed, so only the agent checks those without a TalosMachine.".to_owned());
+        };
+        let mut names = Vec::new();
+        for node in foreign(nodes, machines) {
+            let kubelet = node.kubelet.parse().ok();
+            let blocker =
+                kubelet.and_then(|kubelet| self.plan.check_kubelet(&node.name, &kubelet).err());
+            self.plan.blockers.extend(blocker);
+            names.push(format!("{} ({})", node.name, node.kubelet));
+        }
+        if !names.is_empty() {
+            self.notes.push(format!(
+                "These Nodes have no TalosMachine, and keep their kubelet: {}.",
+                abridged(&names, SHOWN)
+            ));
+        }
+    }
+
+    /// Whether the upgrade cannot finish until somebody acts.
+    pub fn is_blocked(&self) -> bool {
+        !self.plan.blockers.is_empty() || !self.holds.is_empty()
+    }
+}
+
+fn holds(
+    cluster: &TalosCluster,
+    members: &[&TalosMachine],
+    plan: &Plan,
+    here: &str,
+) -> Vec<String> {
+    let resume = Command::new("kubectl ichor resume")
+        .arg(format_args!("tcl/{}", name_of(&cluster.metadata)));
+    let hold = cluster.upgrade_hold().filter(|hold| {
+        Component::ALL
+            .iter()
+            .any(|c| hold.targets.contains(&cluster.target_id(*c)))
+    });
+    let causes = [
+        cluster
+            .restore_hold()
+            .map(|_| "etcd may have been restored"),
+        hold.map(|hold| hold.message.as_str()),
+    ];
+    let mut holds: Vec<_> = causes
+        .iter()
+        .flatten()
+        .map(|cause| {
+            format!("Automatic upgrades are held, because {cause}. To continue: {resume}{here}")
+        })
+        .collect();
+    if hold.is_some_and(|hold| hold.continues) {
+        holds.push("Kubernetes upgrades continue without skipped workers, within the kubelet's version skew".to_owned());
+    }
+    let control_planes: Vec<_> = members
+        .iter()
+        .filter(|m| m.is_control_plane())
+        .map(|m| name_of(&m.metadata))
+        .collect();
+    if let [only] = control_planes[..]
+        && !cluster.rollout().allow_downtime
+        && plan
+            .hops
+            .iter()
+            .flat_map(|hop| &hop.machines)
+            .any(|m| m.name == only)
+    {
+        holds.push(format!("{only} is the only control plane, so the Kubernetes API would be down. To allow that, set spec.rollout.allowDowntime"));
+    }
+    holds
+}
+
+fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
+    let rollout = cluster.rollout();
+    let unready = members.iter().filter(|m| !m.is(READY) && !is_off(m));
+    let unready: Vec<_> = unready.map(|m| name_of(&m.metadata)).collect();
+    let waits = format!(
+        "The upgrade waits for machines that are not ready: {}.",
+        abridged(&unready, SHOWN)
+    );
+    let has_kubernetes = plan
+        .hops
+        .iter()
+        .any(|hop| hop.component == Component::Kubernetes);
+    let ignoring = members.iter().filter(|m| {
+        m.installer_facts()
+            .is_some_and(|facts| facts.ignores_schematic_kernel_args)
+            && cluster.installer_for(m).is_some()
+    });
+    let ignoring: Vec<_> = ignoring.map(|m| name_of(&m.metadata)).collect();
+    let ignores = format!(
+        "Warning: kernel arguments from the schematics in spec.upgrades.installers have no effect on {}. To apply them, set machine.install.grubUseUKICmdline to true first.",
+        abridged(&ignoring, SHOWN)
+    );
+    let is_untested = |component| {
+        plan.hops.iter().any(|hop| {
+            hop.component == component
+                && hop.from.minor() < hop.to.minor()
+                && untested::includes(component, hop.to.minor())
+        })
+    };
+    let notes = [
+        (
+            is_untested(Component::Talos),
+            "Warning: this Talos version is untested. Ichor cannot check etcd's requirements or removed settings, and does not move the virtual IP. Read the release notes.",
+        ),
+        (
+            is_untested(Component::Kubernetes),
+            "Warning: this Kubernetes version is untested. Ichor does not know which APIs, flags and feature gates it removes. Read the release notes.",
+        ),
+        (!ignoring.is_empty() && plan.reboots() > 0, ignores.as_str()),
+        (!unready.is_empty(), waits.as_str()),
+        (
+            !rollout.windows.is_empty(),
+            "Machines start only within a maintenance window.",
+        ),
+        (
+            true,
+            "Before each step, the agent checks that its images can be pulled.",
+        ),
+        (
+            has_kubernetes && !is_untested(Component::Kubernetes),
+            "It also checks for Kubernetes APIs and flags that the new version removes.",
+        ),
+        (
+            !rollout.health_checks.is_empty(),
+            "Machines start only while the health checks pass.",
+        ),
+    ];
+    notes
+        .iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, note)| (*note).to_owned())
+        .collect()
+}
+
+/// When automatic work may start again.
+pub fn opening(closed: &Closed, clock: Clock) -> String {
+    match closed {
+        Closed::Paused(_) => "after spec.rollout.paused is unset".to_owned(),
+        Closed::Invalid(..) => "after the maintenance windows are corrected".to_owned(),
+        Closed::Until(next)
+            if clock.absolute
+                || next.timestamp().duration_since(clock.now).as_hours() >= 7 * 24 =>
+        {
+            next.strftime("%a %F %R %Q").to_string()
+        }
+        Closed::Until(next) => format!(
+            "{} ({})",
+            next.strftime("%a %R %Q"),
+            clock.until(&Time(next.timestamp()))
+        ),
+    }
+}
+
+/// Plans the upgrade of `cluster`, which may differ from the stored one.
+pub async fn preview(
+    session: &Session,
+    cluster: &TalosCluster,
+    factories: Factories<'_>,
+) -> Result<Preview, Error> {
+    let name = name_of(&cluster.metadata);
+    let machines = resources::machines(session, Some(&session.namespace), Some(name)).await?;
+    let here = session.here();
+    let mut preview = Preview::new(cluster, &machines, &here);
+    let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
+    let unchecked = Box::pin(checked).await;
+    preview.notes.extend(unchecked);
+    let differences = Box::pin(differences::check(
+        &mut preview.plan,
+        cluster,
+        &machines,
+        factories,
+    ))
+    .await;
+    preview.notes.extend(differences);
+    if preview
+        .plan
+        .hops
+        .iter()
+        .any(|hop| hop.component == Component::Kubernetes)
+    {
+        preview.add_foreign_nodes(
+            crate::plan::nodes::read(session, Some(cluster))
+                .await
+                .as_deref(),
+            &machines,
+        );
+    }
+    Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
+    if !preview.plan.hops.is_empty() {
+        Box::pin(obstacles::check(session, &mut preview, cluster)).await;
+    }
+    Ok(preview)
+}

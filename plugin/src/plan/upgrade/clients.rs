@@ -1,0 +1,154 @@
+//! Adds to an upgrade's plan what the clients of the cluster will notice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_k8s::reader::ReadError;
+use ichor_rules::drain::workloads::{Interruptions, is_primary, node_of, outline};
+use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, classify};
+use ichor_rules::membership::may_be_member;
+use ichor_text::abridged;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::client::resources::name_of;
+use crate::client::session::Session;
+use crate::plan::upgrade::{ApiInterruption, Preview};
+
+pub async fn describe(
+    session: &Session,
+    preview: &mut Preview,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) {
+    describe_api(preview, cluster, machines);
+    sort(preview, cluster, machines, &[]);
+    if preview.plan.reboots() == 0 {
+        return;
+    }
+    let cause = if cluster.kubeconfig_secret().is_some() {
+        "the pods are in a remote cluster"
+    } else {
+        match describe_drains(session, preview, cluster, machines).await {
+            Ok(()) => return,
+            Err(error) if error.is_forbidden() => {
+                "you lack permission to list pods in all namespaces"
+            }
+            Err(_) => "the pods could not be listed",
+        }
+    };
+    preview.notes.push(format!(
+        "Interrupted workloads are not shown, because {cause}."
+    ));
+}
+
+fn sort(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine], pods: &[Pod]) {
+    let mut order = Vec::from_iter(machines);
+    for hop in &mut preview.plan.hops {
+        hop.change(cluster).sort(&mut order, Some(cluster), pods);
+        let position = |name: &str| order.iter().position(|m| name_of(&m.metadata) == name);
+        hop.machines.sort_by_cached_key(|m| position(&m.name));
+    }
+}
+
+async fn describe_drains(
+    session: &Session,
+    preview: &mut Preview,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<(), ReadError> {
+    let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
+    let mut drained = BTreeSet::from_iter(preview.plan.staged_reboots.clone());
+    for hop in preview
+        .plan
+        .hops
+        .iter()
+        .filter(|hop| hop.component == Component::Talos)
+    {
+        drained.extend(hop.machines.iter().map(|m| m.name.clone()));
+    }
+    let policies: BTreeMap<_, _> = drained
+        .iter()
+        .filter_map(|name| {
+            let machine = by_name.get(name.as_str())?;
+            Some((
+                machine.identity().node_name?,
+                DrainPolicy::new(&cluster.drain_options(machine)).ok()?,
+            ))
+        })
+        .collect();
+    let is_evicted = |pod: &Pod| {
+        let is_own = pod.metadata.namespace.as_deref() == Some(names::AGENT_NAMESPACE);
+        let policy = node_of(pod)
+            .filter(|_| !is_own)
+            .and_then(|node| policies.get(node));
+        policy.is_some_and(|policy| {
+            classify(pod, policy, DrainContext { node_dead: false }) == Disposition::Evict
+        })
+    };
+    let mut interruptions = Interruptions::default();
+    let keep = |pod: Pod| {
+        interruptions.add(&pod, is_evicted(&pod));
+        is_primary(&pod).then(|| outline(pod))
+    };
+    let primaries = session.reader().select(None, keep).await?;
+    sort(preview, cluster, machines, &primaries);
+    preview.interruptions = interruptions.finish();
+    Ok(())
+}
+
+fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine]) {
+    let control_planes: Vec<_> = machines
+        .iter()
+        .filter(|m| m.is_control_plane() && may_be_member(m))
+        .collect();
+    let changed: Vec<_> = preview
+        .plan
+        .hops
+        .iter()
+        .filter(|hop| {
+            hop.machines.iter().any(|planned| {
+                control_planes
+                    .iter()
+                    .any(|m| name_of(&m.metadata) == planned.name)
+            })
+        })
+        .map(|hop| hop.component)
+        .collect();
+    if changed.is_empty() {
+        return;
+    }
+    let holder = control_planes
+        .iter()
+        .find_map(|m| m.api_server().filter(|server| server.holds_virtual_ip));
+    preview.api_interruption = match holder {
+        _ if control_planes.len() == 1 => Some(ApiInterruption::SoleControlPlane),
+        // A reboot releases the address.
+        _ if !changed.contains(&Component::Kubernetes) => None,
+        Some(server) if server.can_move_virtual_ip == Some(false) => {
+            Some(ApiInterruption::HandoverUnsupported)
+        }
+        Some(_) if !cluster.rollout().move_virtual_ip => Some(ApiInterruption::HandoverDisabled),
+        _ => None,
+    };
+    let servers = control_planes
+        .iter()
+        .filter_map(|m| Some((name_of(&m.metadata), m.api_server()?)));
+    let unprobed: Vec<_> = servers
+        .clone()
+        .filter(|(_, server)| !server.probed)
+        .map(|(name, _)| name)
+        .collect();
+    if !unprobed.is_empty() {
+        preview.notes.push(format!(
+            "Warning: the agent cannot reach /readyz on {}, and relies on the readiness of the API server's pod.",
+            abridged(&unprobed, 5)
+        ));
+    }
+    if servers
+        .clone()
+        .any(|(_, server)| !server.terminates_watches)
+    {
+        preview.notes.push("To save about 30 seconds at each restart of an API server, first apply deploy/examples/patches/api-server-shutdown.yaml.".to_owned());
+    }
+}

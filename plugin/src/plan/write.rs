@@ -1,0 +1,421 @@
+//! Decides whether a change is written directly, proposed in a pull request, written with
+//! override, or refused.
+//!
+//! [`plan_write`] is pure. The caller reads its inputs, then performs the access review, the write
+//! and the pull request, in that order.
+
+mod message;
+
+use ichor_api::cluster::{Approval, GitOpsSpec};
+use ichor_api::names;
+use ichor_gitops::repository::{same_repository, shown};
+use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
+use serde::Serialize;
+
+use crate::client::access::AccessReview;
+use crate::git::location::Source;
+
+/// A write that may have to go through Git.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Action {
+    /// `spec.approved` of a TalosMachine becomes true.
+    Approve,
+    /// `spec.rejected` of a TalosMachine becomes true.
+    Reject,
+    /// A TalosConfigPatch is changed.
+    UpdatePatch,
+    /// A TalosConfigPatch is deleted.
+    DeletePatch,
+    /// A TalosMachine is deleted.
+    DeleteMachine,
+    /// The target versions of a TalosCluster are set.
+    Upgrade,
+    /// `spec.rollout.paused` of a TalosCluster becomes true.
+    Pause,
+    /// `spec.rollout.paused` of a TalosCluster becomes false.
+    Resume,
+    /// `spec.upgrades.installers` of a TalosCluster is set to change system extensions.
+    Extensions,
+}
+
+impl Action {
+    /// Every action.
+    pub const ALL: [Self; 9] = [
+        Self::Approve,
+        Self::Reject,
+        Self::UpdatePatch,
+        Self::DeletePatch,
+        Self::DeleteMachine,
+        Self::Upgrade,
+        Self::Pause,
+        Self::Resume,
+        Self::Extensions,
+    ];
+
+    /// The verb in Events, records and branch names.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Approve => "approve",
+            Self::Reject => "reject",
+            Self::UpdatePatch | Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => {
+                "update"
+            }
+            Self::DeletePatch | Self::DeleteMachine => "delete",
+        }
+    }
+
+    /// The plural RBAC resource name of the target object.
+    pub fn resource(self) -> &'static str {
+        match self {
+            Self::Approve | Self::Reject | Self::DeleteMachine => "talosmachines",
+            Self::UpdatePatch | Self::DeletePatch => "talosconfigpatches",
+            Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => "talosclusters",
+        }
+    }
+
+    /// The ordinary RBAC verbs that a direct write needs.
+    pub fn write_verbs(self) -> &'static [&'static str] {
+        match self {
+            Self::DeletePatch | Self::DeleteMachine => &["delete"],
+            _ => &["patch"],
+        }
+    }
+
+    /// The kind of the target object.
+    pub fn kind(self) -> &'static str {
+        match self {
+            Self::Approve | Self::Reject | Self::DeleteMachine => "TalosMachine",
+            Self::UpdatePatch | Self::DeletePatch => "TalosConfigPatch",
+            Self::Upgrade | Self::Pause | Self::Resume | Self::Extensions => "TalosCluster",
+        }
+    }
+
+    /// The AuditRecord's `action`, with the suffix `-override` for an override.
+    pub fn audit(self, overridden: bool) -> String {
+        let suffix = if overridden { "-override" } else { "" };
+        let verb = match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            _ => self.verb(),
+        };
+        format!("{verb}{suffix}")
+    }
+
+    /// Whether the action requires the annotation `ichor.maesh.dev/allow-delete`.
+    fn needs_consent(self) -> bool {
+        self == Self::DeleteMachine
+    }
+}
+
+/// The TalosCluster's policy for writes.
+#[derive(Clone, Copy, Debug)]
+pub enum Policy<'a> {
+    /// The policy in the TalosCluster's spec.
+    Known {
+        /// `spec.approval`.
+        approval: Approval,
+        /// `spec.gitops`.
+        gitops: Option<&'a GitOpsSpec>,
+    },
+    /// The TalosCluster does not exist, so no policy is declared.
+    NoCluster,
+    /// The TalosCluster could not be read, for this reason.
+    CannotTell(&'a CannotTell),
+}
+
+/// Whether annotation `ichor.maesh.dev/allow-delete` is `"true"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AllowDelete {
+    /// On the live object.
+    pub live: bool,
+    /// In the manifest in Git, or `None` if that was not checked.
+    pub in_git: Option<bool>,
+}
+
+/// The inputs to the write plan.
+#[derive(Clone, Copy, Debug)]
+pub struct Snapshot<'a> {
+    /// The requested action.
+    pub action: Action,
+    /// Namespace of the object.
+    pub namespace: &'a str,
+    /// Name of the object.
+    pub name: &'a str,
+    /// Which GitOps manager, if any, manages the object.
+    pub tracking: &'a TrackingDecision,
+    /// The manager's source. Ignored for unmanaged objects.
+    pub source: Option<&'a Source>,
+    /// The policy of the object's TalosCluster.
+    pub policy: Policy<'a>,
+    /// The state of the allow-delete annotation, for machine deletions.
+    pub allow_delete: AllowDelete,
+    /// `--override`.
+    pub override_asked: bool,
+}
+
+/// The edit that a pull request makes to the manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Edit {
+    /// Sets the fields that the write sets.
+    SetFields,
+    /// Sets the fields, or adds a manifest if Git has none for the object.
+    SetFieldsOrAddDocument,
+    /// The first of two merges: adds the annotation `ichor.maesh.dev/allow-delete`, without which
+    /// admission would keep rejecting the manager's prune.
+    AddAllowDelete,
+    /// Removes the manifest. This is the only merge, or the second of two.
+    RemoveDocument,
+}
+
+/// A pull request that can be opened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PullRequest {
+    /// URL of the repository, without credentials.
+    pub repository: String,
+    /// The target branch, or `None` for the default branch.
+    pub branch: Option<String>,
+    /// The manifest's directory. Empty for the root.
+    pub path: String,
+    /// Whether the repository, branch and path come from `spec.gitops`, because the manager's
+    /// source could not be read or there is no manager.
+    pub declared: bool,
+    /// The edit to make.
+    pub edit: Edit,
+    /// A sentence that tells the user why a pull request is needed.
+    pub why: String,
+}
+
+/// The step that follows an override.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AfterWrite {
+    /// Open a pull request with the same change.
+    Propose(PullRequest),
+    /// No pull request can be planned. Save the patch to disk, and explain why in the notice.
+    LeavePatch {
+        /// The sentence for the notice.
+        notice: String,
+    },
+}
+
+/// Why a write is refused without `--override`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reason {
+    /// The object is managed from Git, and `spec.gitops.repository` is not set.
+    NoRepository,
+    /// The object's source is not a directory on a branch.
+    Unsuitable,
+    /// The object's source repository differs from `spec.gitops.repository`.
+    OtherRepository,
+    /// `approval: strict`, and `spec.gitops.repository` is not set.
+    StrictWithoutRepository,
+    /// The object's GitOps ownership or the cluster's policy could not be determined.
+    CannotTell,
+}
+
+/// The plan for a gated write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum WritePlan {
+    /// Write directly. No override is involved, so nothing is checked, recorded or labeled, even
+    /// with `--override`.
+    Direct,
+    /// Open a pull request without writing to the cluster.
+    PullRequest(PullRequest),
+    /// Check that the caller has the verb `override`, write, and only then update Git.
+    Override {
+        /// The access review to run as the caller before any write.
+        review: AccessReview,
+        /// Whether to set the allow-delete annotation first.
+        sets_allow_delete: bool,
+        /// The step that follows the write.
+        then: AfterWrite,
+    },
+    /// Neither write nor propose the change.
+    Refused {
+        /// The reason for the refusal.
+        reason: Reason,
+        /// The message for the user: what was refused, why, and what to do.
+        message: String,
+    },
+}
+
+/// Plans the write that `snapshot` describes.
+pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
+    let possible = match gate(snapshot) {
+        Gate::Open => return WritePlan::Direct,
+        Gate::Closed { reason, why } if !snapshot.override_asked => {
+            return WritePlan::Refused {
+                reason,
+                message: message::closed(snapshot, &why),
+            };
+        }
+        Gate::Review(pull_request) if !snapshot.override_asked => {
+            return WritePlan::PullRequest(pull_request);
+        }
+        Gate::CannotTell(why) if !snapshot.override_asked => {
+            return WritePlan::Refused {
+                reason: Reason::CannotTell,
+                message: message::cannot_tell(snapshot, why),
+            };
+        }
+        Gate::Review(pull_request) => AfterWrite::Propose(PullRequest {
+            // The override annotates and deletes the live object, so Git only needs the removal.
+            edit: match pull_request.edit {
+                Edit::AddAllowDelete => Edit::RemoveDocument,
+                edit => edit,
+            },
+            ..pull_request
+        }),
+        Gate::CannotTell(why) => AfterWrite::LeavePatch {
+            notice: message::patch_left(snapshot, why),
+        },
+        Gate::Closed { why, .. } => AfterWrite::LeavePatch { notice: why },
+    };
+    WritePlan::Override {
+        review: AccessReview {
+            verb: names::OVERRIDE_VERB,
+            group: names::GROUP.to_owned(),
+            resource: snapshot.action.resource().to_owned(),
+            namespace: snapshot.namespace.to_owned(),
+            name: snapshot.name.to_owned(),
+        },
+        sets_allow_delete: snapshot.action.needs_consent() && !snapshot.allow_delete.live,
+        then: possible,
+    }
+}
+
+/// The restriction on a write, before `--override` is considered.
+enum Gate<'a> {
+    Open,
+    Review(PullRequest),
+    CannotTell(&'a CannotTell),
+    /// No pull request is possible. `why` gives the cause and what to do.
+    Closed {
+        reason: Reason,
+        why: String,
+    },
+}
+
+fn gate<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
+    match snapshot.tracking {
+        TrackingDecision::CannotTell(why) => Gate::CannotTell(why),
+        TrackingDecision::Known(by) if by.is_managed() => tracked(snapshot, by),
+        TrackingDecision::Known(_) => untracked(snapshot),
+    }
+}
+
+/// Unmanaged objects are written directly, except for approvals under `approval: strict`.
+fn untracked<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
+    if snapshot.action != Action::Approve {
+        return Gate::Open;
+    }
+    let gitops = match snapshot.policy {
+        Policy::CannotTell(why) => return Gate::CannotTell(why),
+        Policy::Known {
+            approval: Approval::Strict,
+            gitops,
+        } => gitops,
+        Policy::Known { .. } | Policy::NoCluster => return Gate::Open,
+    };
+    match declared(gitops) {
+        None => Gate::Closed {
+            reason: Reason::StrictWithoutRepository,
+            why: message::strict_without_repository(snapshot),
+        },
+        Some(gitops) => Gate::Review(from_declared(
+            gitops,
+            Edit::SetFieldsOrAddDocument,
+            message::strict(snapshot),
+        )),
+    }
+}
+
+fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
+    let closed = |reason, why| Gate::Closed { reason, why };
+    let gitops = match snapshot.policy {
+        Policy::CannotTell(why) => return Gate::CannotTell(why),
+        Policy::Known { gitops, .. } => declared(gitops),
+        Policy::NoCluster => None,
+    };
+    // Report an unsuitable source first, because declaring a repository would not fix it.
+    if let Some(Source::Unsuitable(what)) = snapshot.source {
+        return closed(
+            Reason::Unsuitable,
+            message::unsuitable(snapshot, tracking, what),
+        );
+    }
+    let Some(gitops) = gitops else {
+        return closed(
+            Reason::NoRepository,
+            message::no_repository(snapshot, tracking),
+        );
+    };
+    let edit = edit(snapshot);
+    let why = message::tracked(snapshot, tracking, edit);
+    match snapshot.source {
+        Some(Source::Documents {
+            repository,
+            branch,
+            path,
+        }) => {
+            if !same_repository(repository, &gitops.repository) {
+                return closed(
+                    Reason::OtherRepository,
+                    message::other_repository(snapshot, tracking, repository, &gitops.repository),
+                );
+            }
+            Gate::Review(PullRequest {
+                repository: shown(repository),
+                branch: branch.clone(),
+                path: path.clone(),
+                declared: false,
+                edit,
+                why,
+            })
+        }
+        _ => Gate::Review(from_declared(gitops, edit, why)),
+    }
+}
+
+/// Returns `gitops` if it declares a non-empty repository.
+fn declared(gitops: Option<&GitOpsSpec>) -> Option<&GitOpsSpec> {
+    gitops.filter(|gitops| !gitops.repository.trim().is_empty())
+}
+
+fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
+    PullRequest {
+        repository: shown(&gitops.repository),
+        branch: gitops.branch.clone(),
+        path: gitops.path.clone().unwrap_or_default(),
+        declared: true,
+        edit,
+        why,
+    }
+}
+
+/// Selects the edit for Git. Deleting a protected object takes two merges: the annotation must be
+/// live first, and syncing a manifest without it would remove it again.
+fn edit(snapshot: &Snapshot<'_>) -> Edit {
+    match snapshot.action {
+        Action::Approve
+        | Action::Reject
+        | Action::UpdatePatch
+        | Action::Upgrade
+        | Action::Pause
+        | Action::Resume
+        | Action::Extensions => Edit::SetFields,
+        Action::DeletePatch => Edit::RemoveDocument,
+        Action::DeleteMachine => match snapshot.allow_delete {
+            AllowDelete {
+                live: true,
+                in_git: None | Some(true),
+            } => Edit::RemoveDocument,
+            _ => Edit::AddAllowDelete,
+        },
+    }
+}

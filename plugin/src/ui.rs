@@ -1,0 +1,8 @@
+//! The streams, output formats and errors. This layer sends no request.
+
+pub mod error;
+pub mod format;
+pub mod interrupt;
+pub mod io;
+pub mod output;
+pub mod table;

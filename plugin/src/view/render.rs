@@ -1,0 +1,303 @@
+//! Renders a plan as text.
+
+use anstyle::AnsiColor;
+use ichor_api::operation::NodeAction;
+use ichor_diagnosis::advice::Advice;
+use ichor_rules::{Rule, Verdict};
+use ichor_storage::{Answer, Assessment};
+use ichor_text::{abridged, count};
+
+use crate::plan::replace::{Report, Step};
+use crate::plan::rollout::RolloutPlan;
+use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod};
+use crate::ui::error::Error;
+use crate::ui::format::{Format, escaped};
+use crate::ui::table::Table;
+
+/// The maximum number of pods to list for one reason.
+const PODS: usize = 3;
+
+/// The maximum number of warnings before a prompt.
+const WARNINGS: usize = 5;
+
+fn number(number: Option<i64>) -> String {
+    number.map_or_else(|| "-".to_owned(), |n| n.to_string())
+}
+
+pub fn word(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Proceed => "Proceed",
+        Verdict::Wait => "Wait",
+        Verdict::Refuse => "Refuse",
+    }
+}
+
+/// Renders the plan and the suggested next step.
+pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
+    let mut lines = answer(plan, format, wide);
+    lines.extend(
+        plan.next
+            .clone()
+            .into_iter()
+            .flat_map(ichor_diagnosis::advice::Advice::lines),
+    );
+    lines
+}
+
+/// Renders the verdict, the blocking checks, and the pods that are blocked or would lose data. With
+/// `wide`, lists every rule and pod.
+pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
+    let done = match plan.action {
+        None => "removed",
+        Some(NodeAction::Shutdown) => "shut down",
+        Some(_) => "rebooted",
+    };
+    answer_for(plan, done, format, wide)
+}
+
+/// Like [`answer`], where `done` completes "the machine can be".
+pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<String> {
+    let name = &plan.machine;
+    let blocking = plan.blocking();
+    let is_complete = plan.unseen.is_empty()
+        && plan
+            .volumes
+            .iter()
+            .all(|volume| volume.verdict != Answer::NotChecked);
+    let (colour, word) = match plan.verdict {
+        Verdict::Proceed if is_complete => (AnsiColor::Green, "Yes"),
+        Verdict::Proceed => (AnsiColor::Green, "Yes, but some checks were skipped"),
+        Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
+        Verdict::Refuse => (AnsiColor::Red, "No"),
+    };
+    let rest = match blocking.first() {
+        Some(first) => format!(": {}.", first.message),
+        None => format!(": {name} can be {done}."),
+    };
+    let headline = format.headline(colour, word, &rest);
+    let mut lines = Vec::new();
+    if wide {
+        lines.push(String::new());
+        lines.extend(tables(plan, format.width));
+    } else {
+        let others = blocking.iter().skip(1);
+        lines.extend(others.map(|check| format!("Also: {}.", check.message)));
+        let is_last =
+            |check: &&PlanCheck| check.rule == Rule::LastWorker.as_str() && check.after == Some(0);
+        let passing = plan.checks.iter().filter(|check| check.passes());
+        let worth_knowing = passing.filter(|check| check.rule == DRAIN || is_last(check));
+        lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
+        lines.extend(pod_lines(plan, |pod| {
+            pod.blocked_by.is_some() || pod.has_note
+        }));
+    }
+    lines.extend(volume_lines(&plan.volumes, wide));
+    lines.extend(
+        plan.unseen
+            .iter()
+            .map(|unseen| format!("Not checked: {unseen}")),
+    );
+    if let Some(reset) = plan
+        .reset
+        .as_ref()
+        .filter(|_| plan.verdict != Verdict::Refuse)
+    {
+        lines.extend(reset.lines(name));
+    }
+    [vec![headline], escaped(lines)].concat()
+}
+
+/// Lists the pods for which `is_shown` holds, grouped by their explanation.
+fn pod_lines(plan: &Plan, is_shown: impl Fn(&PlanPod) -> bool) -> Vec<String> {
+    let mut named: Vec<(&str, Vec<String>)> = Vec::new();
+    for pod in plan.pods.iter().filter(|pod| is_shown(pod)) {
+        let name = format!("{}/{}", pod.namespace, pod.name);
+        match named.iter_mut().find(|(why, _)| *why == pod.detail) {
+            Some((_, pods)) => pods.push(name),
+            None => named.push((&pod.detail, vec![name])),
+        }
+    }
+    let lines = named.into_iter();
+    lines
+        .map(|(why, pods)| format!("  {}: {why}", abridged(&pods, PODS)))
+        .collect()
+}
+
+/// An indented line for each blocking check, followed by the pods that cannot be evicted.
+pub fn causes(plan: &Plan) -> Vec<String> {
+    let checks = plan.blocking().into_iter();
+    let checks = checks.map(|check| format!("  {}", check.message));
+    escaped(checks.chain(pod_lines(plan, |pod| pod.blocked_by.is_some())))
+}
+
+/// Warns before a prompt about what blocks `work`, such as "reboot". Machines with the same causes
+/// share a warning.
+pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
+    let plans = match plans {
+        Ok(plans) => plans,
+        Err(error) => return escaped([format!("Not checked: what may block the {work}: {error}")]),
+    };
+    let mut blocked: Vec<(Vec<String>, Vec<&str>)> = Vec::new();
+    for plan in plans.iter().filter(|plan| !plan.blocking().is_empty()) {
+        let causes = causes(plan);
+        match blocked.iter_mut().find(|(other, _)| *other == causes) {
+            Some((_, machines)) => machines.push(&plan.machine),
+            None => blocked.push((causes, vec![&plan.machine])),
+        }
+    }
+    let others = blocked.split_off(blocked.len().min(WARNINGS));
+    let mut lines = Vec::new();
+    for (causes, machines) in blocked {
+        let machines = abridged(&machines, WARNINGS);
+        lines.push(format!("Warning: the {work} of {machines} is blocked:"));
+        lines.extend(causes);
+    }
+    let others: Vec<&str> = others.into_iter().flat_map(|(_, names)| names).collect();
+    if !others.is_empty() {
+        lines.push(format!("Also blocked: {}", abridged(&others, 20)));
+    }
+    let actions = plans.iter().filter(|plan| plan.action.is_some());
+    let unseen: std::collections::BTreeSet<_> = actions.flat_map(|p| &p.unseen).collect();
+    lines.extend(escaped(unseen.iter().map(|f| format!("Not checked: {f}"))));
+    lines
+}
+
+fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
+    let mut rules = Table::new(["RULE", "VERDICT", "BEFORE", "AFTER", "MESSAGE"]);
+    for check in &plan.checks {
+        rules.row([
+            check.rule.to_owned(),
+            word(check.verdict).to_owned(),
+            number(check.before),
+            number(check.after),
+            check.message.clone(),
+        ]);
+    }
+    let mut lines = rules.folded(width);
+    if !plan.pods.is_empty() {
+        let mut pods = Table::new(["NAMESPACE", "POD", "ACTION", "BLOCKED BY", "WHY"]);
+        for pod in &plan.pods {
+            pods.row([
+                pod.namespace.clone(),
+                pod.name.clone(),
+                pod.action.to_owned(),
+                pod.blocked_by.clone().unwrap_or_default(),
+                pod.detail.clone(),
+            ]);
+        }
+        lines.push(String::new());
+        lines.extend(pods.folded(width));
+    }
+    lines
+}
+
+/// The most volumes that the short plan names in one line.
+const NAMED: usize = 5;
+
+/// One line for all volumes with the same answer and reason.
+pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
+    let mut sorted = Vec::from_iter(volumes);
+    sorted.sort_by(|a, b| (a.verdict, &a.message).cmp(&(b.verdict, &b.message)));
+    let groups =
+        sorted.chunk_by(|a, b| !wide && (a.verdict, &a.message) == (b.verdict, &b.message));
+    let lines = groups.map(|group| {
+        let word = match group[0].verdict {
+            Answer::Lost => "Lost",
+            Answer::NotChecked => "Not checked",
+            Answer::Safe => "Safe",
+        };
+        let names: Vec<_> = group.iter().map(|volume| volume.name.as_str()).collect();
+        format!(
+            "  {word}: {} ({})",
+            abridged(&names, NAMED),
+            group[0].message
+        )
+    });
+    volumes
+        .first()
+        .map(|_| "Volumes:".to_owned())
+        .into_iter()
+        .chain(lines)
+        .collect()
+}
+
+impl RolloutPlan {
+    /// One row for each machine. `wide` adds its rules and pods.
+    pub fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
+        let (colour, answer_word) = match self.verdict {
+            Verdict::Proceed => (AnsiColor::Green, "Yes"),
+            Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
+            Verdict::Refuse => (AnsiColor::Red, "No"),
+        };
+        let ready = self
+            .machines
+            .iter()
+            .filter(|plan| plan.verdict == Verdict::Proceed)
+            .count();
+        let summary = format!(
+            ": {ready} of {} can be rebooted.",
+            count(self.machines.len(), "machine")
+        );
+        let mut table = Table::new(["NAME", "VERDICT", "EVICTIONS", "BLOCKED BY"]);
+        for plan in &self.machines {
+            table.row([
+                plan.machine.clone(),
+                word(plan.verdict).to_owned(),
+                plan.pods
+                    .iter()
+                    .filter(|pod| pod.action == "Evict")
+                    .count()
+                    .to_string(),
+                plan.blocking()
+                    .first()
+                    .map(|check| check.message.clone())
+                    .unwrap_or_default(),
+            ]);
+        }
+        let mut lines = vec![
+            format.headline(colour, answer_word, &summary),
+            String::new(),
+        ];
+        lines.extend(table.folded(format.width));
+        for plan in self.machines.iter().filter(|_| wide) {
+            lines.extend([String::new(), format!("{}:", plan.machine)]);
+            lines.extend(answer(plan, format, true));
+        }
+        lines.push(String::new());
+        if !self.skipped.is_empty() {
+            lines.push(format!(
+                "Skipped (not joined, or being removed): {}",
+                abridged(&self.skipped, 20)
+            ));
+        }
+        lines.extend_from_slice(&self.notes);
+        lines.extend(escaped(
+            self.unseen
+                .iter()
+                .map(|what| format!("Not checked: {what}")),
+        ));
+        lines.extend(self.next.clone().lines());
+        lines
+    }
+}
+
+impl Report {
+    pub(crate) fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
+        let (old, new) = (&self.plan.machine, &self.replacement);
+        if self.steps.is_empty() {
+            return vec![format!(
+                "{old} was reinstalled within the last hour, so replace would change nothing."
+            )];
+        }
+        let mut lines = answer_for(&self.plan, "replaced", format, wide);
+        if self.plan.verdict != Verdict::Refuse {
+            lines.push("Steps:".to_owned());
+            lines.extend(self.steps.iter().zip(1..).map(|(step, number)| match step {
+                Step::Join => format!("  {number}. {new} joins the cluster."),
+                Step::Remove => format!("  {number}. {old} is removed and wiped."),
+            }));
+        }
+        lines.extend(self.plan.next.clone().into_iter().flat_map(Advice::lines));
+        lines
+    }
+}
