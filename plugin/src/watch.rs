@@ -1,478 +1,283 @@
-//! Implements `--watch`. A terminal is redrawn in place, a pipe gets the lines that changed, and
-//! `-o json` or `-o yaml` gets a new document for each change.
+//! Waits for the cluster: [`Watch`] implements `--watch`, and [`wait`] polls.
 
 pub mod explain;
+pub mod join;
 pub mod machine;
 pub mod operation;
+mod screen;
 pub mod store;
+pub mod stream;
 pub mod upgrade;
+pub mod wait;
 
-use std::collections::BTreeSet;
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 use std::time::Duration;
 
 use anstyle::AnsiColor;
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::stream::{LocalBoxStream, SelectAll};
+use futures::{FutureExt as _, StreamExt as _};
 use ichor_diagnosis::age::seconds_between;
-use ichor_k8s::Namespaced;
-use ichor_k8s::decode::Buffered;
-use ichor_text::printable;
-use ichor_text::wrap::columns;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::Api;
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::utils::Backoff;
-use kube::runtime::watcher::{self, watcher};
 use serde::Serialize;
-use tokio::time::Instant;
+use tokio::sync::watch::Sender;
 
+use self::explain::{Explanation, Topic, without_causes_in};
+use self::screen::{Screen, redraws};
+use self::store::{Select, Store, Stored};
+use self::stream::Change;
+use crate::client::objects::Objects;
 use crate::client::session::Session;
-use crate::ui::error::{Error, Request, chain};
+use crate::ui::error::{Error, exit};
 use crate::ui::format::{Format, Output};
 use crate::ui::interrupt::{self, Listening};
-use crate::ui::io::{Io, Size};
+use crate::ui::io::Io;
 use crate::ui::output::{self, Unserializable};
+
+/// What to show after a change. The default shows nothing new.
+#[derive(Debug, Default)]
+pub struct Frame {
+    lines: Option<Vec<String>>,
+    document: Option<(Output, Result<String, Unserializable>)>,
+    topic: Option<Topic>,
+    code: Option<u8>,
+}
+
+impl Frame {
+    pub fn lines(lines: impl Into<Vec<String>>) -> Self {
+        Self {
+            lines: Some(lines.into()),
+            ..Self::default()
+        }
+    }
+
+    /// A report for `-o json` or `-o yaml`, which is printed if it differs from the previous one.
+    pub fn document(form: Output, report: &impl Serialize) -> Self {
+        Self {
+            document: Some((form, output::serialize(form, report))),
+            ..Self::default()
+        }
+    }
+
+    /// Shows the explanation of stopped work below the frame.
+    pub fn explaining(self, topic: Option<Topic>) -> Self {
+        Self { topic, ..self }
+    }
+
+    /// With an exit code, the watch ends after this frame.
+    pub fn ending(self, code: impl Into<Option<u8>>) -> Self {
+        Self {
+            code: code.into(),
+            ..self
+        }
+    }
+}
+
+enum Event<'a> {
+    Update(Box<dyn FnOnce(&mut Store) + 'a>),
+    /// The first list of a required kind has arrived.
+    Listed,
+    Interrupted(String),
+}
+
+/// The objects that a command follows.
+pub struct Watch<'a> {
+    session: &'a Session,
+    namespace: Option<&'a str>,
+    store: Store,
+    events: SelectAll<LocalBoxStream<'a, Result<Event<'a>, Error>>>,
+    /// How many lists the first frame waits for.
+    unlisted: usize,
+}
+
+impl<'a> Watch<'a> {
+    /// Starts from `objects`, in the session's namespace.
+    pub fn new(session: &'a Session, objects: Objects) -> Self {
+        Self {
+            session,
+            namespace: Some(&session.namespace),
+            store: Store {
+                objects,
+                ..Store::default()
+            },
+            events: SelectAll::new(),
+            unlisted: 0,
+        }
+    }
+
+    /// Changes the namespace of the kinds that are added next. `None` selects all namespaces.
+    pub fn within(self, namespace: Option<&'a str>) -> Self {
+        Self { namespace, ..self }
+    }
+
+    /// Adds a kind without which the watch fails.
+    pub fn required<K: Stored>(mut self, select: Select<'a>) -> Self {
+        let mut listed = Some(Ok(Event::Listed));
+        let events = self.events_of::<K>(select).flat_map(move |event| {
+            let listed = listed.take_if(|_| matches!(event, Ok(Event::Update(_))));
+            futures::stream::iter([event].into_iter().chain(listed))
+        });
+        self.events.push(events.boxed_local());
+        self.unlisted += 1;
+        self
+    }
+
+    /// Adds a kind that the caller may lack permission to watch.
+    pub fn optional<K: Stored>(mut self, select: Select<'a>) -> Self {
+        let events = self.events_of::<K>(select);
+        let updates = events.filter(|e| std::future::ready(matches!(e, Ok(Event::Update(_)))));
+        self.events.push(updates.boxed_local());
+        self
+    }
+
+    /// Adds facts that cannot be watched: `read` runs at each `interval`, and `keep` stores the result.
+    pub fn polling<T: 'a>(
+        mut self,
+        interval: Duration,
+        read: impl AsyncFn() -> T + 'a,
+        keep: fn(&mut Objects, T),
+    ) -> Self {
+        let events = futures::stream::unfold(read, move |read| async move {
+            tokio::time::sleep(interval).await;
+            let value = read().await;
+            let update = Event::Update(Box::new(move |store| keep(&mut store.objects, value)));
+            Some((Ok(update), read))
+        });
+        self.events.push(events.boxed_local());
+        self
+    }
+
+    fn events_of<K: Stored>(
+        &self,
+        select: Select<'a>,
+    ) -> LocalBoxStream<'a, Result<Event<'a>, Error>> {
+        let (field, value) = match select {
+            Select::All => ("", None),
+            Select::Name(name) => ("metadata.name", Some(name)),
+            Select::Cluster(name) => ("spec.clusterRef.name", Some(name)),
+        };
+        let changes = stream::changes::<K>(self.session.client(), self.namespace, field, value);
+        changes
+            .map(move |change| {
+                Ok(match change? {
+                    Change::Interrupted(cause) => Event::Interrupted(cause),
+                    change => Event::Update(Box::new(move |store| store.apply(select, change))),
+                })
+            })
+            .boxed_local()
+    }
+
+    /// Shows a frame after each change and every second. Returns the exit code of the last frame,
+    /// or success once stdout is closed.
+    pub async fn follow(
+        mut self,
+        io: &mut Io<'_>,
+        mut render: impl FnMut(&Store, &Format) -> Frame,
+    ) -> Result<u8, Error> {
+        let (session, format) = (self.session, format(self.session, io));
+        let (topic, explanation) = (Sender::new(None), Sender::default());
+        let listening = Listening::begin();
+        let last = tokio::select! {
+            biased;
+            () = interrupt::pressed() => return Err(Error::Interrupted),
+            last = Box::pin(self.show(io, &mut render, &topic, &explanation)) => last?,
+            never = Box::pin(explain::refresh(session, format, &topic, &explanation)) => match never {},
+        };
+        drop(listening);
+        if let Some(topic) = last.topic {
+            let explanation = topic.explain(session, &session.format(io)).await;
+            io.out_lines(without_causes_in(
+                &last.lines.unwrap_or_default(),
+                &explanation,
+            ));
+        }
+        Ok(last.code.unwrap_or(exit::DONE))
+    }
+
+    async fn show(
+        &mut self,
+        io: &mut Io<'_>,
+        render: &mut dyn FnMut(&Store, &Format) -> Frame,
+        topic: &Sender<Option<Topic>>,
+        explanation: &Sender<Explanation>,
+    ) -> Result<Frame, Error> {
+        let (mut screen, mut document) = (Screen::default(), String::new());
+        let mut tick = tokio::time::interval(Duration::from_secs(1));
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        let mut arrived = None;
+        while !io.closed() {
+            let event = tokio::select! {
+                biased;
+                Some(event) = async { arrived.take() } => Some(event),
+                Some(event) = self.events.next() => Some(event),
+                _ = tick.tick() => None,
+            };
+            match event.transpose()? {
+                Some(Event::Update(update)) => update(&mut self.store),
+                Some(Event::Listed) => self.unlisted = self.unlisted.saturating_sub(1),
+                Some(Event::Interrupted(cause)) => self
+                    .session
+                    .warn(format!("watch interrupted, reconnecting: {cause}")),
+                None => {}
+            }
+            if self.session.tell(io) {
+                screen.drawn.clear();
+            }
+            if self.unlisted > 0 {
+                continue;
+            }
+            self.store.damaged.clone_from(&explanation.borrow().damaged);
+            let format = format(self.session, io);
+            let mut frame = render(&self.store, &format);
+            if *topic.borrow() != frame.topic {
+                explanation.send_replace(Explanation::default());
+                topic.send_replace(frame.topic.clone());
+            }
+            // Changes that have already arrived go into the same frame.
+            arrived = self.events.next().now_or_never().flatten();
+            if arrived.is_some() && frame.code.is_none() {
+                continue;
+            }
+            if let Some((form, text)) = frame.document.take()
+                && std::mem::replace(&mut document, text?) != document
+            {
+                output::print_serialized(io, form, &document);
+            }
+            if let Some(lines) = &mut frame.lines {
+                if frame.code.is_none() {
+                    lines.extend(without_causes_in(lines, &explanation.borrow()));
+                    lines.splice(..0, silence(self.session, &format));
+                }
+                screen.show(io, lines, frame.code.is_some());
+            }
+            if frame.code.is_some() {
+                return Ok(frame);
+            }
+        }
+        Ok(Frame::default())
+    }
+}
+
+/// Marks a frame on a terminal as stale while the API server is unreachable.
+fn silence(session: &Session, format: &Format) -> Option<String> {
+    let since = session.silent_since().filter(|_| !format.is_log())?;
+    let lasting = format.clock.lasting(Some(&since));
+    let head = format!("NO CONTACT WITH THE API SERVER{lasting}");
+    (seconds_between(&since, format.clock.now) > SILENCE).then(|| {
+        format.headline(
+            AnsiColor::Red,
+            &head,
+            ". The status below may be out of date.",
+        )
+    })
+}
 
 /// Seconds without a response before a warning is shown. A watch pauses briefly when it reconnects.
 const SILENCE: i64 = 3;
 
-/// A restarted API server answers 403 or 404 until it has loaded roles and CRDs. Those answers
-/// are retried for this long after an outage.
-const RESTART: Duration = Duration::from_mins(2);
-
-/// The longest delay before a watch is retried. A person is waiting for the result.
-const RECONNECT: Duration = Duration::from_secs(2);
-
-/// Delays that double up to [`RECONNECT`].
-#[derive(Default)]
-struct Reconnect(Duration);
-
-impl Iterator for Reconnect {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        self.0 = (self.0 * 2).clamp(RECONNECT / 4, RECONNECT);
-        Some(self.0)
-    }
-}
-
-impl Backoff for Reconnect {
-    fn reset(&mut self) {
-        self.0 = Duration::ZERO;
-    }
-}
-
-/// An event from a watch.
-#[derive(Debug)]
-pub enum Change<K> {
-    /// The complete current list of objects.
-    All(Vec<K>),
-    /// An object was created or updated.
-    Applied(K),
-    /// An object was deleted.
-    Gone(K),
-    /// The watch was interrupted for this reason, and is reconnecting.
-    Finding(String),
-}
-
-impl<K> Change<K> {
-    /// Returns the reason if this event is an interruption.
-    pub fn trouble(&self) -> Option<&str> {
-        match self {
-            Self::Finding(why) => Some(why),
-            _ => None,
-        }
-    }
-}
-
-/// Lists and then watches. If the watch cannot resume, lists again so that no change is missed.
-/// Ends only if the request is forbidden or the resource does not exist.
-pub fn changes<K: Namespaced>(
-    client: kube::Client,
-    namespace: Option<&str>,
-    field: &str,
-    value: Option<&str>,
-) -> impl Stream<Item = Result<Change<K>, Error>> + use<K> {
-    let api: Api<Buffered<K>> = match namespace {
-        Some(namespace) => Api::namespaced(client, namespace),
-        None => Api::all(client),
-    };
-    let config = watcher::Config {
-        field_selector: value.map(|value| format!("{field}={value}")),
-        ..watcher::Config::default()
-    };
-    let [list, watch] = ["list", "watch"].map(|verb| Request::of_path(verb, api.resource_url()));
-    let mut listed: Vec<K> = Vec::new();
-    let mut outage: Option<Instant> = None;
-    watcher(api, config)
-        .backoff(Reconnect::default())
-        .filter_map(move |event| {
-            let change = match event {
-                Ok(watcher::Event::Init) => {
-                    listed.clear();
-                    None
-                }
-                Ok(watcher::Event::InitApply(object)) => {
-                    listed.push(object.0);
-                    None
-                }
-                Ok(watcher::Event::InitDone) => Some(Ok(Change::All(std::mem::take(&mut listed)))),
-                Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object.0))),
-                Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object.0))),
-                // A restarted API server cannot resume a watch. The watcher lists again.
-                Err(watcher::Error::WatchError(status)) if status.code == 410 => None,
-                Err(error) => Some(match trouble(error, &list, &watch) {
-                    Ok(transient) => {
-                        outage = Some(Instant::now());
-                        Ok(transient)
-                    }
-                    Err(error) if outage.is_some_and(|at| at.elapsed() < RESTART) => {
-                        Ok(Change::Finding(error.to_string()))
-                    }
-                    Err(error) => Err(error),
-                }),
-            };
-            futures::future::ready(change)
-        })
-}
-
-/// Forbidden and not-found errors end the watch. All other errors are retried.
-fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<Change<K>, Error> {
-    let told = chain(&error);
-    let (request, source) = match error {
-        watcher::Error::InitialListFailed(source) => (list, source),
-        watcher::Error::WatchStartFailed(source) | watcher::Error::WatchFailed(source) => {
-            (watch, source)
-        }
-        _ => return Ok(Change::Finding(told)),
-    };
-    let error = Error::api(request.clone(), source);
-    if error.is_forbidden() || error.is_not_found() {
-        Err(error)
-    } else {
-        Ok(Change::Finding(told))
-    }
-}
-
-/// What to show after a change.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Frame {
-    /// The initial lists are not complete yet.
-    NotYet,
-    /// Lines to show.
-    Show(Vec<String>),
-    /// The final lines, after which the watch ends.
-    End(Vec<String>),
-    /// A report for `-o json` or `-o yaml`.
-    Document {
-        /// The output format.
-        form: Output,
-        /// The serialized report.
-        text: Result<String, Unserializable>,
-        /// Whether the watch ends after it.
-        last: bool,
-    },
-}
-
-impl Frame {
-    /// A report that is printed if it differs from the previous one.
-    pub fn document(form: Output, report: &impl Serialize) -> Self {
-        Self::Document {
-            form,
-            text: output::serialize(form, report),
-            last: false,
-        }
-    }
-
-    /// Ends the watch after this frame.
-    #[must_use]
-    pub fn last(self) -> Self {
-        match self {
-            Self::NotYet => Self::End(Vec::new()),
-            Self::Show(lines) | Self::End(lines) => Self::End(lines),
-            Self::Document { form, text, .. } => Self::Document {
-                form,
-                text,
-                last: true,
-            },
-        }
-    }
-}
-
-/// Whether frames replace each other on a terminal.
-fn redraws(io: &Io<'_>) -> bool {
-    io.out_is_terminal && !io.lines_to_stderr
-}
-
 /// The format of a watch. A log has absolute times, so that its lines change only with the state.
-pub fn format(session: &Session, io: &Io<'_>) -> Format {
+fn format(session: &Session, io: &Io<'_>) -> Format {
     let mut format = session.format(io);
     if !redraws(io) {
         format.clock = format.clock.for_lines();
     }
     format
-}
-
-/// The state of the displayed output.
-#[derive(Debug, Default)]
-struct Screen {
-    /// The frame that the cursor is below. Empty after other output.
-    drawn: Vec<String>,
-    document: String,
-    shown: BTreeSet<String>,
-    troubles: BTreeSet<String>,
-}
-
-impl Screen {
-    /// The last frame is not redrawn, so it may be taller than the terminal.
-    fn show(&mut self, io: &mut Io<'_>, lines: &[String], is_last: bool) {
-        if !redraws(io) {
-            return self.append(io, lines);
-        }
-        let size = (io.size)();
-        let mut lines: Vec<String> = lines
-            .iter()
-            .flat_map(|line| {
-                let wrapped = io.prepare(line, true);
-                wrapped.split('\n').map(str::to_owned).collect::<Vec<_>>()
-            })
-            .collect();
-        if let Some(size) = size.filter(|_| !is_last) {
-            fit(&mut lines, size);
-        }
-        // Redrawing would clear the user's selection.
-        if lines == self.drawn {
-            return;
-        }
-        let mut text = String::new();
-        if !self.drawn.is_empty() {
-            // Move the cursor to the start of the previous frame, and clear from there.
-            let _ = write!(text, "\x1b[{}F\x1b[J", rows(&self.drawn, size));
-        }
-        for line in &lines {
-            text.push_str(line);
-            text.push('\n');
-        }
-        self.drawn = lines;
-        io.out(&text);
-    }
-
-    /// Prints the lines that the previous frame lacks. A wider column is not a change.
-    fn append(&mut self, io: &mut Io<'_>, lines: &[String]) {
-        let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
-        let is_new = |line: &&String| !line.is_empty() && !self.shown.contains(&words(line));
-        io.out_lines(lines.iter().filter(is_new));
-        self.shown = lines.iter().map(words).collect();
-    }
-}
-
-/// The rows that `lines` take. The terminal itself wraps a command that is too long.
-fn rows(lines: &[String], size: Option<Size>) -> usize {
-    let width = size.map_or(usize::MAX, |size| size.width.max(1));
-    let each = lines
-        .iter()
-        .map(|line| columns(line).div_ceil(width).max(1));
-    each.sum()
-}
-
-/// Truncates `lines` to the terminal's height, because the cursor cannot move above the screen.
-fn fit(lines: &mut Vec<String>, size: Size) {
-    let height = size.height.saturating_sub(1).max(1);
-    if rows(lines, Some(size)) <= height {
-        return;
-    }
-    let kept = (1..height.min(lines.len()))
-        .take_while(|kept| rows(&lines[..*kept], Some(size)) < height)
-        .count();
-    let hidden = lines.len() - kept;
-    lines.truncate(kept);
-    lines.push(format!("... {hidden} more lines"));
-}
-
-/// Follows `changes` until a final frame, a closed stdout, or Ctrl-C.
-///
-/// `frame` is called with each change, or with `None` when only time has passed. Its output is
-/// marked as stale while the API server is unreachable.
-pub async fn run<C>(
-    session: &Session,
-    io: &mut Io<'_>,
-    changes: impl Stream<Item = Result<Change<C>, Error>>,
-    mut frame: impl FnMut(Option<Change<C>>, &Format) -> Frame,
-) -> Result<(), Error> {
-    let mut changes = std::pin::pin!(changes);
-    let mut screen = Screen::default();
-    let mut tick = tokio::time::interval(Duration::from_secs(1));
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let _listening = Listening::begin();
-    let mut interrupt = std::pin::pin!(interrupt::pressed());
-    loop {
-        let format = format(session, io);
-        let mut next = tokio::select! {
-            biased;
-            () = &mut interrupt => return Err(Error::Interrupted),
-            change = changes.next() => match change {
-                None => return Ok(()),
-                Some(change) => take(io, &mut screen, change?, &mut frame, &format),
-            },
-            _ = tick.tick() => frame(None, &format),
-        };
-        // Fold changes that have already arrived into the same frame.
-        while !matches!(next, Frame::End(_) | Frame::Document { last: true, .. }) {
-            match changes.next().now_or_never() {
-                Some(Some(change)) => next = take(io, &mut screen, change?, &mut frame, &format),
-                _ => break,
-            }
-        }
-        if session.tell(io) {
-            screen.drawn.clear();
-        }
-        match next {
-            Frame::NotYet => {}
-            Frame::Show(mut lines) => {
-                let silent = session.silent_since().filter(|_| redraws(io));
-                let long = |at: &Time| seconds_between(at, format.clock.now) > SILENCE;
-                if let Some(since) = silent.filter(long) {
-                    let since = format.clock.lasting(Some(&since));
-                    let told = format!("NO CONTACT WITH THE API SERVER{since}");
-                    let told = format.paint(AnsiColor::Red, &told);
-                    lines.insert(0, format!("{told}. The status below may be out of date."));
-                }
-                screen.show(io, &lines, false);
-            }
-            Frame::Document { form, text, last } => {
-                let text = text?;
-                if text != screen.document {
-                    output::print_serialized(io, form, &text);
-                    screen.document = text;
-                }
-                if last {
-                    return Ok(());
-                }
-            }
-            Frame::End(lines) => {
-                screen.show(io, &lines, true);
-                return Ok(());
-            }
-        }
-        if io.closed() {
-            return Ok(());
-        }
-    }
-}
-
-fn take<C>(
-    io: &mut Io<'_>,
-    screen: &mut Screen,
-    change: Change<C>,
-    frame: &mut impl FnMut(Option<Change<C>>, &Format) -> Frame,
-    format: &Format,
-) -> Frame {
-    if let Change::Finding(why) = &change {
-        // Warn once, not on every retry, and keep showing the last known state.
-        if screen.troubles.insert(why.clone()) {
-            io.note(&format!(
-                "Warning: watch interrupted, reconnecting: {}",
-                printable(why)
-            ));
-            screen.drawn.clear();
-        }
-        return frame(None, format);
-    }
-    frame(Some(change), format)
-}
-
-/// Watches the object `name` in the session's namespace.
-pub fn named<K: Namespaced>(
-    session: &Session,
-    name: &str,
-) -> impl Stream<Item = Result<Change<K>, Error>> + use<K> {
-    let namespace = Some(session.namespace.as_str());
-    changes(session.client(), namespace, "metadata.name", Some(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn lines(text: &str) -> Vec<String> {
-        text.lines().map(str::to_owned).collect()
-    }
-
-    #[tokio::test]
-    async fn an_expired_watch_is_listed_again_promptly_and_without_a_warning() {
-        assert_eq!(Reconnect::default().take(100).max(), Some(RECONNECT));
-
-        let service = tower::service_fn(async |request: http::Request<kube::client::Body>| {
-            let body = if request.uri().to_string().contains("watch=true") {
-                r#"{"type": "ERROR", "object": {"status": "Failure", "reason": "Expired", "message": "too old", "code": 410}}"#
-            } else {
-                r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#
-            };
-            let body = kube::client::Body::from(format!("{body}\n").into_bytes());
-            Ok::<_, std::convert::Infallible>(http::Response::new(body))
-        });
-        let api: Api<ichor_api::TalosOperation> = Api::all(kube::Client::new(service, "default"));
-        let watch = changes::<ichor_api::TalosOperation>(api.into_client(), None, "", None);
-        let seen: Vec<_> = watch.take(2).map(Result::unwrap).collect().await;
-        assert!(
-            matches!(seen[..], [Change::All(_), Change::All(_)]),
-            "{seen:?}"
-        );
-    }
-
-    #[test]
-    fn on_a_pipe_only_lines_that_changed_are_printed() {
-        let mut out = Vec::new();
-        let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-        let mut screen = Screen::default();
-        screen.show(&mut io, &lines("head\n\na 1\nb 1"), false);
-        screen.show(&mut io, &lines("head\n\na 1\nb 2"), false);
-        screen.show(&mut io, &lines("head\n\na   1\nb   2"), false);
-        screen.show(&mut io, &lines("head\n\na 1\nb 1"), false);
-        drop(io);
-        assert_eq!(
-            String::from_utf8(out).unwrap(),
-            "head\na 1\nb 1\nb 2\nb 1\n"
-        );
-    }
-
-    #[test]
-    fn terminal_frames_replace_the_previous_frame() {
-        let mut out = Vec::new();
-        let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-        io.out_is_terminal = true;
-        io.size = || {
-            Some(Size {
-                height: 24,
-                width: 4,
-            })
-        };
-        let mut screen = Screen::default();
-        screen.show(&mut io, &lines("ab cd\n\nkubectl x"), false);
-        screen.show(&mut io, &lines("y"), false);
-        screen.show(&mut io, &lines("y"), true);
-        drop(io);
-        assert_eq!(
-            String::from_utf8(out).unwrap(),
-            "ab\ncd\n\nkubectl x\n\x1b[6F\x1b[Jy\n"
-        );
-    }
-
-    #[test]
-    fn a_frame_never_scrolls_the_terminal() {
-        let size = Size {
-            height: 4,
-            width: 20,
-        };
-        let long = format!("1\n{}\n3", "x".repeat(50));
-        for (text, expected) in [
-            ("1\n2\n3\n4\n5", "1\n2\n... 3 more lines"),
-            ("1\n2\n3", "1\n2\n3"),
-            (long.as_str(), "1\n... 2 more lines"),
-        ] {
-            let mut frame = lines(text);
-            fit(&mut frame, size);
-            assert_eq!(frame, lines(expected));
-        }
-    }
 }

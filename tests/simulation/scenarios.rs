@@ -33,6 +33,7 @@ mod names;
 mod observe;
 mod operations;
 mod other_nodes;
+mod outages;
 mod pace;
 mod partial_failures;
 mod patches;

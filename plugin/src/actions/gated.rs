@@ -140,7 +140,7 @@ pub async fn run_until(
             && !dry_run
             && io.output.is_none()
         {
-            let followed = join::follow(session, name, fingerprint, io).await?;
+            let followed = crate::watch::join::follow(session, name, fingerprint, io).await?;
             code = if code == exit::DONE { followed } else { code };
         }
     }

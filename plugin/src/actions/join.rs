@@ -1,27 +1,23 @@
-//! Confirms the fingerprint of a machine in maintenance mode, and watches the machine join.
+//! Confirms the fingerprint of a machine in maintenance mode.
 //!
 //! The machine configuration contains the cluster's secrets, so the user verifies the machine first.
 
 use std::time::Duration;
 
-use ichor_api::conditions::{
-    ClusterReason, JOINING, JoiningReason, MachineReadyReason as Ready, READY,
-};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::conditions::{ClusterReason, JOINING, MachineReadyReason as Ready, READY};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::findings;
 use ichor_text::printable;
 use ichor_text::shell::Command;
-use tokio::time::Instant;
 
 use super::gated::Batch;
 use crate::client::resources;
 use crate::client::session::{DryRun, Session};
-use crate::ui::error::{Error, exit};
+use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::config::base;
-use crate::watch::explain::{self, Topic};
-use crate::watch::{self, Change, Frame};
+use crate::watch::wait;
 
 /// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
 /// mode.
@@ -38,12 +34,10 @@ pub async fn confirmed(
     // The agent is about to probe a newly created machine, so wait for the result.
     let created = machine.metadata.creation_timestamp.clone();
     let is_new = created.is_some_and(|at| seconds_between(&at, session.clock().now) < 30);
-    for _ in 0..20 {
-        if !is_new || machine.condition(READY).is_some() {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-        machine = resources::machine(session, name).await?;
+    if is_new && machine.condition(READY).is_none() {
+        let probed = |m: TalosMachine| m.condition(READY).is_some().then_some(m);
+        let probed = wait::for_machine(session, name, Duration::from_secs(5), probed).await?;
+        machine = probed.unwrap_or(machine);
     }
     let status = machine.status.as_ref();
     let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
@@ -158,7 +152,7 @@ pub async fn needs_fingerprint(
     wait: bool,
     io: &mut Io<'_>,
 ) -> Result<bool, Error> {
-    let Ok(mut machine) = resources::machine(session, name).await else {
+    let Ok(machine) = resources::machine(session, name).await else {
         return Ok(false);
     };
     // If Git manages the machine, the approval has only been proposed.
@@ -184,159 +178,26 @@ pub async fn needs_fingerprint(
         "{name} is approved, but the agent has not reached it at {address}. A machine in maintenance mode joins only after its fingerprint is confirmed. Once the machine has started, run:\n  {}",
         session.suggest("kubectl ichor approve", name, "")
     );
-    let mut started = None;
-    loop {
-        if machine.maintenance().is_some() {
-            return Ok(wait);
-        }
-        let reason = machine
-            .condition(READY)
-            .and_then(|c| Ready::parse(&c.reason));
+    let is_in_maintenance = |machine: TalosMachine| {
         let is_unseen = matches!(
-            reason,
+            machine.ready_reason(),
             None | Some(Ready::NotApproved | Ready::Rejected | Ready::NodeUnreachable)
         );
-        if !is_unseen || machine.condition(JOINING).is_some() {
-            return Ok(false);
-        }
-        if !wait {
-            io.note(&unseen);
-            return Ok(false);
-        }
-        let started = started.get_or_insert_with(|| {
-            io.note(&format!(
-                "Waiting for {name} to become reachable at {address}."
-            ));
-            Instant::now()
-        });
-        if started.elapsed() > BOOT {
-            io.note(&unseen);
-            return Ok(false);
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        machine = resources::machine(session, name).await?;
-    }
-}
-
-/// Watches the machine until it has joined or needs attention. For a Git-managed machine, the join
-/// starts only after the merge.
-pub async fn follow(
-    session: &Session,
-    name: &str,
-    fingerprint: &str,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    let machine = resources::machine(session, name).await?;
-    if machine.spec.join.as_deref() != Some(fingerprint) {
-        return Ok(exit::DONE);
-    }
-    let changes = watch::named::<TalosMachine>(session, name);
-    let (mut code, mut began) = (exit::ERROR, false);
-    let followed = watch::run(session, io, changes, |change, _| {
-        let machine = match change {
-            Some(Change::All(mut all)) => all.pop(),
-            Some(Change::Applied(machine)) => Some(machine),
-            Some(Change::Gone(_)) => None,
-            _ => return Frame::NotYet,
-        };
-        let Some(machine) = machine else {
-            return Frame::End(vec![format!("TalosMachine {name} was deleted.")]);
-        };
-        let ready = machine.condition(READY);
-        match machine.condition(JOINING) {
-            // The condition describes an earlier generation.
-            Some(joining) if joining.observed_generation < machine.metadata.generation => {
-                Frame::NotYet
-            }
-            Some(joining) => {
-                began = true;
-                let line = vec![format!("{name}: {}", printable(&joining.message))];
-                let waits = joining.reason == JoiningReason::ClusterLockHeld.as_str()
-                    || joining.reason == JoiningReason::EtcdUnhealthy.as_str();
-                if joining.status == ConditionStatus::True || waits {
-                    Frame::Show(line)
-                } else {
-                    code = exit::WAIT;
-                    Frame::End(line)
-                }
-            }
-            None if ready.is_some_and(|ready| ready.status == ConditionStatus::True) => {
-                if let Some(pods) = machine.unready_control_plane() {
-                    code = exit::WAIT;
-                    return Frame::End(vec![format!(
-                        "{name} is an etcd voter, but its control plane is not ready: {}.",
-                        printable(&pods.message)
-                    )]);
-                }
-                code = exit::DONE;
-                let role = if machine.is_control_plane() {
-                    " as an etcd voter"
-                } else {
-                    ""
-                };
-                Frame::End(vec![format!("{name} has joined the cluster{role}.")])
-            }
-            None if ready.is_none_or(|r| r.observed_generation < machine.metadata.generation) => {
-                Frame::NotYet
-            }
-            None => match ready.and_then(|r| Ready::parse(&r.reason)) {
-                Some(Ready::Maintenance | Ready::NodeNotReady | Ready::EtcdUnhealthy) | None => {
-                    // After a join, the agent reports the machine as ready on its next probe.
-                    let line = vec![format!("{name}: waiting for the agent to start the join")];
-                    if began {
-                        Frame::NotYet
-                    } else {
-                        Frame::Show(line)
-                    }
-                }
-                Some(_) => {
-                    code = exit::WAIT;
-                    let why = ready.map(|r| r.message.as_str()).unwrap_or_default();
-                    Frame::End(vec![format!("{name} has not joined: {}", printable(why))])
-                }
-            },
-        }
-    })
-    .await;
-    if matches!(followed, Err(Error::Interrupted)) {
-        let command = session.suggest("kubectl ichor status", name, "-w");
+        let is_known =
+            machine.maintenance().is_some() || !is_unseen || machine.condition(JOINING).is_some();
+        is_known.then_some(machine.maintenance().is_some())
+    };
+    let mut found = is_in_maintenance(machine);
+    if found.is_none() && wait {
         io.note(&format!(
-            "\nStopped watching. {name} continues to join. To watch again:\n  {command}"
+            "Waiting for {name} to become reachable at {address}."
         ));
+        found = wait::for_machine(session, name, BOOT, is_in_maintenance).await?;
     }
-    followed?;
-    if code == exit::WAIT {
-        let topic = Topic {
-            cluster: machine.spec.cluster_ref.name.clone(),
-            operation: None,
-            reason: String::new(),
-        };
-        explain::print(session, |_, _| Vec::new(), Some(topic), io).await;
+    if found.is_none() {
+        io.note(&unseen);
     }
-    if code == exit::DONE && machine.is_control_plane() {
-        is_counted(session, &machine).await;
-    }
-    Ok(code)
-}
-
-/// Waits until the cluster's status lists the machine's etcd member, which later commands rely on.
-async fn is_counted(session: &Session, machine: &TalosMachine) {
-    let (name, cluster) = (&machine.metadata.name, &machine.spec.cluster_ref.name);
-    for _ in 0..60 {
-        let reader = session.reader();
-        let found = reader
-            .get::<TalosCluster>(&session.namespace, cluster)
-            .await;
-        let status = found.ok().flatten().and_then(|cluster| cluster.status);
-        let members = status
-            .and_then(|status| status.etcd)
-            .map(|etcd| etcd.members);
-        let mut members = members.into_iter().flatten();
-        if members.any(|member| member.machine == *name && member.healthy) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    Ok(wait && found == Some(true))
 }
 
 /// If only this machine's etcd member is unhealthy, the join is the repair, and not blocked by that fault.

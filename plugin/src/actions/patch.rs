@@ -18,9 +18,9 @@ use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::config::patch::Report;
 use crate::view::history::Timeline;
-use crate::watch::explain::{self, Topic};
-use crate::watch::store::Known;
-use crate::watch::{self, Frame};
+use crate::watch::explain::Topic;
+use crate::watch::store::Select;
+use crate::watch::{Frame, Watch};
 
 pub async fn get(session: &Session, name: &str) -> Result<TalosConfigPatch, Error> {
     resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await
@@ -107,32 +107,26 @@ async fn watch(
     let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
     let here = session.given.at(namespace);
     output::only(io.output, &output::TABLES, "status --watch")?;
-    let changes = watch::named::<TalosConfigPatch>(session, name);
-    let form = io.output.filter(|form| *form != Output::Wide);
-    let mut known = Known(None);
+    let form = io.document_format();
     // The patch's status does not change when a machine has a loss.
-    let cluster = form.is_none().then(|| Topic {
-        cluster: patch.spec.cluster_ref.name.clone(),
-        ..Topic::default()
-    });
-    let shown = explain::follow(session, io, changes, |change, format, topic, _| {
-        topic.clone_from(&cluster);
-        if let Some(change) = change {
-            known.take(change);
-        }
-        let Some(found) = &known.0 else {
-            return Frame::NotYet;
-        };
-        let current = found.values().next();
-        match (current.map(|p| Report::new(p, machines, &here)), form) {
+    let topic = form
+        .is_none()
+        .then(|| Topic::cluster(&patch.spec.cluster_ref.name));
+    let watch =
+        Watch::new(session, Objects::default()).required::<TalosConfigPatch>(Select::Name(name));
+    let followed = watch.follow(io, |store, format| {
+        let current = store.objects.patches.first();
+        let frame = match (current.map(|p| Report::new(p, machines, &here)), form) {
             (Some(report), Some(form)) => Frame::document(form, &report),
-            (Some(report), None) => Frame::Show(report.lines(true, format)),
-            (None, Some(_)) => Frame::End(Vec::new()),
-            (None, None) => Frame::End(vec![format!("TalosConfigPatch {name} was deleted.")]),
-        }
+            (Some(report), None) => Frame::lines(report.lines(true, format)),
+            (None, Some(_)) => Frame::default(),
+            (None, None) => Frame::lines([format!("TalosConfigPatch {name} was deleted.")]),
+        };
+        frame
+            .explaining(topic.clone())
+            .ending(current.is_none().then_some(exit::DONE))
     });
-    Box::pin(shown).await?;
-    Ok(exit::DONE)
+    followed.await
 }
 
 /// The parsed patches of the session's namespace.

@@ -15,6 +15,7 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 
 use crate::actions::audit;
+use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::client::target::find;
@@ -25,7 +26,7 @@ use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::view::{removal, render};
-use crate::watch::machine::{Around, follow_removal};
+use crate::watch::machine::watch_machine;
 
 /// What becomes of the TalosMachine after the wipe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -357,7 +358,7 @@ impl Remove<'_> {
         if self.args.watch {
             let before = io.lines_to_stderr;
             io.lines_to_stderr |= io.output == Some(Output::Name);
-            let code = follow_removal(self.session, machine, io).await;
+            let code = Box::pin(watch_machine(self.session, machine, None, io)).await;
             io.lines_to_stderr = before;
             return code;
         }
@@ -388,7 +389,7 @@ impl Remove<'_> {
             if self.args.watch || !is_text {
                 return self.follow(&machine, io).await;
             }
-            let around = Around::of(self.session, &machine).await;
+            let around = Objects::around(self.session, &machine).await;
             let format = self.session.format(io);
             io.out_lines(removal::lines(&machine, &around.group(&machine), &format));
             return Ok(exit::DONE);
@@ -437,7 +438,7 @@ impl Remove<'_> {
         if machine.is_being_deleted() {
             return None;
         }
-        let around = Around::of(self.session, machine).await;
+        let around = Objects::around(self.session, machine).await;
         let (group, format) = (around.group(machine), self.session.format(io));
         let advice = advice::blocked(BlockedReason::ClusterMissing, machine, &group, &format);
         let lines: Vec<_> = advice.lines().collect();

@@ -1,17 +1,16 @@
 //! Requests a TalosOperation, and reports on it.
 
-use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::operation::{action, single_machine};
 
 use super::audit;
-use super::remove::writes::admitted;
 use crate::client::resources::{self, name_of, post_params};
 use crate::client::session::{DryRun, Session};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::view::progress::Display;
-use crate::watch::operation::{self, print};
+use crate::watch::operation::{self, exit_code, print};
+use crate::watch::wait::admitted;
 
 /// An operation to request.
 pub struct Submission<'a> {
@@ -125,11 +124,7 @@ impl Submission<'_> {
                 session.suggest("kubectl ichor cancel", &name, "")
             ));
         }
-        Ok(match operation.phase() {
-            OperationPhase::Failed => exit::ERROR,
-            OperationPhase::Paused => exit::WAIT,
-            _ => exit::DONE,
-        })
+        Ok(exit_code(&operation).unwrap_or(exit::DONE))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads the objects from which every command derives the changes and their states.
 
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 use ichor_diagnosis::{Group, group_all};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::client::resources;
+use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 
@@ -19,6 +19,10 @@ pub struct Objects {
     /// Why the operations or the patches are missing. A report shows the rest.
     pub unread: Option<Error>,
     pub leaderless_since: Option<Time>,
+    /// Whether the clusters could not be listed.
+    pub is_cluster_unknown: bool,
+    /// Only the commands that show past changes read these.
+    pub histories: Vec<TalosHistory>,
 }
 
 impl Objects {
@@ -52,6 +56,43 @@ impl Objects {
             Err(error) => objects.unread = Some(error),
         }
         Ok(objects)
+    }
+
+    /// Reads the objects that are related to `machine`, as far as the caller can.
+    pub async fn around(session: &Session, machine: &TalosMachine) -> Self {
+        let namespace = Some(namespace_of(&machine.metadata));
+        let cluster = Some(machine.spec.cluster_ref.name.as_str());
+        let (clusters, machines, operations) = tokio::join!(
+            resources::clusters(session, namespace, cluster),
+            resources::machines(session, namespace, cluster),
+            resources::operations(session, namespace),
+        );
+        let patches = match ichor_diagnosis::findings::damage(machine) {
+            Some(_) => resources::patches(session, namespace).await.ok(),
+            None => None,
+        };
+        Self {
+            patches: patches.unwrap_or_default(),
+            is_cluster_unknown: clusters.is_err(),
+            clusters: clusters.unwrap_or_default(),
+            machines: machines.unwrap_or_default(),
+            operations: operations.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// The group of `machine`, which replaces its listed copy.
+    pub fn group<'a>(&'a self, machine: &'a TalosMachine) -> Group<'a> {
+        let others = self
+            .machines
+            .iter()
+            .filter(|m| m.metadata.uid != machine.metadata.uid);
+        let machines = others.chain([machine]);
+        Group {
+            is_cluster_unknown: self.is_cluster_unknown && self.clusters.is_empty(),
+            patches: &self.patches,
+            ..group_all(&self.clusters, machines, &self.operations, None).swap_remove(0)
+        }
     }
 
     /// The objects of each cluster, or of the cluster `only`.

@@ -80,7 +80,8 @@ pub struct Session {
     pub env: Env,
     /// Identifies the cluster by its context or server address.
     pub place: String,
-    limit: Option<Duration>,
+    /// The timeout of each request.
+    pub limit: Option<Duration>,
     journal: Arc<Mutex<Journal>>,
 }
 
@@ -137,6 +138,16 @@ impl Session {
             env: Env::default(),
             limit: timeout.0,
             journal,
+        }
+    }
+
+    /// The same session over `client`, whose requests may take `extra` time.
+    pub(crate) fn with_client(&self, client: Client, extra: Duration) -> Self {
+        let limit = self.limit.map(|limit| limit.saturating_add(extra));
+        Self {
+            client,
+            limit,
+            ..self.clone()
         }
     }
 
@@ -269,6 +280,11 @@ impl Session {
             io.note(note);
         }
         !notes.is_empty()
+    }
+
+    /// Queues a warning, unless it has been shown before.
+    pub fn warn(&self, text: String) {
+        self.journal().warn(text);
     }
 
     /// Warns once if the agent that wrote the status of `cluster` is newer than the plugin.

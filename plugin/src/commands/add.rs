@@ -33,6 +33,7 @@ use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::watch::wait;
 
 /// Add a machine to a cluster
 ///
@@ -177,7 +178,7 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
             overridden: args.override_,
             ..Batch::new(Action::Approve, std::slice::from_ref(&args.name), args.yes)
         };
-        return Box::pin(gated::run(session, approval, io)).await;
+        return Box::pin(gated::run(&wait::through_outages(session), approval, io)).await;
     }
     Ok(exit::DONE)
 }
@@ -500,12 +501,8 @@ impl Add<'_> {
     /// A review can take days, so only Ctrl-C or a permanent error ends the wait.
     async fn wait_for_sync(&self, io: &mut Io<'_>) -> Result<(), Error> {
         io.note("Waiting for the change to be merged and synced.");
-        loop {
-            match self.exists().await {
-                Ok(true) => return Ok(()),
-                Err(error) if !error.is_outage() => return Err(error),
-                _ => tokio::time::sleep(Duration::from_secs(2)).await,
-            }
-        }
+        let exists = async || Ok(self.exists().await?.then_some(()));
+        wait::until(Duration::from_secs(2), Duration::MAX, exists).await?;
+        Ok(())
     }
 }

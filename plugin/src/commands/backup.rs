@@ -22,7 +22,7 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::backup;
-use crate::watch::{self, Change, Frame};
+use crate::watch::{Frame, operation};
 
 /// Take and list verified etcd backups
 #[derive(Args, Clone, Debug)]
@@ -199,27 +199,12 @@ async fn follow(
     session: &Session,
     latest: &mut TalosOperation,
     io: &mut Io<'_>,
-) -> Result<(), Error> {
-    let name = name_of(&latest.metadata).to_owned();
-    let changes = watch::named(session, &name);
-    watch::run(session, io, changes, |change, _| {
-        let current = match change {
-            Some(Change::All(all)) => all.into_iter().next(),
-            Some(Change::Applied(found)) => Some(found),
-            Some(Change::Gone(_)) => None,
-            _ => Some(latest.clone()),
-        };
-        let Some(current) = current else {
-            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
-        };
-        *latest = current;
-        let lines = vec![backup::progress(latest)];
-        if latest.phase().is_over() {
-            Frame::End(lines)
-        } else {
-            Frame::Show(lines)
-        }
+) -> Result<u8, Error> {
+    let requested = latest.clone();
+    operation::watch(session, &requested, io, |current, _, _| {
+        latest.clone_from(current);
+        Frame::lines([backup::progress(current)])
+            .ending(current.phase().is_over().then_some(exit::DONE))
     })
-    .await?;
-    Ok(())
+    .await
 }

@@ -24,6 +24,7 @@ use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::watch::wait;
 
 /// Check the Ichor installation and suggest fixes
 ///
@@ -44,20 +45,27 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
     output::only(io.output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
-    let checks = loop {
-        let found = Box::pin(gather(session)).await;
+    // If the first read fails, the cause is rather the context than an outage.
+    let mut first = Some(Box::pin(gather(session)).await?);
+    let checks = wait::until(POLL, timeout.saturating_add(POLL), async || {
+        let found = match first.take() {
+            Some(found) => found,
+            None => Box::pin(gather(session)).await?,
+        };
         session.tell(io);
-        let checks = checks::checks(&found?, session.clock());
-        let waited = started.elapsed();
+        let (checks, waited) = (checks::checks(&found, session.clock()), started.elapsed());
         let Some(pending) = checks.iter().find(|c| waited < c.recheck.min(timeout)) else {
-            break checks;
+            return Ok(Some(checks));
         };
         if announced.insert(pending.check.clone()) {
             let cause = pending.message.lines().next().unwrap_or_default();
             io.note(&format!("Waiting for {}: {cause}", pending.check));
         }
-        tokio::time::sleep(POLL).await;
-    };
+        Ok(None)
+    });
+    let checks = Box::pin(checks)
+        .await?
+        .ok_or_else(|| Error::failed("the checks did not finish within --timeout"))?;
     match io.output {
         Some(form) => output::document(io, form, &checks)?,
         None => io.out_lines(checks::lines(&checks)),

@@ -2,13 +2,12 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use futures::StreamExt as _;
-use futures::stream::select;
-use ichor_api::TalosMachine;
+use ichor_api::{TalosMachine, TalosOperation};
 use serde_json::json;
 
 use crate::args::complete::complete_machine_or_node;
 use crate::args::parse::parse_machine_or_node;
+use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -16,9 +15,8 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::drain;
-use crate::watch::machine::Around;
-use crate::watch::store::{Either, Known, operations};
-use crate::watch::{self, Change, Frame};
+use crate::watch::store::{self, Select};
+use crate::watch::{Frame, Watch};
 
 /// Show which pods a drain is waiting for
 ///
@@ -59,7 +57,7 @@ pub async fn run(session: &Session, args: &DrainArgs, io: &mut Io<'_>) -> Result
     let found = resources::find_machine(session, name).await;
     session.tell(io);
     let machine = found?;
-    let around = Around::of(session, &machine).await;
+    let around = Objects::around(session, &machine).await;
     if watch {
         return follow_drain(session, &machine, around, io).await;
     }
@@ -76,59 +74,34 @@ pub async fn run(session: &Session, args: &DrainArgs, io: &mut Io<'_>) -> Result
 async fn follow_drain(
     session: &Session,
     machine: &TalosMachine,
-    mut around: Around,
+    around: Objects,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let name = name_of(&machine.metadata).to_owned();
-    let uid = machine.metadata.uid.clone();
-    let namespace = session.namespace.clone();
-    let machines = watch::named::<TalosMachine>(session, &name)
-        .map(|c| c.map(|c| Either::Machines(Box::new(c))));
-    let changes = select(machines, operations(session, Some(&namespace)))
-        .map(|change| change.map(Either::change));
-    let (mut known_machines, mut known_operations) = (Known(None), Known(None));
+    let (name, form) = (name_of(&machine.metadata), io.document_format());
+    let watch = Watch::new(session, around)
+        .required::<TalosMachine>(Select::Name(name))
+        .optional::<TalosOperation>(Select::All);
     let mut was_draining = false;
-    let output = io.output;
-    watch::run(session, io, changes, |change, format| {
-        match change {
-            Some(Change::Applied(Either::Machines(change))) => known_machines.take(*change),
-            Some(Change::Applied(Either::Operations(change))) => {
-                known_operations.take(*change);
-                around.set_operations(&known_operations);
-            }
-            _ => {}
-        }
-        let Some(machines) = &known_machines.0 else {
-            return Frame::NotYet;
-        };
-        let Some(machine) = machines.values().find(|m| m.metadata.uid == uid) else {
+    let followed = watch.follow(io, |store, format| {
+        let Some(machine) = store::current(&store.objects.machines, machine) else {
             let gone = json!({"machine": name, "draining": false, "exists": false});
-            return match output {
-                Some(form @ (Output::Json | Output::Yaml)) => Frame::document(form, &gone).last(),
-                _ => Frame::End(vec![format!("TalosMachine {name} no longer exists.")]),
-            };
+            let text = Frame::lines([format!("TalosMachine {name} no longer exists.")]);
+            return form
+                .map_or(text, |form| Frame::document(form, &gone))
+                .ending(exit::DONE);
         };
-        let group = around.group(machine);
+        let group = store.objects.group(machine);
         let is_draining = drain::by_operation(machine, &group).is_some();
-        let operation_moved_on = std::mem::replace(&mut was_draining, is_draining) && !is_draining;
-        let frame = match output {
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                Frame::document(form, &drain::report(machine, &group))
-            }
-            _ if operation_moved_on => {
-                Frame::Show(vec![format!("{name} is no longer being drained.")])
-            }
-            _ => Frame::Show(drain::lines(machine, &group, format)),
+        let has_moved_on = std::mem::replace(&mut was_draining, is_draining) && !is_draining;
+        let frame = match form {
+            Some(form) => Frame::document(form, &drain::report(machine, &group)),
+            None if has_moved_on => Frame::lines([format!("{name} is no longer being drained.")]),
+            None => Frame::lines(drain::lines(machine, &group, format)),
         };
         let nothing_left = machine
             .drain_under_way()
             .is_some_and(|d| d.remaining == 0 && d.last_pass_at.is_some());
-        if nothing_left || machine.is_drained() || operation_moved_on {
-            frame.last()
-        } else {
-            frame
-        }
-    })
-    .await?;
-    Ok(exit::DONE)
+        frame.ending((nothing_left || machine.is_drained() || has_moved_on).then_some(exit::DONE))
+    });
+    followed.await
 }

@@ -22,6 +22,7 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::talos_account::{self, Rejection};
+use crate::watch::wait;
 
 /// Generate the objects for a running Talos cluster
 ///
@@ -125,16 +126,13 @@ async fn rejection(
     control_planes: &[String],
 ) -> Option<Rejection> {
     let control_planes: Vec<&str> = control_planes.iter().map(String::as_str).collect();
-    for _ in 0..16 {
-        tokio::time::sleep(Duration::from_millis(250)).await;
+    let check = async || {
         let read = session.bounded(account.request("get"), account.api.get(&account.name));
-        let account = serde_json::to_value(read.await.ok()?).ok()?;
-        let rejection = talos_account::rejection(&account, &control_planes, &session.given.flags());
-        if rejection.is_some() {
-            return rejection;
-        }
-    }
-    None
+        let (account, flags) = (json!(read.await?), session.given.flags());
+        Ok(talos_account::rejection(&account, &control_planes, &flags))
+    };
+    let found = wait::until(Duration::from_millis(250), Duration::from_secs(4), check);
+    found.await.ok()?
 }
 
 async fn declare(

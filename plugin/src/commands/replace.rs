@@ -11,13 +11,13 @@ use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_text::printable;
-use tokio::time::Instant;
 
 use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
 use crate::actions::remove::{self, Afterward, RemovalRequest};
 use crate::args::complete::complete_machine;
 use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::client::objects::Objects;
 use crate::client::removed::became;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -31,7 +31,7 @@ use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::removal;
 use crate::view::render::warnings;
-use crate::watch::machine::Around;
+use crate::watch::wait;
 
 /// Replace a machine with a new one, or wipe it and join it again
 #[derive(Args, Clone, Debug)]
@@ -70,6 +70,7 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
         .as_ref()
         .map_or(args.machine.as_str(), |old| name_of(&old.metadata))
         .to_owned();
+    let session = &wait::through_outages(session);
     // The steps print no documents of their own.
     let output = io.output.take();
     let code = match (old, args.with.as_deref()) {
@@ -191,7 +192,7 @@ async fn exchange(
     if code == exit::DONE
         && let Ok(left) = find(session, name).await
     {
-        let around = Around::of(session, &left).await;
+        let around = Objects::around(session, &left).await;
         io.out_lines(removal::lines(
             &left,
             &around.group(&left),
@@ -312,13 +313,15 @@ async fn wait_for_maintenance(
     io.note(&format!(
         "Waiting for {name} to enter maintenance mode at {address}."
     ));
-    let began = Instant::now();
-    while began.elapsed() < SEEN_WITHIN {
-        let current = resources::machine(session, name).await;
-        if current.is_ok_and(|current| !current.is_being_deleted() && in_maintenance(&current)) {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
+    let check = async || {
+        let current = resources::machine(session, name).await.ok();
+        Ok(current.filter(|current| !current.is_being_deleted() && in_maintenance(current)))
+    };
+    if wait::until(Duration::from_millis(500), SEEN_WITHIN, check)
+        .await?
+        .is_some()
+    {
+        return Ok(());
     }
     Err(Error::WouldWait(format!(
         "timed out waiting for {name} to enter maintenance mode at {address}.\nCheck that the machine is powered on and has that address, then run the same command again."
@@ -348,12 +351,9 @@ async fn join(session: &Session, name: &str, yes: bool, io: &mut Io<'_>) -> Resu
 /// Waits until the machine counts as dead.
 async fn dies(session: &Session, machine: &TalosMachine) {
     let name = name_of(&machine.metadata);
-    loop {
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        if let Ok(now) = resources::machine(session, name).await
-            && is_dead(&now, ichor_clock::now())
-        {
-            return;
-        }
-    }
+    let check = async || {
+        let current = resources::machine(session, name).await.ok();
+        Ok(current.filter(|current| is_dead(current, session.clock().now)))
+    };
+    let _ = wait::until(Duration::from_secs(2), Duration::MAX, check).await;
 }

@@ -3,13 +3,9 @@
 pub mod machine;
 pub mod operation;
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use futures::StreamExt as _;
-use futures::stream::select;
-use ichor_api::TalosHistory;
+use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
 use crate::args::complete::complete_status_target;
@@ -23,8 +19,8 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::status;
-use crate::watch::store::{Either, Known, operations};
-use crate::watch::{self, Change, Frame};
+use crate::watch::store::{Select, Store};
+use crate::watch::{Frame, Watch};
 
 /// Show the status of clusters, or of one object
 #[derive(Args, Clone, Debug)]
@@ -158,69 +154,31 @@ async fn watch(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let only = args.name.as_ref().map(|named| named.name.as_str());
-    let stream = select(
-        select(
-            watch::changes(session.client(), namespace, "metadata.name", only)
-                .map(|c| c.map(|c| Either::Clusters(Box::new(c)))),
-            watch::changes(session.client(), namespace, "spec.clusterRef.name", only)
-                .map(|c| c.map(|c| Either::Machines(Box::new(c)))),
-        ),
-        operations(session, namespace),
-    )
-    .map(|change| change.map(Either::change));
-    let mut known_clusters = Known(None);
-    let mut known_machines = Known(None);
-    let mut known_operations = Known(None);
     // The shipped roles can get the Lease, but not watch it.
-    let output = io.output;
-    let unwatched = || {
+    let (output, mut objects) = (io.output, Objects::default());
+    let unwatched = async || {
         let histories = histories(session, namespace, only, output);
-        futures::future::join(resources::leaderless_since(session), histories)
+        tokio::join!(resources::leaderless_since(session), histories)
     };
+    let keep = |objects: &mut Objects, read| (objects.leaderless_since, objects.histories) = read;
     let first = tokio::time::timeout(LEASE_INTERVAL / 5, unwatched()).await;
-    let latest = tokio::sync::watch::Sender::new(first.unwrap_or_default());
-    let poll = async {
-        loop {
-            tokio::time::sleep(LEASE_INTERVAL).await;
-            latest.send_replace(unwatched().await);
-        }
-    };
-    let shown = Box::pin(watch::run(session, io, stream, |change, format| {
-        if let Some(Change::Applied(either)) = change {
-            match either {
-                Either::Clusters(change) => known_clusters.take(*change),
-                Either::Machines(change) => known_machines.take(*change),
-                Either::Operations(change) => known_operations.take(*change),
-            }
-        }
-        let (Some(clusters), Some(machines)) = (&known_clusters.0, &known_machines.0) else {
-            return Frame::NotYet;
-        };
-        let operations = known_operations.0.iter().flat_map(BTreeMap::values);
-        let mut groups =
-            ichor_diagnosis::group_all(clusters.values(), machines.values(), operations, only);
-        let (leaderless_since, histories) = &*latest.borrow();
-        for group in &mut groups {
-            group.leaderless_since.clone_from(leaderless_since);
-        }
+    keep(&mut objects, first.unwrap_or_default());
+    let watch = Watch::new(session, objects)
+        .within(namespace)
+        .required::<TalosCluster>(only.map_or(Select::All, Select::Name))
+        .required::<TalosMachine>(only.map_or(Select::All, Select::Cluster))
+        .optional::<TalosOperation>(Select::All)
+        .polling(LEASE_INTERVAL, unwatched, keep);
+    let followed = watch.follow(io, |Store { objects, .. }, format| {
+        let groups = objects.groups(only);
         if let Some(form @ (Output::Json | Output::Yaml)) = output {
             return Frame::document(form, &status::report(&groups, session.clock()));
         }
-        if groups.is_empty() {
-            return Frame::Show(vec![match only {
-                Some(name) => format!("TalosCluster {name} not found."),
-                None => none_found(namespace),
-            }]);
-        }
-        Frame::Show(status::lines(
-            &groups,
-            histories,
-            format,
-            output == Some(Output::Wide),
-        ))
-    }));
-    tokio::select! {
-        ended = shown => ended.map(|()| exit::DONE),
-        never = poll => never,
-    }
+        Frame::lines(match only {
+            Some(name) if groups.is_empty() => vec![format!("TalosCluster {name} not found.")],
+            None if groups.is_empty() => vec![none_found(namespace)],
+            _ => status::lines(&groups, &objects.histories, format, output.is_some()),
+        })
+    });
+    followed.await
 }

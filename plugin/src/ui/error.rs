@@ -245,7 +245,7 @@ impl Error {
         Some(cause.reason.as_str()).filter(|reason| !reason.is_empty())
     }
 
-    fn code(&self) -> Option<u16> {
+    pub(crate) fn code(&self) -> Option<u16> {
         self.status().map(|status| status.code)
     }
 
@@ -310,8 +310,10 @@ impl Error {
 
     /// Whether the API server is unreachable or failing.
     pub(crate) fn is_outage(&self) -> bool {
-        matches!(self, Self::Timeout { .. })
-            || self.code().is_some_and(|code| code >= 500)
+        matches!(
+            self,
+            Self::Timeout { .. } | Self::Read(ReadError::Timeout { .. })
+        ) || self.code().is_some_and(|code| code >= 500)
             || matches!(
                 self.kube(),
                 Some(kube::Error::Service(_) | kube::Error::HyperError(_))

@@ -1,19 +1,17 @@
 //! Explains stopped work with the findings and the advice that `why` prints.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::Stream;
 use ichor_api::TalosOperation;
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::{Finding, Group, Subject, operation};
+use tokio::sync::watch::Sender;
 
 use crate::client::session::Session;
 use crate::plan::advice::cluster;
-use crate::ui::error::Error;
 use crate::ui::format::Format;
-use crate::ui::io::Io;
 use crate::view::why;
-use crate::watch::{self, Change, Frame};
 
 /// How often a watch reads the cluster again while its work has stopped.
 const REFRESH: Duration = Duration::from_secs(15);
@@ -29,12 +27,12 @@ pub struct Topic {
 
 /// Why work has stopped.
 #[derive(Debug, Default)]
-struct Explanation {
+pub(super) struct Explanation {
     lines: Vec<String>,
     /// The line with the cause of each finding, and that cause without its subject.
     causes: Vec<(String, String)>,
     /// The machines with a loss that needs action.
-    damaged: Vec<String>,
+    pub damaged: Vec<String>,
 }
 
 impl Topic {
@@ -47,7 +45,15 @@ impl Topic {
         })
     }
 
-    async fn explain(&self, session: &Session, format: &Format) -> Explanation {
+    /// Everything in the cluster that needs action.
+    pub fn cluster(name: &str) -> Self {
+        Self {
+            cluster: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) async fn explain(&self, session: &Session, format: &Format) -> Explanation {
         let is_shown = |matter: &Finding<'_>, group: &Group<'_>| {
             let is_own = matches!(matter.subject, Subject::Operation(o) if o.metadata.name == self.operation && operation::awaits_user(o));
             is_own || matter.is_urgent(group)
@@ -82,24 +88,7 @@ impl Topic {
     }
 }
 
-/// Prints the lines of `render`, which receives the damaged machines, and then explains `topic`.
-pub async fn print(
-    session: &Session,
-    render: impl FnOnce(&[String], &Format) -> Vec<String>,
-    topic: Option<Topic>,
-    io: &mut Io<'_>,
-) {
-    let format = session.format(io);
-    let explanation = match topic {
-        Some(topic) => topic.explain(session, &format).await,
-        None => Explanation::default(),
-    };
-    let lines = render(&explanation.damaged, &format);
-    io.out_lines(&lines);
-    io.out_lines(without_causes_in(&lines, &explanation));
-}
-
-fn without_causes_in(shown: &[String], explanation: &Explanation) -> Vec<String> {
+pub(super) fn without_causes_in(shown: &[String], explanation: &Explanation) -> Vec<String> {
     let mut lines = explanation.lines.clone();
     for (line, cause) in &explanation.causes {
         if !cause.is_empty() && shown.iter().any(|other| other.ends_with(cause)) {
@@ -109,51 +98,27 @@ fn without_causes_in(shown: &[String], explanation: &Explanation) -> Vec<String>
     lines
 }
 
-/// Like [`watch::run`]. While `frame` sets a topic, its explanation follows the frame,
-/// and `frame` receives the damaged machines.
-pub async fn follow<C>(
+/// Keeps `explanation` current while there is a `topic`.
+pub(super) async fn refresh(
     session: &Session,
-    io: &mut Io<'_>,
-    changes: impl Stream<Item = Result<Change<C>, Error>>,
-    mut frame: impl FnMut(Option<Change<C>>, &Format, &mut Option<Topic>, &[String]) -> Frame,
-) -> Result<(), Error> {
-    let (topic, mut wanted) = tokio::sync::watch::channel(None::<Topic>);
-    let explanation = tokio::sync::watch::Sender::new(Explanation::default());
-    let (mut format, mut last) = (watch::format(session, io), Vec::new());
-    let refresh = async {
-        loop {
-            let current = wanted.borrow_and_update().clone();
-            let explain = async {
-                if let Some(current) = current {
-                    format.clock.now = session.clock().now;
-                    explanation.send_replace(current.explain(session, &format).await);
-                }
-                tokio::time::sleep(REFRESH).await;
-            };
-            tokio::select! { biased; _ = wanted.changed() => {} () = explain => {} }
-        }
-    };
-    let shown = Box::pin(watch::run(session, io, changes, |change, format| {
-        let mut new = None;
-        let mut frame = frame(change, format, &mut new, &explanation.borrow().damaged);
-        if *topic.borrow() != new {
-            explanation.send_replace(Explanation::default());
-            topic.send_replace(new);
-        }
-        match &mut frame {
-            Frame::Show(lines) => {
-                let more = without_causes_in(lines, &explanation.borrow());
-                lines.extend(more);
+    mut format: Format,
+    topic: &Sender<Option<Topic>>,
+    explanation: &Sender<Explanation>,
+) -> Infallible {
+    let mut wanted = topic.subscribe();
+    loop {
+        let current = wanted.borrow_and_update().clone();
+        let explain = async {
+            if let Some(current) = current {
+                format.clock.now = session.clock().now;
+                explanation.send_replace(current.explain(session, &format).await);
             }
-            Frame::End(lines) => last.clone_from(lines),
-            _ => {}
+            tokio::time::sleep(REFRESH).await;
+        };
+        tokio::select! {
+            biased;
+            _ = wanted.changed() => {}
+            () = explain => {}
         }
-        frame
-    }));
-    tokio::select! { biased; ended = shown => ended?, () = refresh => {} }
-    if let Some(topic) = topic.send_replace(None) {
-        let explanation = topic.explain(session, &session.format(io)).await;
-        io.out_lines(without_causes_in(&last, &explanation));
     }
-    Ok(())
 }

@@ -7,77 +7,88 @@ use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::operation::action;
 
 use super::explain::{self, Topic};
-use crate::client::resources::name_of;
+use super::store::{self, Select};
+use super::{Frame, Watch, wait};
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
+use crate::ui::format::Format;
 use crate::ui::io::Io;
 use crate::view::operation::{has_report, lines};
 use crate::view::progress::Display;
-use crate::watch::{self, Change, Frame};
 
 /// How long a command without `--watch` waits for the agent's first report. The agent needs
 /// several seconds to find that a machine is unreachable.
 const FIRST_REPORT: Duration = Duration::from_secs(15);
 
-pub async fn get(session: &Session, name: &str) -> Result<TalosOperation, Error> {
-    let path = crate::client::resources::path("talosoperations", Some(&session.namespace));
-    session.get(&format!("{path}/{name}")).await
-}
-
 /// Waits briefly for the agent to report whether the operation starts.
-pub(crate) async fn first_report(
-    session: &Session,
-    mut operation: TalosOperation,
-) -> TalosOperation {
-    let poll = async {
-        while !has_report(&operation) {
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            match get(session, name_of(&operation.metadata)).await {
-                Ok(current) => operation = current,
-                // Rebooting a control plane can take the API server down.
-                Err(_) => break,
-            }
-        }
-    };
+pub async fn first_report(session: &Session, mut operation: TalosOperation) -> TalosOperation {
+    let poll = wait::until(Duration::from_millis(250), FIRST_REPORT, async || {
+        let read = resources::operation(session, name_of(&operation.metadata)).await;
+        // The operation itself can stop the API server, so a failed read ends this wait.
+        let has_failed = read.map(|current| operation = current).is_err();
+        Ok((has_failed || has_report(&operation)).then_some(()))
+    });
     let _ = tokio::time::timeout(FIRST_REPORT, poll).await;
     operation
+}
+
+/// Renders each state of `operation`, with the damaged machines. Fails if the operation is deleted.
+pub async fn watch(
+    session: &Session,
+    operation: &TalosOperation,
+    io: &mut Io<'_>,
+    mut render: impl FnMut(&TalosOperation, &[String], &Format) -> Frame,
+) -> Result<u8, Error> {
+    let name = name_of(&operation.metadata);
+    let mut watch =
+        Watch::new(session, Objects::default()).required::<TalosOperation>(Select::Name(name));
+    // The first lines need no API server, which the operation may stop.
+    if io.document_format().is_none() {
+        (watch.store.objects.operations, watch.unlisted) = (vec![operation.clone()], 0);
+    }
+    let followed = watch.follow(io, |store, format| {
+        match store::current(&store.objects.operations, operation) {
+            Some(current) => render(current, &store.damaged, format),
+            None => {
+                Frame::lines([format!("TalosOperation {name} was deleted.")]).ending(exit::ERROR)
+            }
+        }
+    });
+    followed.await
+}
+
+/// The exit code of an operation that has ended or paused.
+pub fn exit_code(operation: &TalosOperation) -> Option<u8> {
+    match operation.phase() {
+        OperationPhase::Failed => Some(exit::ERROR),
+        OperationPhase::Paused => Some(exit::WAIT),
+        phase => phase.is_over().then_some(exit::DONE),
+    }
 }
 
 /// Watches the operation until it ends, pauses or is deleted.
 pub(crate) async fn follow(
     session: &Session,
-    mut latest: TalosOperation,
+    latest: TalosOperation,
     machines: &[TalosMachine],
     quorum_advice: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&latest.metadata).to_owned();
-    let uid = latest.metadata.uid.clone();
-    let changes = watch::named(session, &name);
-    let (mut gone, mut display) = (false, Display::default());
-    let followed = explain::follow(session, io, changes, |change, format, topic, damaged| {
+    let mut display = Display::default();
+    let followed = watch(session, &latest, io, |current, damaged, format| {
         display.set_damaged(damaged);
-        let is_same = |o: &TalosOperation| o.metadata.uid == uid;
-        match change {
-            Some(Change::All(all)) => match all.into_iter().find(is_same) {
-                Some(found) => latest = found,
-                None => gone = true,
-            },
-            Some(Change::Applied(found)) if is_same(&found) => latest = found,
-            Some(Change::Gone(found)) if is_same(&found) => gone = true,
-            _ => {}
-        }
-        let phase = latest.phase();
-        *topic = Topic::of(&latest).filter(|_| !gone);
-        if gone {
-            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
-        }
-        let lines = lines(&mut display, &latest, machines, quorum_advice, format);
-        if phase.is_over() || phase == OperationPhase::Paused {
-            Frame::End(lines)
-        } else {
-            Frame::Show(lines)
-        }
+        Frame::lines(lines(
+            &mut display,
+            current,
+            machines,
+            quorum_advice,
+            format,
+        ))
+        .explaining(Topic::of(current))
+        .ending(exit_code(current))
     })
     .await;
     if followed.is_err() {
@@ -87,13 +98,7 @@ pub(crate) async fn follow(
             session.suggest("kubectl ichor cancel", &name, "")
         ));
     }
-    followed?;
-    Ok(match latest.phase() {
-        _ if gone => exit::ERROR,
-        OperationPhase::Failed => exit::ERROR,
-        OperationPhase::Paused => exit::WAIT,
-        _ => exit::DONE,
-    })
+    followed
 }
 
 pub async fn print(
@@ -103,9 +108,13 @@ pub async fn print(
     mut display: Display,
     io: &mut Io<'_>,
 ) {
-    let render = |damaged: &[String], format: &crate::ui::format::Format| {
-        display.set_damaged(damaged);
-        crate::view::operation::lines(&mut display, operation, machines, None, format)
+    let format = session.format(io);
+    let explanation = match Topic::of(operation) {
+        Some(topic) => topic.explain(session, &format).await,
+        None => explain::Explanation::default(),
     };
-    explain::print(session, render, Topic::of(operation), io).await;
+    display.set_damaged(&explanation.damaged);
+    let lines = lines(&mut display, operation, machines, None, &format);
+    io.out_lines(&lines);
+    io.out_lines(explain::without_causes_in(&lines, &explanation));
 }

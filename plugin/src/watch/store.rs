@@ -1,79 +1,86 @@
 //! Keeps the objects of a watch current.
 
-use std::collections::BTreeMap;
-
-use futures::StreamExt as _;
-use futures::stream::Stream;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_k8s::Namespaced;
 use kube::Resource;
 
+use crate::client::objects::Objects;
 use crate::client::resources::{name_of, namespace_of};
-use crate::client::session::Session;
-use crate::ui::error::Error;
-use crate::watch::{self, Change};
+use crate::watch::stream::Change;
 
-type Key = (String, String);
-
-fn key(object: &impl Resource) -> Key {
-    (
-        namespace_of(object.meta()).to_owned(),
-        name_of(object.meta()).to_owned(),
-    )
+/// Everything that a frame can show.
+#[derive(Default)]
+pub struct Store {
+    pub objects: Objects,
+    /// The last state of the objects that were deleted during the watch.
+    pub deleted: Objects,
+    /// The machines with a loss, if the last frame had a topic.
+    pub damaged: Vec<String>,
 }
 
-/// The objects that a watch has reported so far, or `None` before its initial list.
-#[derive(Debug)]
-pub struct Known<K>(pub Option<BTreeMap<Key, K>>);
+/// The objects of one kind that a watch covers.
+#[derive(Clone, Copy)]
+pub enum Select<'a> {
+    All,
+    Name(&'a str),
+    Cluster(&'a str),
+}
 
-impl<K: Resource> Known<K> {
-    pub fn take(&mut self, change: Change<K>) {
+/// A kind that can be watched.
+pub trait Stored: Namespaced {
+    fn within(objects: &mut Objects) -> &mut Vec<Self>;
+}
+
+impl Stored for TalosCluster {
+    fn within(objects: &mut Objects) -> &mut Vec<Self> {
+        &mut objects.clusters
+    }
+}
+
+impl Stored for TalosMachine {
+    fn within(objects: &mut Objects) -> &mut Vec<Self> {
+        &mut objects.machines
+    }
+}
+
+impl Stored for TalosOperation {
+    fn within(objects: &mut Objects) -> &mut Vec<Self> {
+        &mut objects.operations
+    }
+}
+
+impl Stored for TalosConfigPatch {
+    fn within(objects: &mut Objects) -> &mut Vec<Self> {
+        &mut objects.patches
+    }
+}
+
+fn key(object: &impl Resource) -> (&str, &str) {
+    (namespace_of(object.meta()), name_of(object.meta()))
+}
+
+impl Store {
+    pub(super) fn apply<K: Stored>(&mut self, select: Select<'_>, change: Change<K>) {
+        let (current, deleted) = (K::within(&mut self.objects), K::within(&mut self.deleted));
+        if let Change::Applied(new) | Change::Gone(new) = &change {
+            current.retain(|old| key(old) != key(new));
+            deleted.retain(|old| key(old) != key(new));
+        }
         match change {
-            Change::All(all) => {
-                self.0 = Some(
-                    all.into_iter()
-                        .map(|object| (key(&object), object))
-                        .collect(),
-                );
+            Change::All(listed) => {
+                current.retain(|old| matches!(select, Select::Name(name) if name != key(old).1));
+                current.extend(listed);
             }
-            Change::Applied(object) => {
-                self.0.get_or_insert_default().insert(key(&object), object);
-            }
-            Change::Gone(object) => {
-                self.0.get_or_insert_default().remove(&key(&object));
-            }
-            Change::Finding(_) => {}
+            Change::Applied(new) => current.push(new),
+            Change::Gone(old) => deleted.push(old),
+            Change::Interrupted(_) => {}
         }
+        current.sort_by(|a, b| key(a).cmp(&key(b)));
     }
 }
 
-/// A change to any watched kind, so that the watches can be merged into one stream.
-pub enum Either {
-    Clusters(Box<Change<TalosCluster>>),
-    Machines(Box<Change<TalosMachine>>),
-    Operations(Box<Change<TalosOperation>>),
-}
-
-impl Either {
-    /// Wraps the change for the merged stream, passing watch errors on for the follower to report.
-    pub fn change(self) -> Change<Self> {
-        let trouble = match &self {
-            Self::Clusters(change) => change.trouble(),
-            Self::Machines(change) => change.trouble(),
-            Self::Operations(_) => None,
-        };
-        match trouble {
-            Some(why) => Change::Finding(why.to_owned()),
-            None => Change::Applied(self),
-        }
-    }
-}
-
-/// Watches operations in one or all namespaces. Errors are dropped so that the rest is still shown.
-pub fn operations(
-    session: &Session,
-    namespace: Option<&str>,
-) -> impl Stream<Item = Result<Either, Error>> + use<> {
-    watch::changes(session.client(), namespace, "", None)
-        .filter(|change| std::future::ready(change.is_ok()))
-        .map(|change| change.map(|c| Either::Operations(Box::new(c))))
+/// The current copy of `object`. A recreated object with its name does not count.
+pub fn current<'a, K: Resource>(all: &'a [K], object: &K) -> Option<&'a K> {
+    all.iter()
+        .find(|other| other.meta().uid == object.meta().uid)
 }

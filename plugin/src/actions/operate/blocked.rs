@@ -20,7 +20,6 @@ use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, rollout};
 use crate::ui::error::Error;
 use crate::view::operation::{has_report, message, reason};
 use crate::view::render;
-use crate::watch::operation::get;
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
 
@@ -163,7 +162,7 @@ impl Operate<'_> {
                 break;
             };
             let retry = attempt < ATTEMPTS && (error.is_conflict() || error.is_unknown_outcome());
-            match get(self.session, &name).await {
+            match resources::operation(self.session, &name).await {
                 Err(missing) if missing.is_not_found() => break,
                 Ok(current) if current.is_being_deleted() => break,
                 Ok(current) if retry => operation = current,

@@ -1,53 +1,18 @@
 //! Annotates and deletes a TalosMachine, handling conflicts and lost responses. If the deletion
 //! fails, the machine's deletion protection is restored.
 
-use std::time::Duration;
-
 use ichor_api::{TalosMachine, names};
 use ichor_text::shell::Command;
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::{Afterward, Annotations, Remove, replaced};
 use crate::client::resources::{self, name_of};
 use crate::ui::error::Error;
-use crate::ui::interrupt::{self, Listening};
 use crate::ui::io::Io;
+use crate::watch::wait::admitted;
 
 /// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
 const TRIES: usize = 5;
-
-/// How long admission may be unavailable after a control plane has lost power.
-const ADMISSION_OUTAGE: Duration = Duration::from_secs(90);
-
-/// Repeats `write` while admission is unavailable. Such a failure changes nothing.
-pub async fn admitted<T>(
-    io: &mut Io<'_>,
-    write: impl AsyncFn() -> Result<T, Error>,
-) -> Result<T, Error> {
-    let started = Instant::now();
-    let mut announced = false;
-    loop {
-        let error = match write().await {
-            Err(error)
-                if error.is_admission_unavailable() && started.elapsed() < ADMISSION_OUTAGE =>
-            {
-                error
-            }
-            result => return result,
-        };
-        if !std::mem::replace(&mut announced, true) {
-            io.note(&format!(
-                "The Ichor admission webhook is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
-            ));
-        }
-        let _listening = Listening::begin();
-        tokio::select! {
-            () = interrupt::pressed() => return Err(Error::Interrupted),
-            () = tokio::time::sleep(Duration::from_secs(2)) => {}
-        }
-    }
-}
 
 /// The annotation that makes the agent recreate the TalosMachine after the wipe.
 pub(super) fn join_again() -> (&'static str, String) {

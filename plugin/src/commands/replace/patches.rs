@@ -14,6 +14,7 @@ use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
+use crate::watch::wait::until;
 
 /// Longer than the default settling time and two trials.
 const TIMEOUT: Duration = Duration::from_mins(15);
@@ -26,10 +27,10 @@ pub async fn wait(
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let (started, mut shown) = (Instant::now(), String::new());
-    loop {
+    let check = async || {
         let machine = resources::machine(session, name).await?;
         let (cause, is_transient) = match machine.condition(CONFIG_APPLIED) {
-            Some(applied) if applied.status == ConditionStatus::True => return Ok(()),
+            Some(applied) if applied.status == ConditionStatus::True => return Ok(Some(())),
             Some(applied) => (
                 printable(&applied.message).into_owned(),
                 matches!(
@@ -39,7 +40,7 @@ pub async fn wait(
             ),
             // A machine that was configured with talosctl becomes Ready before it has the condition.
             None if wanted(&patch::parsed_patches(session).await?, &machine).is_empty() => {
-                return Ok(());
+                return Ok(Some(()));
             }
             None => (
                 "the agent has not checked its configuration".to_owned(),
@@ -53,7 +54,7 @@ pub async fn wait(
             io.note(&format!(
                 "{name} receives any remaining patches after {old} is removed."
             ));
-            return Ok(());
+            return Ok(Some(()));
         }
         let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason.as_str());
         let reboots_automatically = reason == Some(ConfigurationReason::RebootPending.as_str())
@@ -62,7 +63,7 @@ pub async fn wait(
             io.note(&format!(
                 "The agent reboots {name} to apply its remaining patches."
             ));
-            return Ok(());
+            return Ok(Some(()));
         }
         if !(is_transient || reboots_automatically) || started.elapsed() > TIMEOUT {
             let (result, then) = match kept {
@@ -81,8 +82,11 @@ pub async fn wait(
             io.note(&format!("Waiting for the patches of {name}: {cause}"));
             shown = cause;
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+        Ok(None)
+    };
+    until(Duration::from_millis(500), Duration::MAX, check)
+        .await
+        .map(drop)
 }
 
 async fn has_automatic_reboots(session: &Session, machine: &TalosMachine) -> Result<bool, Error> {

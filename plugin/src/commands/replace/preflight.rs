@@ -6,19 +6,17 @@
 use std::time::Duration;
 
 use ichor_api::conditions::JOINING;
-use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosMachine, names};
 use ichor_text::printable;
 use serde_json::json;
-use tokio::time::Instant;
 
-use crate::actions::remove::writes::admitted;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::tracking::is_in_git;
 use crate::plan::replace::in_maintenance;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
+use crate::watch::wait::{self, admitted};
 
 /// How long to wait for the result. This includes a failover of the agent from a failed machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -81,7 +79,8 @@ pub(super) async fn can_join(
     io.note(&format!("Checking the join configuration for {name}."));
     let token = session.clock().now.to_string();
     admitted(io, async || annotate(session, machine, Some(&token)).await).await?;
-    let result = wait_for_result(session, name, &token).await;
+    let result =
+        wait::for_machine(session, name, TIMEOUT, |m| m.rejoin_check(&token).cloned()).await;
     // A leftover annotation is harmless: the agent checks each token once.
     let _ = annotate(session, machine, None).await;
     session.tell(io);
@@ -105,21 +104,6 @@ fn refusal(session: &Session, old: &str, cause: &str) -> Error {
         "{old} was not removed: {cause}\nTo remove {old} without a replacement:\n  {}",
         session.suggest("kubectl ichor remove", old, "")
     ))
-}
-
-async fn wait_for_result(
-    session: &Session,
-    name: &str,
-    token: &str,
-) -> Result<Option<RejoinCheck>, Error> {
-    let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
-        if let Some(check) = resources::machine(session, name).await?.rejoin_check(token) {
-            return Ok(Some(check.clone()));
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-    Ok(None)
 }
 
 async fn annotate(

@@ -6,12 +6,12 @@ use ichor_diagnosis::{findings, objects};
 use serde_json::json;
 
 use crate::actions::audit;
+use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::watch::machine::Around;
 
 /// Warns if one of `machines` is damaged, and asks on a terminal.
 pub async fn skip(
@@ -62,7 +62,7 @@ async fn confirm(
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let (around, name) = (
-        Around::of(session, damaged).await,
+        Objects::around(session, damaged).await,
         name_of(&damaged.metadata),
     );
     let group = around.group(damaged);

@@ -7,11 +7,13 @@ use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation};
 
 use crate::actions::start;
+use crate::client::access;
+use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
-use crate::client::{access, resources};
 use crate::commands::rollback::RollbackArgs;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
+use crate::watch::wait;
 
 pub enum Ignored {
     None,
@@ -100,21 +102,18 @@ pub async fn ignore(
 
 /// The cluster, once the agent has evaluated its checks for `rollback` or has begun without waiting.
 async fn evaluated(session: &Session, rollback: &TalosOperation) -> Result<TalosCluster, Error> {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(45);
-    loop {
-        let cluster = resources::cluster(session, &rollback.spec.cluster_ref.name).await?;
+    let read = || resources::cluster(session, &rollback.spec.cluster_ref.name);
+    let check = async || {
+        let cluster = read().await?;
         let checked_at = cluster
             .health_check_status()
             .and_then(|s| s.checked_at.clone());
-        let status = resources::operation(session, resources::name_of(&rollback.metadata))
-            .await?
-            .status;
-        if checked_at >= rollback.metadata.creation_timestamp
-            || status.is_some_and(|s| s.started_at.is_some())
-            || tokio::time::Instant::now() >= deadline
-        {
-            return Ok(cluster);
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let current = resources::operation(session, name_of(&rollback.metadata)).await?;
+        let has_begun = current.status.is_some_and(|s| s.started_at.is_some());
+        Ok((checked_at >= rollback.metadata.creation_timestamp || has_begun).then_some(cluster))
+    };
+    match wait::until(Duration::from_secs(1), Duration::from_secs(45), check).await? {
+        Some(cluster) => Ok(cluster),
+        None => read().await,
     }
 }

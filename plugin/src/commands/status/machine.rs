@@ -2,6 +2,7 @@
 
 use ichor_diagnosis::Group;
 
+use crate::client::objects::Objects;
 use crate::client::removed::became;
 use crate::client::resources;
 use crate::client::session::Session;
@@ -10,7 +11,7 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::removal;
-use crate::watch::machine::{Around, report_removed, watch_machine};
+use crate::watch::machine::{report_removed, watch_machine};
 
 /// Prints or watches the status of one machine.
 pub async fn show(
@@ -42,7 +43,7 @@ pub async fn show(
         return Ok(exit::DONE);
     }
     let (around, leaderless_since) = tokio::join!(
-        Around::of(session, &found),
+        Objects::around(session, &found),
         resources::leaderless_since(session)
     );
     let format = session.format(io);

@@ -1,18 +1,16 @@
 //! `kubectl ichor status top/NAME`: shows or watches one operation.
 
-use ichor_api::TalosOperation;
-
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::view::operation::lines;
 use crate::view::progress::Display;
-use crate::watch::explain::{self, Topic};
+use crate::watch::Frame;
+use crate::watch::explain::Topic;
 use crate::watch::operation::print;
-use crate::watch::store::Known;
-use crate::watch::{self, Frame};
 
 /// Runs `status top/NAME`. A watch ends with the operation.
 pub async fn status(
@@ -41,42 +39,17 @@ pub async fn status(
         return Ok(exit::DONE);
     }
     output::only(io.output, &output::TABLES, "status --watch")?;
-    let changes = watch::named::<TalosOperation>(session, name);
-    let mut known: Known<TalosOperation> = Known(None);
-    Box::pin(explain::follow(
-        session,
-        io,
-        changes,
-        |change, format, topic, damaged| {
-            display.set_damaged(damaged);
-            if let Some(change) = change {
-                known.take(change);
-            }
-            let Some(found) = &mut known.0 else {
-                return Frame::NotYet;
-            };
-            let Some(operation) = found.values_mut().next() else {
-                return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
-            };
-            operation.metadata.managed_fields = None;
-            *topic = Topic::of(operation).filter(|_| form.is_none());
-            let frame = match form {
-                Some(form) => Frame::document(form, &*operation),
-                None => Frame::Show(crate::view::operation::lines(
-                    &mut display,
-                    operation,
-                    &machines,
-                    None,
-                    format,
-                )),
-            };
-            if operation.phase().is_over() {
-                frame.last()
-            } else {
-                frame
-            }
-        },
-    ))
+    crate::watch::operation::watch(session, &operation, io, |current, damaged, format| {
+        display.set_damaged(damaged);
+        let mut current = current.clone();
+        current.metadata.managed_fields = None;
+        let frame = match form {
+            Some(form) => Frame::document(form, &current),
+            None => Frame::lines(lines(&mut display, &current, &machines, None, format))
+                .explaining(Topic::of(&current)),
+        };
+        frame.ending(current.phase().is_over().then_some(exit::DONE))
+    })
     .await?;
     Ok(exit::DONE)
 }

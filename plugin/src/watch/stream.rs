@@ -1,0 +1,143 @@
+//! Lists and then watches one kind of object, and reconnects after an outage.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _};
+use ichor_k8s::Namespaced;
+use ichor_k8s::decode::Buffered;
+use kube::api::Api;
+use kube::runtime::utils::Backoff;
+use kube::runtime::{WatchStreamExt as _, watcher};
+
+use crate::ui::error::{Error, Request, chain};
+use crate::watch::wait::Outage;
+
+/// The longest delay before a watch is retried. A person is waiting for the result.
+const RECONNECT: Duration = Duration::from_secs(2);
+
+/// Delays that double up to [`RECONNECT`].
+#[derive(Default)]
+struct Reconnect(Duration);
+
+impl Iterator for Reconnect {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        self.0 = (self.0 * 2).clamp(RECONNECT / 4, RECONNECT);
+        Some(self.0)
+    }
+}
+
+impl Backoff for Reconnect {
+    fn reset(&mut self) {
+        self.0 = Duration::ZERO;
+    }
+}
+
+/// An event from a watch.
+#[derive(Debug)]
+pub enum Change<K> {
+    /// The complete current list of objects.
+    All(Vec<K>),
+    /// An object was created or updated.
+    Applied(K),
+    /// An object was deleted.
+    Gone(K),
+    /// The watch was interrupted for this reason, and is reconnecting.
+    Interrupted(String),
+}
+
+/// Lists and then watches. If the watch cannot resume, lists again so that no change is missed.
+/// Ends only if the request is forbidden or the resource does not exist.
+pub fn changes<K: Namespaced>(
+    client: kube::Client,
+    namespace: Option<&str>,
+    field: &str,
+    value: Option<&str>,
+) -> impl Stream<Item = Result<Change<K>, Error>> + use<K> {
+    let api: Api<Buffered<K>> = match namespace {
+        Some(namespace) => Api::namespaced(client, namespace),
+        None => Api::all(client),
+    };
+    let config = watcher::Config {
+        field_selector: value.map(|value| format!("{field}={value}")),
+        ..watcher::Config::default()
+    };
+    let [list, watch] = ["list", "watch"].map(|verb| Request::of_path(verb, api.resource_url()));
+    let mut listed: Vec<K> = Vec::new();
+    let mut outage = Outage::default();
+    watcher(api, config)
+        .backoff(Reconnect::default())
+        .filter_map(move |event| {
+            let change = match event {
+                Ok(watcher::Event::Init) => {
+                    listed.clear();
+                    None
+                }
+                Ok(watcher::Event::InitApply(object)) => {
+                    listed.push(object.0);
+                    None
+                }
+                Ok(watcher::Event::InitDone) => Some(Ok(Change::All(std::mem::take(&mut listed)))),
+                Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object.0))),
+                Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object.0))),
+                // A restarted API server cannot resume a watch. The watcher lists again.
+                Err(watcher::Error::WatchError(status)) if status.code == 410 => None,
+                Err(error) => Some(match trouble(error, &list, &watch) {
+                    Ok(transient) => {
+                        outage.note();
+                        Ok(transient)
+                    }
+                    Err(error) if outage.is_recent() => Ok(Change::Interrupted(error.to_string())),
+                    Err(error) => Err(error),
+                }),
+            };
+            futures::future::ready(change)
+        })
+}
+
+/// Forbidden and not-found errors end the watch. All other errors are retried.
+fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<Change<K>, Error> {
+    let told = chain(&error);
+    let (request, source) = match error {
+        watcher::Error::InitialListFailed(source) => (list, source),
+        watcher::Error::WatchStartFailed(source) | watcher::Error::WatchFailed(source) => {
+            (watch, source)
+        }
+        _ => return Ok(Change::Interrupted(told)),
+    };
+    let error = Error::api(request.clone(), source);
+    if error.is_forbidden() || error.is_not_found() {
+        Err(error)
+    } else {
+        Ok(Change::Interrupted(told))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_expired_watch_is_listed_again_promptly_and_without_a_warning() {
+        assert_eq!(Reconnect::default().take(100).max(), Some(RECONNECT));
+
+        let service = tower::service_fn(async |request: http::Request<kube::client::Body>| {
+            let body = if request.uri().to_string().contains("watch=true") {
+                r#"{"type": "ERROR", "object": {"status": "Failure", "reason": "Expired", "message": "too old", "code": 410}}"#
+            } else {
+                r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#
+            };
+            let body = kube::client::Body::from(format!("{body}\n").into_bytes());
+            Ok::<_, std::convert::Infallible>(http::Response::new(body))
+        });
+        let api: Api<ichor_api::TalosOperation> = Api::all(kube::Client::new(service, "default"));
+        let watch = changes::<ichor_api::TalosOperation>(api.into_client(), None, "", None);
+        let seen: Vec<_> = watch.take(2).map(Result::unwrap).collect().await;
+        assert!(
+            matches!(seen[..], [Change::All(_), Change::All(_)]),
+            "{seen:?}"
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! Polls and retries. No wait ends because the API server is briefly unavailable.
+
+use std::time::Duration;
+
+use http::Method;
+use ichor_api::TalosMachine;
+use kube::Client;
+use kube::client::Body;
+use tokio::time::{Instant, sleep};
+use tower::BoxError;
+
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::interrupt::{self, Listening};
+use crate::ui::io::Io;
+
+/// How long an API server may take to restart, or a virtual IP to move.
+const RESTART: Duration = Duration::from_mins(2);
+
+/// The last failure to reach the API server. A restarted API server answers 403 or 404 until it
+/// has loaded roles and CRDs.
+#[derive(Default)]
+pub(super) struct Outage(Option<Instant>);
+
+impl Outage {
+    pub fn note(&mut self) {
+        self.0 = Some(Instant::now());
+    }
+
+    pub fn is_recent(&self) -> bool {
+        self.0.is_some_and(|at| at.elapsed() < RESTART)
+    }
+
+    fn explains(&mut self, error: &Error) -> bool {
+        if error.is_outage() {
+            self.note();
+        }
+        error.is_outage() || (self.is_recent() && matches!(error.code(), Some(403 | 404)))
+    }
+}
+
+/// Repeats `check` until it returns a value. Returns `None` if a check after `limit` has none.
+/// An outage ends the wait only if it outlasts `limit` by [`RESTART`].
+pub async fn until<T>(
+    interval: Duration,
+    limit: Duration,
+    mut check: impl AsyncFnMut() -> Result<Option<T>, Error>,
+) -> Result<Option<T>, Error> {
+    let (started, mut outage) = (Instant::now(), Outage::default());
+    loop {
+        match check().await {
+            Ok(None) if started.elapsed() < limit => {}
+            Err(error)
+                if outage.explains(&error) && started.elapsed() < limit.saturating_add(RESTART) => {
+            }
+            result => return result,
+        }
+        sleep(interval).await;
+    }
+}
+
+/// Waits until `select` returns a value for the TalosMachine `name`.
+pub async fn for_machine<T>(
+    session: &Session,
+    name: &str,
+    limit: Duration,
+    mut select: impl FnMut(TalosMachine) -> Option<T>,
+) -> Result<Option<T>, Error> {
+    let check = async || resources::machine(session, name).await.map(&mut select);
+    until(Duration::from_millis(250), limit, check).await
+}
+
+/// A session whose requests are repeated during an outage, for the steps between two waits.
+pub fn through_outages(session: &Session) -> Session {
+    let (client, limit) = (session.client(), session.limit.unwrap_or(Duration::MAX));
+    let service = tower::service_fn(move |request| send(client.clone(), request, limit));
+    session.with_client(Client::new(service, &session.namespace), RESTART)
+}
+
+async fn send(
+    client: Client,
+    request: http::Request<Body>,
+    limit: Duration,
+) -> Result<http::Response<Body>, BoxError> {
+    let (head, body) = request.into_parts();
+    let (body, started) = (body.collect_bytes().await?, Instant::now());
+    let is_read = head.method == Method::GET || head.uri.path().ends_with("reviews");
+    let mut starting = 0..0;
+    loop {
+        let request = http::Request::from_parts(head.clone(), body.clone().into());
+        let response =
+            async { Ok(tokio::time::timeout(limit, client.send(request)).await??) }.await;
+        let code = response.as_ref().ok().map(|r| r.status().as_u16());
+        // Every patch and deletion names a UID, but a second creation would make a second object.
+        let is_outage = code.map_or(is_read || head.method != Method::POST, |code| {
+            is_read && code >= 500
+        });
+        if is_outage && started.elapsed() < RESTART {
+            starting = 0..5;
+        } else if !matches!(code, Some(403 | 404)) || starting.next().is_none() {
+            return response;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// How long admission may be unavailable after a control plane has lost power.
+const ADMISSION_OUTAGE: Duration = Duration::from_secs(90);
+
+/// Repeats `write` while admission is unavailable. Such a failure changes nothing.
+pub async fn admitted<T>(
+    io: &mut Io<'_>,
+    write: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let started = Instant::now();
+    let mut announced = false;
+    loop {
+        let error = match write().await {
+            Err(error)
+                if error.is_admission_unavailable() && started.elapsed() < ADMISSION_OUTAGE =>
+            {
+                error
+            }
+            result => return result,
+        };
+        if !std::mem::replace(&mut announced, true) {
+            io.note(&format!(
+                "The Ichor admission webhook is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
+            ));
+        }
+        let _listening = Listening::begin();
+        tokio::select! {
+            () = interrupt::pressed() => return Err(Error::Interrupted),
+            () = tokio::time::sleep(Duration::from_secs(2)) => {}
+        }
+    }
+}
