@@ -70,15 +70,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
         }
         Err(error) => return usage(&error, io),
     };
-    let code = match execute(&cli, env, io) {
-        Ok(code) => code,
-        Err(error) => {
-            if !matches!(error, Error::Interrupted) {
-                io.note(&error.render());
-            }
-            error.exit_code()
-        }
-    };
+    let code = execute(&cli, env, io).unwrap_or_else(|error| io.fail(&error));
     let Some(lost) = io.lost() else { return code };
     let lost = format!(
         "error: failed to write to stdout: {lost}. Any changes that the command made to the cluster remain in effect."
@@ -153,6 +145,7 @@ pub async fn dispatch(
 ) -> Result<u8, Error> {
     (io.output, session.env) = (cli.output.output, env.clone());
     session.given = crate::client::flags::given(&cli.connection, &session.namespace);
+    io.here = session.here();
     let outcome = cli.command.run(&session, io).await;
     if let Err(error) = &outcome {
         output::blocked(io, error);

@@ -177,7 +177,7 @@ impl<'a> Watch<'a> {
         let listening = Listening::begin();
         let last = tokio::select! {
             biased;
-            () = interrupt::pressed() => return Err(Error::Interrupted),
+            () = interrupt::pressed() => return Err(Error::interrupted()),
             last = Box::pin(self.show(io, &mut render, &topic, &explanation)) => last?,
             never = Box::pin(explain::refresh(session, format, &topic, &explanation)) => match never {},
         };

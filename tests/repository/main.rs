@@ -4,5 +4,6 @@
 
 mod dependencies;
 mod first_run;
+mod layers;
 mod proof;
 mod tiers;

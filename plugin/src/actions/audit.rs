@@ -129,7 +129,7 @@ pub fn stamp(time: Timestamp) -> String {
 pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> AuditRecord {
     let actor = access::actor(session).await;
     AuditRecord {
-        actor: actor.unwrap_or_else(|_| access::UNKNOWN.to_owned()),
+        actor,
         action: action.to_owned(),
         object: ObjectReference {
             kind: kind.to_owned(),

@@ -78,7 +78,7 @@ impl Filter {
             return Ok(patch);
         }
         match Found::named(session, named).await {
-            Err(error @ Error::NotFound { .. }) if named.kind.is_none() => {
+            Err(error) if error.is_missing() && named.kind.is_none() => {
                 let changes = patch.changes(session).await.unwrap_or_default();
                 (!changes.is_empty()).then_some(patch).ok_or(error)
             }
@@ -228,8 +228,8 @@ impl Filter {
             )
         );
         match self {
-            Self::Patch(_) => Error::Usage(format!("{what}. {next}")),
-            _ => Error::Failed { what, next },
+            Self::Patch(_) => Error::usage(format!("{what}. {next}")),
+            _ => Error::failed(what).note(next),
         }
     }
 }
@@ -254,10 +254,12 @@ pub async fn only(
         if clusters.is_empty() {
             return Err(resources::no_cluster(session, verb).await);
         }
-        return Err(Error::Failed {
-            what: format!("found no matching change to {verb}"),
-            next: format!("To see the unfinished work:\n  kubectl ichor why{here}"),
-        });
+        return Err(
+            Error::failed(format!("found no matching change to {verb}")).hint(
+                "To see the unfinished work:",
+                Command::new("kubectl ichor why"),
+            ),
+        );
     }
     if changes.len() == 1 {
         return Ok(changes.remove(0));
@@ -274,5 +276,5 @@ pub async fn only(
             format!("{title}: nothing to {verb}")
         });
     }
-    Err(Error::Usage(lines.join("\n")))
+    Err(Error::usage(lines.join("\n")))
 }

@@ -101,7 +101,7 @@ pub async fn run_until(
             override_asked: batch.overridden,
             dry_run,
             silent,
-            interactive: io.in_is_terminal && io.err_is_terminal,
+            interactive: io.is_interactive(),
             ..Call::new(session, action, name)
         };
         let mut ended = call.perform(io, interrupt.as_mut()).await?;
@@ -109,7 +109,7 @@ pub async fn run_until(
             let wait = io.output.is_none() && (batch.yes || io.in_is_terminal);
             let needed = tokio::select! {
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
-                () = interrupt.as_mut() => Err(Error::Interrupted),
+                () = interrupt.as_mut() => Err(Error::interrupted()),
             };
             if needed? {
                 fingerprint = join::confirmed(session, name, batch, io).await?;

@@ -135,7 +135,7 @@ pub async fn old_member(session: &Session, name: &str, io: &mut Io<'_>) -> Resul
         Some(_) => "the agent does not report the machine in maintenance mode",
         None => "the machine has never had one, so omit --replace-member",
     };
-    Err(Error::Refused(format!(
+    Err(Error::refused(format!(
         "cannot replace the etcd member of {name}: {cause}. To see its state:\n  {}",
         session.suggest("kubectl ichor why", name, "")
     )))

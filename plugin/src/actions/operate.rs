@@ -13,7 +13,7 @@ use crate::actions::submit;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::plan::selection::Selection;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -127,11 +127,7 @@ pub async fn run(
     match operation.phase() {
         OperationPhase::Failed => return Ok(exit::ERROR),
         OperationPhase::Complete => {}
-        _ => io.note(&format!(
-            "To watch:\n  {}\nTo cancel:\n  {}",
-            session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
-            this.cancel_command(name)
-        )),
+        _ => submit::suggest_next(name, io),
     }
     Ok(exit::DONE)
 }
@@ -156,10 +152,6 @@ impl Operate<'_> {
             Some(node) => ("TalosMachine", &node.machine_ref.name),
             None => ("TalosCluster", &self.request.spec.cluster_ref.name),
         }
-    }
-
-    fn cancel_command(&self, operation: &str) -> String {
-        self.session.suggest("kubectl ichor cancel", operation, "")
     }
 
     /// An unfinished operation that does the same. An automatic one does not count, because it
@@ -206,14 +198,14 @@ impl Operate<'_> {
         } else {
             return Ok(Some(other));
         };
-        Err(Error::advising(
-            format!(
-                "a {} of {} is already pending {difference}",
-                verb(self.action),
-                self.subject().1
-            ),
+        Err(Error::failed(format!(
+            "a {} of {} is already pending {difference}",
+            verb(self.action),
+            self.subject().1
+        ))
+        .hint(
             "Cancel that operation, then run this command again:",
-            &self.cancel_command(name_of(&other.metadata)),
+            ichor("cancel", name_of(&other.metadata)),
         ))
     }
 

@@ -7,6 +7,7 @@ use ichor_diagnosis::Group;
 use ichor_diagnosis::findings::reverted_override;
 use ichor_gitops::overrides::is_followed;
 use ichor_machine_config::ParsedPatch;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::client::objects::Objects;
@@ -38,11 +39,13 @@ fn warn_if_reverted(session: &Session, name: &str, group: &Group<'_>, io: &mut I
     }) else {
         return false;
     };
-    io.note(&format!(
-        "Warning: {}. To see the next step:\n  kubectl ichor override list{}",
-        ichor_text::printable(&reverted_override(record)),
-        session.here()
-    ));
+    io.hint(
+        format!(
+            "Warning: {}. To see the next step:",
+            ichor_text::printable(&reverted_override(record))
+        ),
+        Command::new("kubectl ichor override list"),
+    );
     true
 }
 

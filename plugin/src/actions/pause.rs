@@ -13,33 +13,22 @@ use crate::actions::write::words::{Words, words};
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::interrupt;
 use crate::ui::io::Io;
 
 /// Fails unless `operation` is an unfinished rollout.
-pub fn require_rollout(
-    session: &Session,
-    operation: &TalosOperation,
-    verb: &str,
-) -> Result<(), Error> {
+pub fn require_rollout(operation: &TalosOperation, verb: &str) -> Result<(), Error> {
     if is_active_rollout(operation) {
         return Ok(());
     }
     let name = name_of(&operation.metadata);
-    let (cause, next) = if operation.phase().is_over() || operation.is_being_deleted() {
-        ("it has ended or was canceled", String::new())
-    } else {
-        let cancel = session.suggest("kubectl ichor cancel", name, "");
-        (
-            "it is not a rollout of several machines",
-            format!("To cancel it:\n  {cancel}"),
-        )
-    };
-    Err(Error::Failed {
-        what: format!("cannot {verb} TalosOperation {name}: {cause}"),
-        next,
-    })
+    let failed = |cause| Error::failed(format!("cannot {verb} TalosOperation {name}: {cause}"));
+    if operation.phase().is_over() || operation.is_being_deleted() {
+        return Err(failed("it has ended or was canceled"));
+    }
+    Err(failed("it is not a rollout of several machines")
+        .hint("To cancel it:", ichor("cancel", name)))
 }
 
 /// How `spec.rollout.paused` is written.
@@ -78,11 +67,7 @@ pub async fn route(
         .words(verb)
         .arg(format_args!("tcl/{name}"))
         .words("--override");
-    Err(Error::Refused(format!(
-        "cannot {verb} TalosCluster {name} ({}).\nSet spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:\n  {command}{}",
-        printable(&tracking.to_string()),
-        session.here()
-    )))
+    Err(Error::refused(format!("cannot {verb} TalosCluster {name} ({}).", printable(&tracking.to_string()))).hint(format!("Set spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:"), command))
 }
 
 /// Sets `spec.rollout.paused`, prints the result and returns the exit code.
@@ -118,15 +103,12 @@ pub async fn set_paused(
             .paused
             != paused
     {
-        return Err(Error::Failed {
-            what: format!(
+        return Err(Error::failed(format!(
                 "failed to {command} TalosCluster {name}: the API server did not store spec.rollout.paused"
-            ),
-            next: format!(
+            )).note(format!(
                 "Check that the CRDs are current:\n  kubectl ichor doctor{}",
                 session.given.flags()
-            ),
-        });
+            )));
     }
     let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
     audit::changed(session, command, cluster, &line, io).await?;

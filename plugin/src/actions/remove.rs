@@ -22,7 +22,7 @@ use crate::client::target::find;
 use crate::client::tracking::is_in_git;
 use crate::plan::write::Action;
 use crate::plan::{self, gather};
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::view::{removal, render};
@@ -66,7 +66,7 @@ pub fn require_confirmation(waived: bool, machines: &str, io: &Io<'_>) -> Result
     if waived || io.in_is_terminal {
         return Ok(());
     }
-    Err(Error::Usage(format!(
+    Err(Error::usage(format!(
         "wiping {machines} requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes"
     )))
 }
@@ -265,7 +265,7 @@ impl Remove<'_> {
         let queue = self
             .session
             .suggest("kubectl ichor remove", &self.name, "--queue");
-        let removal = format!("{} ", Command::new("kubectl ichor remove").arg(&self.name));
+        let removal = format!("{} ", ichor("remove", &self.name));
         let removes = |command: &String| {
             *command == queue
                 || (self.args.afterward == Afterward::Unapproved
@@ -315,11 +315,11 @@ impl Remove<'_> {
                 next.trim_end()
             ),
         };
-        Err(Error::Blocked {
-            is_refused: plan.verdict == Verdict::Refuse,
+        Err(Error::blocked(
+            plan.verdict == Verdict::Refuse,
             reasons,
             message,
-        })
+        ))
     }
 
     /// Continues only if the user types `word`.
@@ -362,10 +362,7 @@ impl Remove<'_> {
             io.lines_to_stderr = before;
             return code;
         }
-        let command = self
-            .session
-            .suggest("kubectl ichor status", &self.name, "-w");
-        io.note(&format!("To watch:\n  {command}"));
+        io.hint("To watch:", ichor("status", &self.name).words("-w"));
         Ok(exit::DONE)
     }
 
@@ -453,13 +450,13 @@ impl Remove<'_> {
         let judge = |m: &TalosMachine| {
             let name = name_of(&m.metadata);
             if !m.is_being_deleted() {
-                return Err(Error::Failed {
-                    what: format!("{name} is not being removed, so there is nothing to cancel"),
-                    next: orphan_advice.clone().unwrap_or_default(),
-                });
+                return Err(Error::failed(format!(
+                    "{name} is not being removed, so there is nothing to cancel"
+                ))
+                .note(orphan_advice.clone().unwrap_or_default()));
             }
             if m.is_past_leave() {
-                return Err(Error::Refused(too_late(m, self.session)));
+                return Err(Error::refused(too_late(m, self.session)));
             }
             Ok(vec![(names::CANCEL_REMOVAL, "true".to_owned())])
         };
@@ -516,10 +513,10 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
 }
 
 fn replaced(name: &str) -> Error {
-    Error::Failed {
-        what: format!("TalosMachine {name} was modified or recreated after the plan was computed"),
-        next: "Run the command again.".to_owned(),
-    }
+    Error::failed(format!(
+        "TalosMachine {name} was modified or recreated after the plan was computed"
+    ))
+    .note("Run the command again.")
 }
 
 /// The removal's current step.
@@ -537,8 +534,7 @@ fn too_late(machine: &TalosMachine, session: &Session) -> String {
         "the reset has already been sent"
     };
     let name = name_of(&machine.metadata);
-    let add = Command::new("kubectl ichor add")
-        .arg(name)
+    let add = ichor("add", name)
         .flag("--address", &machine.spec.address)
         .flag("--role", machine.spec.role.as_str());
     format!(

@@ -14,7 +14,7 @@ use kube::api::ObjectMeta;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
 /// How long a marker applies by default.
@@ -69,9 +69,9 @@ impl Scope {
             cluster if cluster.is_observed() => "is in Observe mode",
             _ => return Ok(()),
         };
-        let why = session.suggest("kubectl ichor why", name, "");
-        Err(Error::Refused(format!(
-            "nothing was started, because TalosCluster {name} {cause}. To see how to continue:\n  {why}"
+        Err(Error::refused(format!(
+            "nothing was started, because TalosCluster {name} {cause}. To see how to continue:\n  {}",
+            session.suggest("kubectl ichor why", name, "")
         )))
     }
 }
@@ -95,11 +95,11 @@ pub(crate) fn failing_checks(cluster: &TalosCluster) -> (Vec<String>, Vec<String
 /// Asks `question`, which needs a terminal.
 pub(crate) fn confirm(question: &str, io: &mut Io<'_>) -> Result<(), Error> {
     if !io.in_is_terminal {
-        return Err(Error::Usage("nothing was started, because the confirmation needs a terminal. To skip the prompt, add --yes".to_owned()));
+        return Err(Error::usage(
+            "nothing was started, because the confirmation needs a terminal. To skip the prompt, add --yes",
+        ));
     }
-    io.confirm(question)
-        .then_some(())
-        .ok_or_else(Error::declined)
+    io.require(question)
 }
 
 /// The marker of `--start`. It follows the patch's write at once, so that Git cannot delay the fix.
@@ -176,15 +176,12 @@ impl WithPatch {
     }
 
     /// Fails if the patch `name` was written, but the marker was not.
-    pub(crate) fn result(&self, session: &Session, name: &str) -> Result<(), Error> {
+    pub(crate) fn result(&self, name: &str) -> Result<(), Error> {
         match self.stored.get() {
-            Some(Err(error)) => Err(Error::advising(
-                format!(
-                    "TalosConfigPatch {name} was changed, but may not have been started: {error}"
-                ),
-                "To start it:",
-                &session.suggest("kubectl ichor start", &format!("tcp/{name}"), ""),
-            )),
+            Some(Err(error)) => Err(Error::failed(format!(
+                "TalosConfigPatch {name} was changed, but may not have been started: {error}"
+            ))
+            .hint("To start it:", ichor("start", format!("tcp/{name}")))),
             _ => Ok(()),
         }
     }
@@ -198,8 +195,8 @@ pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(
         return Ok(());
     }
     let name = name_of(&operation.metadata);
-    let why = session.suggest("kubectl ichor why", name, "");
-    Err(Error::Refused(format!(
-        "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {why}"
+    Err(Error::refused(format!(
+        "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {}",
+        session.suggest("kubectl ichor why", name, "")
     )))
 }

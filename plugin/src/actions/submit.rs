@@ -2,11 +2,12 @@
 
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::operation::{action, single_machine};
+use ichor_text::shell::Command;
 
 use super::audit;
 use crate::client::resources::{self, name_of, post_params};
 use crate::client::session::{DryRun, Session};
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::view::progress::Display;
 use crate::watch::operation::{self, exit_code, print};
@@ -118,11 +119,7 @@ impl Submission<'_> {
         let operation = operation::first_report(session, operation).await;
         print(session, &operation, self.machines, Display::default(), io).await;
         if !operation.phase().is_over() {
-            io.note(&format!(
-                "To watch:\n  {}\nTo cancel:\n  {}",
-                session.suggest("kubectl ichor status", &format!("top/{name}"), "-w"),
-                session.suggest("kubectl ichor cancel", &name, "")
-            ));
+            suggest_next(&name, io);
         }
         Ok(exit_code(&operation).unwrap_or(exit::DONE))
     }
@@ -144,11 +141,22 @@ pub async fn create_operation(
     let params = post_params(dry_run);
     match session.create(Some(namespace), &request, &params).await {
         Err(error) if error.is_unknown_outcome() && !dry_run => {
-            let list = format!("kubectl get talosoperations{}", session.given.at(namespace));
             let hint = format!("The {verb} may have been requested anyway. To check:");
             let found = existing.await.ok().flatten();
-            found.ok_or_else(|| Error::advising(error.to_string(), &hint, &list))
+            found.ok_or_else(|| {
+                Error::failed(error.to_string())
+                    .hint(&hint, Command::new("kubectl get talosoperations"))
+            })
         }
         result => result,
     }
+}
+
+/// Says how to watch and how to cancel the operation `name`.
+pub fn suggest_next(name: &str, io: &mut Io<'_>) {
+    io.hint(
+        "To watch:",
+        ichor("status", format!("top/{name}")).words("-w"),
+    );
+    io.hint("To cancel:", ichor("cancel", name));
 }

@@ -31,11 +31,11 @@ pub async fn submit(
         if preview.is_blocked() && !queue {
             io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
             let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-            let blocked = Error::Blocked {
-                is_refused: false,
-                reasons: reasons.into_iter().map(Into::into).collect(),
-                message: preview.lines(false).join("\n"),
-            };
+            let blocked = Error::blocked(
+                false,
+                reasons.into_iter().map(Into::into).collect(),
+                preview.lines(false).join("\n"),
+            );
             output::blocked(io, &blocked);
             return Ok(exit::WAIT);
         }

@@ -45,7 +45,7 @@ pub async fn run(
         }
         Some(name) => match target::find(session, name).await {
             Ok(machine) => Some(machine),
-            Err(missing @ Error::NotFound { .. }) => {
+            Err(missing) if missing.is_missing() => {
                 gone = Some(missing);
                 None
             }
@@ -109,13 +109,12 @@ pub async fn run(
             Some(_) => resources::elsewhere(session, "why").await,
             None => None,
         };
-        return Err(Error::Failed {
-            what: "no TalosClusters found".to_owned(),
-            next: elsewhere.unwrap_or_else(|| {
+        return Err(
+            Error::failed("no TalosClusters found").note(elsewhere.unwrap_or_else(|| {
                 let here = session.here();
                 format!("To generate one for this Kubernetes cluster:\n  kubectl ichor init{here}")
-            }),
-        });
+            })),
+        );
     }
     if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
         return match patch::get(session, name.unwrap_or_default()).await {

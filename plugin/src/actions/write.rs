@@ -17,13 +17,12 @@ pub mod outcome;
 mod variables;
 pub mod words;
 
-use ichor_text::shell::Command;
 use serde_json::{Value, json};
 
 use self::content::Content;
 use crate::git::Change;
 use crate::plan::write::Action;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// A change to an object.
 #[derive(Clone, Debug, PartialEq)]
@@ -114,13 +113,11 @@ pub fn wanted(
         }
         Action::UpdatePatch => {
             let Some(content) = content else {
-                return Err(Error::Usage(
-                    "no patch content was provided; use -f FILE".to_owned(),
-                ));
+                return Err(Error::usage("no patch content was provided; use -f FILE"));
             };
             updated(name, object, content, is_being_deleted)
         }
-        Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::Refused(format!(
+        Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::refused(format!(
             "TalosCluster {name} cannot be upgraded because it is being deleted"
         ))),
         Action::Upgrade | Action::Extensions | Action::Approve | Action::Reject => Ok(Wanted {
@@ -151,7 +148,7 @@ fn updated(
     is_being_deleted: bool,
 ) -> Result<Wanted, Error> {
     if is_being_deleted {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "TalosConfigPatch {name} cannot be updated because it is being deleted. To keep the patch, create it again after the deletion completes"
         )));
     }
@@ -160,12 +157,9 @@ fn updated(
         .map_err(|wrong| wrong.refusal("the provided manifest"))?;
     let live = content::text_of(object);
     if content.base.as_ref().is_some_and(|base| base != live) {
-        return Err(Error::Failed {
-            what: format!(
+        return Err(Error::failed(format!(
                 "TalosConfigPatch {name} was not updated because spec.patch changed in the cluster while you were editing"
-            ),
-            next: "Run the command again to edit the current version.".to_owned(),
-        });
+            )).note("Run the command again to edit the current version."));
     }
     let change = Change {
         path: &["spec", "patch"],
@@ -182,9 +176,9 @@ fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wa
     const APPROVED: &[&str] = &["spec", "approved"];
     const REJECTED: &[&str] = &["spec", "rejected"];
     if action == Action::Reject && machine["spec"]["approved"] == json!(true) {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "TalosMachine {name} cannot be rejected because it is already approved. To remove and wipe the machine:\n  {}{flags}",
-            Command::new("kubectl ichor remove").arg(name)
+            ichor("remove", name)
         )));
     }
     let (set, clear) = match action {

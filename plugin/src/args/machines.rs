@@ -97,7 +97,9 @@ impl SelectionArgs {
             return Ok(Selection::Names(&self.machines));
         }
         if !self.all && !self.pending && self.role.is_none() && self.selector.is_none() {
-            return Err(Error::Usage("no machines are selected: name them, or use --all, --pending, --role or --selector".to_owned()));
+            return Err(Error::usage(
+                "no machines are selected: name them, or use --all, --pending, --role or --selector",
+            ));
         }
         Ok(Selection::Matching {
             role: self.role.as_deref().map(|role| match role {

@@ -56,7 +56,7 @@ pub async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<Talo
         }
     }
     if !cluster.manages_versions() {
-        return Err(Error::Usage(format!(
+        return Err(Error::usage(format!(
             "TalosCluster {} has no target version. Add --talos or --kubernetes",
             name_of(&cluster.metadata)
         )));

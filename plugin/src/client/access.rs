@@ -34,18 +34,12 @@ pub struct AccessReview {
 /// The actor name to use when the API server does not identify the caller.
 pub const UNKNOWN: &str = "unknown";
 
-/// Returns the caller's username or, with `--as`, the impersonated username.
-///
-/// # Errors
-/// If the review fails. By default, every user may create one.
-pub async fn actor(session: &Session) -> Result<String, Error> {
-    let answer = session.review(&SelfSubjectReview::default()).await?;
-    Ok(answer
-        .status
-        .and_then(|status| status.user_info)
-        .and_then(|user| user.username)
-        .filter(|name| !name.is_empty())
-        .unwrap_or_else(|| UNKNOWN.to_owned()))
+/// The caller's username or, with `--as`, the impersonated one. A failure must not block an emergency.
+pub async fn actor(session: &Session) -> String {
+    let answer = session.review(&SelfSubjectReview::default()).await.ok();
+    let name = answer.and_then(|answer| answer.status?.user_info?.username);
+    name.filter(|name| !name.is_empty())
+        .unwrap_or_else(|| UNKNOWN.to_owned())
 }
 
 /// Builds the review for the `override` verb, which allows writes to a Git-managed object.
@@ -94,9 +88,9 @@ pub async fn require(
     if missing.is_empty() {
         return Ok(());
     }
-    let actor = actor(session).await.unwrap_or_else(|_| UNKNOWN.to_owned());
+    let actor = actor(session).await;
     let verbs: Vec<_> = missing.iter().map(|review| review.verb).collect();
-    Err(Error::Refused(denied_verbs(
+    Err(Error::refused(denied_verbs(
         review,
         &verbs,
         &actor,
@@ -129,18 +123,16 @@ pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error
         && let Some(why) = status.evaluation_error.filter(|why| !why.is_empty())
         && status.denied != Some(true)
     {
-        return Err(Error::Failed {
-            what: format!(
-                "cannot check your permission to {} {}.{} {} in namespace {}: {}. Nothing was changed",
-                review.verb,
-                review.resource,
-                review.group,
-                review.name,
-                review.namespace,
-                printable(&why)
-            ),
-            next: "Try again when the API server's authorizer is available.".to_owned(),
-        });
+        return Err(Error::failed(format!(
+            "cannot check your permission to {} {}.{} {} in namespace {}: {}. Nothing was changed",
+            review.verb,
+            review.resource,
+            review.group,
+            review.name,
+            review.namespace,
+            printable(&why)
+        ))
+        .note("Try again when the API server's authorizer is available."));
     }
     Ok(status.allowed)
 }
@@ -196,7 +188,7 @@ fn gives(verbs: &[String], of: [&Option<Vec<String>>; 3], review: &AccessReview)
 /// If `error` is caused by a missing permission, adds the command that grants it. Admission denials
 /// use the same status code, so an access review distinguishes the two.
 pub async fn explained(session: &Session, error: Error) -> Error {
-    let Error::Api { request, .. } = &error else {
+    let Some(request) = error.request() else {
         return error;
     };
     let (resource, group) = request
@@ -215,8 +207,7 @@ pub async fn explained(session: &Session, error: Error) -> Error {
         return error;
     }
     let actor = actor(session).await;
-    let actor = actor.unwrap_or_else(|_| UNKNOWN.to_owned());
-    Error::Refused(denied(&review, &actor, &session.given))
+    Error::refused(denied(&review, &actor, &session.given))
 }
 
 /// The message for a user who lacks the permission in `review`.

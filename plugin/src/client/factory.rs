@@ -75,10 +75,8 @@ impl From<Error> for crate::ui::error::Error {
                 "Check that this factory builds the machines' images. To name another, use --factory URL."
             }
         };
-        Self::Failed {
-            what: error.to_string(),
-            next: format!("The cluster and Git were not changed. {next}"),
-        }
+        Self::failed(error.to_string())
+            .note(format!("The cluster and Git were not changed. {next}"))
     }
 }
 

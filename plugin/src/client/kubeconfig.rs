@@ -27,10 +27,7 @@ pub struct Resolved {
 }
 
 fn bad(what: impl Into<String>, next: impl Into<String>) -> Error {
-    Error::Failed {
-        what: what.into(),
-        next: next.into(),
-    }
+    Error::failed(what.into()).note(next.into())
 }
 
 /// The files that make up the kubeconfig: `--kubeconfig` alone, else the list in
@@ -227,7 +224,7 @@ fn impersonate(user: &mut AuthInfo, flags: &ConnectionFlags) -> Result<(), Error
     }
     for pair in &flags.as_user_extra {
         let (key, value) = pair.split_once('=').ok_or_else(|| {
-            Error::Usage(format!(
+            Error::usage(format!(
                 "invalid --as-user-extra {pair:?}: expected KEY=VALUE"
             ))
         })?;
@@ -241,8 +238,8 @@ fn impersonate(user: &mut AuthInfo, flags: &ConnectionFlags) -> Result<(), Error
         || user.impersonate_uid.is_some()
         || user.impersonate_user_extra.is_some();
     if others && user.impersonate.is_none() {
-        return Err(Error::Usage(
-            "--as-group, --as-uid and --as-user-extra require --as".to_owned(),
+        return Err(Error::usage(
+            "--as-group, --as-uid and --as-user-extra require --as",
         ));
     }
     Ok(())

@@ -228,10 +228,11 @@ pub async fn history(session: &Session, cluster: &str) -> TalosHistoryStatus {
 
 /// The error for a namespace without a cluster. `command` is for the hint.
 pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
-    Error::Failed {
-        what: format!("namespace {} has no TalosCluster", session.namespace),
-        next: elsewhere(session, command).await.unwrap_or_default(),
-    }
+    Error::failed(format!(
+        "namespace {} has no TalosCluster",
+        session.namespace
+    ))
+    .note(elsewhere(session, command).await.unwrap_or_default())
 }
 
 /// The parameters of a create request.
@@ -268,7 +269,7 @@ pub async fn named_or_only_cluster(
     let mut all = clusters(session, Some(namespace), None).await?;
     if all.len() > 1 {
         let names: Vec<_> = all.iter().map(|c| name_of(&c.metadata)).collect();
-        return Err(Error::Usage(format!(
+        return Err(Error::usage(format!(
             "namespace {namespace} has several TalosClusters. Name one of them: {}",
             names.join(", ")
         )));
@@ -346,16 +347,12 @@ pub async fn try_patch<K: Namespaced>(
 
 /// Finds a machine by its own name, its Node's name or its address.
 pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
-    let (what, namespace, hint) = match machine(session, name).await {
-        Err(Error::NotFound {
-            what,
-            namespace,
-            hint,
-        }) => (what, namespace, hint),
+    let missing = match machine(session, name).await {
+        Err(error) if error.is_missing() => error,
         other => return other,
     };
     // The caller may be allowed to get a machine but not to list them. Then nothing is suggested.
-    let all = machines(session, Some(&namespace), None).await;
+    let all = machines(session, Some(&session.namespace), None).await;
     let all = all.unwrap_or_default();
     if let Some(found) = all.iter().find(|m| node_of(m).as_deref() == Some(name)) {
         return Ok(found.clone());
@@ -368,7 +365,7 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
         [only] => return Ok(only.clone()),
         ref several => {
             let names: Vec<_> = several.iter().map(|m| name_of(&m.metadata)).collect();
-            return Err(Error::Usage(format!(
+            return Err(Error::usage(format!(
                 "several TalosMachines have the address {name}. Name one of them: {}",
                 names.join(", ")
             )));
@@ -378,11 +375,8 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
     let alike = names.map(|other| (strsim::jaro_winkler(name, other), other));
     let alike = alike.filter(|(likeness, _)| *likeness > 0.8);
     let nearest = alike.max_by(|a, b| a.0.total_cmp(&b.0));
-    Err(Error::NotFound {
-        hint: hint.or_else(|| nearest.map(|(_, other)| format!("Did you mean {other}?"))),
-        what,
-        namespace,
-    })
+    let nearest = nearest.filter(|_| missing.hints.is_empty());
+    Err(missing.preferring(nearest.map(|(_, other)| format!("Did you mean {other}?"))))
 }
 
 /// Gets an Ichor object as stored, with its full metadata.
@@ -399,11 +393,10 @@ pub async fn object<T: DeserializeOwned>(
         name.replace('[', "%5B").replace(']', "%5D")
     );
     match session.get(&path).await {
-        Err(error) if is_object_missing(&error, name) => Err(Error::NotFound {
-            what: format!("{kind} {name}"),
-            namespace,
-            hint: elsewhere(session, "status").await,
-        }),
+        Err(error) if is_object_missing(&error, name) => {
+            Err(Error::not_found(format!("{kind} {name}"), &namespace)
+                .preferring(elsewhere(session, "status").await))
+        }
         found => found,
     }
 }

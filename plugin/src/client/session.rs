@@ -174,9 +174,7 @@ impl Session {
             None => call.await,
             Some(limit) => match tokio::time::timeout(limit, call).await {
                 Ok(outcome) => outcome,
-                Err(_) => {
-                    return Err(Error::Timeout { request, limit });
-                }
+                Err(_) => return Err(Error::timeout(&request, limit)),
             },
         };
         outcome.map_err(|source| Error::api(request, source))

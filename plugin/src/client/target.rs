@@ -28,26 +28,23 @@ impl Found {
                 Kind::Cluster => Self::Cluster(resources::cluster(session, name).await?.into()),
                 Kind::Patch => {
                     let text = "this command does not apply to a TalosConfigPatch";
-                    return Err(Error::Usage(text.to_owned()));
+                    return Err(Error::usage(text.to_owned()));
                 }
             })
         };
         if let Some(kind) = kind {
             return Box::pin(get(*kind)).await;
         }
-        let mut hint = None;
+        let object = format!("TalosOperation, TalosMachine or TalosCluster {name}");
+        let mut missing = Error::not_found(object, &session.namespace);
         for kind in [Kind::Operation, Kind::Machine, Kind::Cluster] {
             match Box::pin(get(kind)).await {
-                Err(Error::NotFound { hint: own, .. }) => hint = hint.or(own),
+                Err(error) if error.is_missing() => missing.hints.extend(error.hints),
                 found => return found,
             }
         }
-        let what = format!("TalosOperation, TalosMachine or TalosCluster {name}");
-        Err(Error::NotFound {
-            what,
-            namespace: session.namespace.clone(),
-            hint,
-        })
+        missing.hints.truncate(1);
+        Err(missing)
     }
 }
 
@@ -77,15 +74,7 @@ pub async fn declared(session: &Session, object: &Object) -> Object {
 /// instead of suggesting a similar name.
 pub async fn find(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     match resources::find_machine(session, name).await {
-        Err(Error::NotFound {
-            what,
-            namespace,
-            hint,
-        }) => Err(Error::NotFound {
-            hint: became(session, name).await.or(hint),
-            what,
-            namespace,
-        }),
+        Err(error) if error.is_missing() => Err(error.preferring(became(session, name).await)),
         other => other,
     }
 }

@@ -29,7 +29,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::git::{self, Outcome};
 use crate::plan::write::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -121,9 +121,9 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     output::only(io.output, &output::CHANGES, "add")?;
     io.lines_to_stderr = io.output.is_some();
     let cluster = resources::named_or_only_cluster(session, args.of.as_deref(), "status").await;
-    let cluster = cluster.map_err(|error| match error {
-        Error::Usage(text) => Error::Usage(format!("{text}\nUse --of CLUSTER.")),
-        other => other,
+    let cluster = cluster.map_err(|error| match error.exit_code() {
+        exit::USAGE => error.note("Use --of CLUSTER."),
+        _ => error,
     })?;
     let node_name = node_name(session, args, &cluster).await;
     let machine = machine(args, &cluster, node_name, &session.namespace);
@@ -149,7 +149,7 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         args.dry_run == DryRun::None && !args.no_approve && (added.is_live || args.watch);
     if approves && !args.yes && !io.in_is_terminal {
         this.print(&added, io.output, io).await?;
-        return Err(Error::Usage(format!(
+        return Err(Error::usage(format!(
             "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
             args.name
         )));
@@ -165,13 +165,13 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     if !added.is_live && args.watch {
         this.wait_for_sync(io).await?;
     }
-    let approve = session.suggest("kubectl ichor approve", &args.name, "");
     if !added.is_live && !args.watch {
-        io.note(&format!(
-            "After the change is merged and synced, approve the machine:\n  {approve}"
-        ));
+        io.hint(
+            "After the change is merged and synced, approve the machine:",
+            ichor("approve", &args.name),
+        );
     } else if args.no_approve {
-        io.note(&format!("To approve the machine:\n  {approve}"));
+        io.hint("To approve the machine:", ichor("approve", &args.name));
     } else {
         io.lines_to_stderr &= io.output != Some(Output::Name);
         let approval = Batch {
@@ -251,7 +251,7 @@ impl Add<'_> {
         let all = resources::machines(session, Some(&session.namespace), None).await?;
         let refuse = |other: &TalosMachine, cause: &str| {
             let other = name_of(&other.metadata);
-            Err(Error::Refused(format!(
+            Err(Error::refused(format!(
                 "cannot add {name}: TalosMachine {other} {cause}. To see it:\n  {}",
                 session.suggest("kubectl ichor status", other, "")
             )))
@@ -305,7 +305,7 @@ impl Add<'_> {
             {
                 if cluster.subject.is_marked() {
                     self.print_manifest(io);
-                    return Err(Error::Refused(format!(
+                    return Err(Error::refused(format!(
                         "the machine was not added, because Git appears to manage TalosCluster {name}, and you lack permission to find the repository. Commit this manifest next to the TalosCluster"
                     )));
                 }
@@ -318,7 +318,7 @@ impl Add<'_> {
             WritePlan::Direct => self.create(exists).await,
             WritePlan::Refused { message, .. } => {
                 self.print_manifest(io);
-                Err(Error::Refused(message))
+                Err(Error::refused(message))
             }
             WritePlan::PullRequest(request) => {
                 validate::remotely(session, &self.machine).await?;
@@ -337,8 +337,8 @@ impl Add<'_> {
                 let machine = access::override_of(session, "talosmachines", &self.args.name);
                 // Only the agent's first probe shows whether the machine needs its configuration, and so this verb.
                 if !self.args.no_approve
-                    && let Err(Error::Refused(denied)) =
-                        access::require(session, &machine, &["approve"]).await
+                    && let Err(denied) = access::require(session, &machine, &["approve"]).await
+                    && denied.is_refused()
                 {
                     io.note(&format!(
                         "Warning: a machine in maintenance mode will not join: {denied}"
@@ -397,10 +397,8 @@ impl Add<'_> {
         {
             Err(error) if error.is_unknown_outcome() && !params.dry_run => {
                 if !matches!(self.exists().await, Ok(true)) {
-                    return Err(Error::Failed {
-                        what: error.to_string(),
-                        next: "You can safely run the command again.".to_owned(),
-                    });
+                    return Err(Error::failed(error.to_string())
+                        .note("You can safely run the command again."));
                 }
             }
             result => drop(result?),
@@ -440,14 +438,11 @@ impl Add<'_> {
         let name = &self.args.name;
         let what = format!("{name} was not added, and no pull request was opened: {why}");
         match why {
-            git::Error::Impossible(_) => Error::Refused(format!("{what}\n{}", why.next())),
-            _ => Error::Failed {
-                what,
-                next: format!(
-                    "{}\nIn an emergency, add --override to create the TalosMachine directly.",
-                    why.next()
-                ),
-            },
+            git::Error::Impossible(_) => Error::refused(format!("{what}\n{}", why.next())),
+            _ => Error::failed(what).note(format!(
+                "{}\nIn an emergency, add --override to create the TalosMachine directly.",
+                why.next()
+            )),
         }
     }
 

@@ -17,7 +17,7 @@ use crate::args::complete::complete_cluster;
 use crate::args::parse::parse_cluster;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -91,11 +91,12 @@ async fn select(
         return Ok(cluster);
     }
     let (name, flags) = (name_of(&cluster.metadata), session.given.flags());
-    Err(Error::advising(
-        format!("backups are not configured for TalosCluster {name}"),
-        "Set spec.backup. For its fields:",
-        &format!("kubectl explain taloscluster.spec.backup{flags}"),
+    Err(Error::failed(format!(
+        "backups are not configured for TalosCluster {name}"
     ))
+    .note(format!(
+        "Set spec.backup. For its fields:\n  kubectl explain taloscluster.spec.backup{flags}"
+    )))
 }
 
 async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -110,10 +111,10 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
         return Ok(exit::DONE);
     }
     if status.verified.is_empty() {
-        let create = session.suggest("kubectl ichor backup create", name, "-w");
-        io.note(&format!(
-            "The agent has reported no verified backup of {name}. To take one:\n  {create}"
-        ));
+        io.hint(
+            format!("The agent has reported no verified backup of {name}. To take one:"),
+            ichor("backup create", name).words("-w"),
+        );
     } else {
         let table = backup::table(&status.verified, clock, io.output.is_some());
         io.out_lines(table.folded(session.format(io).width));

@@ -19,7 +19,7 @@ use crate::client::session::{DryRun, Session};
 use crate::client::target::Found;
 use crate::git;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::history::title_of;
@@ -98,11 +98,10 @@ async fn find(session: &Session, filter: &Filter) -> Result<Change, Error> {
         // The name of one machine must not cancel the rollout of all.
         if let Some(Change { name, .. }) = all.iter().find(|c| c.operation().is_some_and(is_wider))
         {
-            return Err(Error::advising(
-                format!("nothing was canceled, because {name} also changes other machines"),
-                "To cancel it on all of them:",
-                &session.suggest("kubectl ichor cancel", name, ""),
-            ));
+            return Err(Error::failed(format!(
+                "nothing was canceled, because {name} also changes other machines"
+            ))
+            .hint("To cancel it on all of them:", ichor("cancel", name)));
         }
     }
     changes::only(session, "cancel", all, |_| true).await
@@ -168,7 +167,7 @@ async fn join(
         || machine.intent().is_some()
         || (machine.condition(JOINING).is_some() && machine.maintenance().is_none())
     {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "cannot cancel the join of {name}, because the machine may already have its configuration. To remove and wipe it:\n  {}",
             session.suggest("kubectl ichor remove", name, "")
         )));

@@ -89,9 +89,9 @@ fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
         )
     };
     let file = folder.join(name);
-    let failed = |error: std::io::Error| Error::Failed {
-        what: format!("failed to write {}: {error}", file.display()),
-        next: "Pass a writable directory on your PATH to --install.".to_owned(),
+    let failed = |error: std::io::Error| {
+        Error::failed(format!("failed to write {}: {error}", file.display()))
+            .note("Pass a writable directory on your PATH to --install.")
     };
     std::fs::create_dir_all(folder).map_err(failed)?;
     std::fs::write(&file, text).map_err(failed)?;

@@ -83,8 +83,8 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
     match answer {
         Ok(found) => Ok(Ok(Some(found))),
         Err(error) if error.is_not_found() => Ok(Ok(None)),
-        Err(error) => match &error {
-            Error::Api { request, .. } if error.is_forbidden() => {
+        Err(error) => match error.request() {
+            Some(request) if error.is_forbidden() => {
                 Ok(Err(format!("you do not have permission to {request}")))
             }
             _ => Err(error),

@@ -21,7 +21,7 @@ use crate::args::parse::{parse_cluster, parse_machine_or_node};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 
 /// List, add and remove system extensions
@@ -107,9 +107,9 @@ impl Selection {
         let namespace = &session.namespace;
         let of = scope.of.as_deref();
         let cluster = resources::named_or_only_cluster(session, of, "extensions list").await;
-        let cluster = cluster.map_err(|error| match error {
-            Error::Usage(text) => Error::Usage(format!("{text}\nUse --of CLUSTER.")),
-            other => other,
+        let cluster = cluster.map_err(|error| match error.exit_code() {
+            exit::USAGE => error.note("Use --of CLUSTER."),
+            _ => error,
         })?;
         let cluster_name = name_of(&cluster.metadata);
         let mut machines =
@@ -122,7 +122,7 @@ impl Selection {
         for name in &scope.machine {
             let machine = find(session, name).await?;
             if machine.spec.cluster_ref.name != cluster_name || !has_installer(&cluster, &machine) {
-                return Err(Error::Usage(format!(
+                return Err(Error::usage(format!(
                     "{name} is not a member of TalosCluster {cluster_name}"
                 )));
             }
@@ -151,10 +151,12 @@ impl Selection {
         let names = machines.iter().filter(is_selected);
         let names: Vec<_> = names.map(|m| name_of(&m.metadata).to_owned()).collect();
         if names.is_empty() {
-            return Err(Error::advising(
-                format!("no member of TalosCluster {cluster_name} is selected"),
+            return Err(Error::failed(format!(
+                "no member of TalosCluster {cluster_name} is selected"
+            ))
+            .hint(
                 "To list the machines:",
-                &session.suggest("kubectl ichor status", cluster_name, "-o wide"),
+                ichor("status", cluster_name).words("-o wide"),
             ));
         }
         Ok(Self {
@@ -176,8 +178,7 @@ impl Selection {
         let members = self.machines.iter().filter(|m| may_be_member(m));
         let newest = members.filter_map(|m| running::talos(m).ok()).max();
         let version = target.and_then(|text| text.parse().ok()).or(newest);
-        version
-            .ok_or_else(|| Error::WouldWait("no machine has reported its Talos version".to_owned()))
+        version.ok_or_else(|| Error::would_wait("no machine has reported its Talos version"))
     }
 
     /// The repository of the machine's entry, which it may not have booted yet, or of its running system.
@@ -190,12 +191,12 @@ impl Selection {
         }
         if let Some(cause) = unknown_effect(&self.cluster) {
             let name = name_of(&machine.metadata);
-            return Err(Error::WouldWait(format!(
+            return Err(Error::would_wait(format!(
                 "the schematic of {name} is unknown, because {cause}"
             )));
         }
         let installer = running::talos(machine).and_then(|v| Installer::like_running(machine, &v));
-        let installer = installer.map_err(|blocker| Error::WouldWait(blocker.message))?;
+        let installer = installer.map_err(|blocker| Error::would_wait(blocker.message))?;
         Ok(installer.repository)
     }
 }
@@ -211,14 +212,13 @@ fn from_factory<'r>(
     repository: &'r str,
     machine: &TalosMachine,
 ) -> Result<FactoryRepository<'r>, Error> {
-    FactoryRepository::parse(repository).ok_or_else(|| Error::Failed {
-        what: format!(
+    FactoryRepository::parse(repository).ok_or_else(|| {
+        Error::failed(format!(
             "{} has no schematic to edit, because it uses the custom installer {}",
             name_of(&machine.metadata),
             printable(repository)
-        ),
-        next: "Build the extension into that image, or select other machines with --machine."
-            .to_owned(),
+        ))
+        .note("Build the extension into that image, or select other machines with --machine.")
     })
 }
 

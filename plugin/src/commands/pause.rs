@@ -16,7 +16,7 @@ use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 
@@ -57,13 +57,13 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
                 return Ok(code);
             }
             io.note("These continue: settings that restart nothing, the undo of a damaging patch, joins, removals, backups and operations that a user requests.");
-            warn_of_requested_rollouts(session, &rollouts, io);
+            warn_of_requested_rollouts(&rollouts, io);
             format!("tcl/{name}")
         }
         filter => {
             let operation = rollout(session, filter).await?;
             let name = name_of(&operation.metadata);
-            require_rollout(session, &operation, "pause")?;
+            require_rollout(&operation, "pause")?;
             let mut patch = json!({"metadata": {"annotations": {names::PAUSE: "true"}}});
             if operation.annotation(names::START).is_some() {
                 patch["metadata"]["annotations"][names::START] = json!(null);
@@ -75,10 +75,10 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
         }
     };
     let flag = if args.override_ { "--override" } else { "" };
-    let resume = session.suggest("kubectl ichor resume", &target, flag);
-    io.note(&format!(
-        "A machine that is already restarting is not interrupted. To continue:\n  {resume}"
-    ));
+    io.hint(
+        "A machine that is already restarting is not interrupted. To continue:",
+        ichor("resume", &target).words(flag),
+    );
     Ok(exit::DONE)
 }
 
@@ -115,12 +115,14 @@ async fn end_starts(
     Ok(())
 }
 
-fn warn_of_requested_rollouts(session: &Session, operations: &[TalosOperation], io: &mut Io<'_>) {
+fn warn_of_requested_rollouts(operations: &[TalosOperation], io: &mut Io<'_>) {
     for operation in operations {
         if operation.phase() != OperationPhase::Paused && !operation.is_automatic() {
             let name = name_of(&operation.metadata);
-            let pause = session.suggest("kubectl ichor pause", name, "");
-            io.note(&format!("Warning: {name} continues, because a user requested it. To pause it too:\n  {pause}"));
+            io.hint(
+                format!("Warning: {name} continues, because a user requested it. To pause it too:"),
+                ichor("pause", name),
+            );
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::plan::replace::{
     self, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged, was_wiped,
 };
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::removal;
@@ -92,8 +92,8 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
         session.suggest("kubectl ichor why", new_name, "")
     );
     match code {
-        exit::WAIT => output::blocked(io, &Error::WouldWait(stopped)),
-        exit::REFUSED => output::blocked(io, &Error::Refused(stopped)),
+        exit::WAIT => output::blocked(io, &Error::would_wait(stopped)),
+        exit::REFUSED => output::blocked(io, &Error::refused(stopped)),
         _ => {}
     }
     if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
@@ -206,13 +206,16 @@ async fn exchange(
 async fn require_joined(session: &Session, old: &str, with: &str) -> Result<(), Error> {
     let new = resources::machine(session, with).await?;
     if !is_ready(&new) {
-        return Err(Error::WouldWait(format!(
-            "{old} was not removed because its replacement {with} is not Ready.\nFind the cause, then run the same command again:\n  {}",
-            session.suggest("kubectl ichor why", with, "")
-        )));
+        return Err(Error::would_wait(format!(
+            "{old} was not removed because its replacement {with} is not Ready."
+        ))
+        .hint(
+            "Find the cause, then run the same command again:",
+            ichor("why", with),
+        ));
     }
     if new.is_control_plane() && !is_spare(session, &new).await? {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "{with} has joined, but {old} was not removed: the cluster would have fewer control planes than spec.controlPlane.count"
         )));
     }
@@ -256,7 +259,7 @@ async fn reinstall(
     }
     let code = join(session, name, args.yes, io).await?;
     if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
-        return Err(Error::WouldWait(format!(
+        return Err(Error::would_wait(format!(
             "{name} has not joined the cluster yet. To watch:\n  {}",
             session.suggest("kubectl ichor status", name, "-w")
         )));
@@ -323,7 +326,7 @@ async fn wait_for_maintenance(
     {
         return Ok(());
     }
-    Err(Error::WouldWait(format!(
+    Err(Error::would_wait(format!(
         "timed out waiting for {name} to enter maintenance mode at {address}.\nCheck that the machine is powered on and has that address, then run the same command again."
     )))
 }

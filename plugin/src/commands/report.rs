@@ -71,9 +71,9 @@ pub async fn run(session: &Session, args: &ReportArgs, io: &mut Io<'_>) -> Resul
     };
     let path = args.file.clone().unwrap_or_else(default);
     let (files, missing) = redacted(parts)?;
-    write(&path, &files, now).map_err(|error| Error::Failed {
-        what: format!("failed to write {}: {error}", path.display()),
-        next: "Pass the name of a new file in a writable directory to --file.".to_owned(),
+    write(&path, &files, now).map_err(|error| {
+        Error::failed(format!("failed to write {}: {error}", path.display()))
+            .note("Pass the name of a new file in a writable directory to --file.")
     })?;
     for Missing { file, cause } in &missing {
         io.note(&format!("Warning: {} is missing: {cause}", printable(file)));

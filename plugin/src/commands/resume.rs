@@ -12,6 +12,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
 use ichor_diagnosis::objects;
 use ichor_diagnosis::operation::reset_machine;
+use ichor_text::shell::Command;
 use serde_json::{Value, json};
 
 use crate::actions::audit;
@@ -21,7 +22,7 @@ use crate::args::parse::{parse_machine_or_node, parse_named};
 use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 
@@ -71,9 +72,7 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
             ))
             .await
         }
-        _ if args.accept_loss => Err(Error::Usage(
-            "--accept-loss applies only to a machine".to_owned(),
-        )),
+        _ if args.accept_loss => Err(Error::usage("--accept-loss applies only to a machine")),
         (None, []) => {
             let mut all = Filter::All.changes(session).await?;
             all.retain(|c| {
@@ -92,9 +91,8 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
             Box::pin(work(session, name, io)).await
         }
         (Some(Target::Cluster(name)), []) => Box::pin(cluster::run(session, name, args, io)).await,
-        (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::Usage(
-            "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch"
-                .to_owned(),
+        (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::usage(
+            "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch",
         )),
         (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, io)).await,
         (Some(Target::Work(name)), []) => Box::pin(work(session, name, io)).await,
@@ -116,11 +114,10 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Err
         entries.any(|own| own.state == EntryState::Failed && own.patch == name)
     });
     let Some(last) = machines.last() else {
-        return Err(Error::advising(
-            format!("nothing to resume: no trial of TalosConfigPatch {name} has failed"),
-            "To see its state:",
-            &session.suggest("kubectl ichor why", &format!("tcp/{name}"), ""),
-        ));
+        return Err(Error::failed(format!(
+            "nothing to resume: no trial of TalosConfigPatch {name} has failed"
+        ))
+        .hint("To see its state:", ichor("why", format!("tcp/{name}"))));
     };
     for machine in &machines {
         let patch = json!({"metadata": {"annotations": {names::RESUME: machine.failed_trial()}}});
@@ -182,13 +179,10 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
         .filter(|o| !o.phase().is_over())
         .and_then(reset_machine)
     {
-        return Err(Error::advising(
-            format!(
-                "cannot resume TalosOperation {name}: a reset follows the removal of its machine"
-            ),
-            "To see how to continue it:",
-            &session.suggest("kubectl ichor why", machine, ""),
-        ));
+        return Err(Error::failed(format!(
+            "cannot resume TalosOperation {name}: a reset follows the removal of its machine"
+        ))
+        .hint("To see how to continue it:", ichor("why", machine)));
     }
     let what = match (named.map(TalosOperation::phase), &machine) {
         (Some(phase), _) => format!(
@@ -203,17 +197,19 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
         }
         (None, None) => {
             let command = session.suggest("kubectl ichor resume", &format!("tcl/{name}"), "");
-            return Err(Error::NotFound {
-                what: format!("TalosMachine or TalosOperation {name}"),
-                namespace: session.namespace.clone(),
-                hint: Some(format!("If {name} is a TalosCluster, run:\n  {command}")),
-            });
+            return Err(Error::not_found(
+                format!("TalosMachine or TalosOperation {name}"),
+                &session.namespace,
+            )
+            .preferring(Some(format!(
+                "If {name} is a TalosCluster, run:\n  {command}"
+            ))));
         }
     };
-    Err(Error::Failed {
-        what,
-        next: format!("To list blocked operations:\n  kubectl ichor why{here}"),
-    })
+    Err(Error::failed(what).hint(
+        "To list blocked operations:",
+        Command::new("kubectl ichor why"),
+    ))
 }
 
 fn hold(operation: &TalosOperation) -> Option<&str> {

@@ -12,6 +12,7 @@ use ichor_api::operation::RollbackOperation;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
 use ichor_rollout::Kind;
+use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
@@ -97,7 +98,9 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     io.lines_to_stderr = io.output.is_some();
     let asks = !args.yes && args.dry_run == DryRun::None;
     if asks && !io.in_is_terminal {
-        return Err(Error::Usage("a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes".to_owned()));
+        return Err(Error::usage(
+            "a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes",
+        ));
     }
     let mut selection = args.selection();
     let whole = Box::pin(named_cluster(session, &args.machines)).await?;
@@ -136,12 +139,12 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     }
     for advice in selected.iter().filter_map(|m| unbooted(session, m)) {
         if machines.is_empty() {
-            return Err(Error::Refused(advice));
+            return Err(Error::refused(advice));
         }
         io.note(&format!("Warning: {advice}"));
     }
     if machines.is_empty() {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines. To list the upgrades:\n  kubectl ichor history{}",
             session.here()
         )));
@@ -177,8 +180,8 @@ async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<Stri
             Found::named(session, only).await.ok()
         }
         _ if names.iter().any(is_whole) => {
-            return Err(Error::Usage(
-                "name either machines, one TalosCluster or one TalosOperation".to_owned(),
+            return Err(Error::usage(
+                "name either machines, one TalosCluster or one TalosOperation",
             ));
         }
         _ => None,
@@ -194,7 +197,7 @@ async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<Stri
             let last =
                 history.rfind(|record| record.component == Component::Talos && record.to.is_some());
             if last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
-                return Err(Error::Refused(format!(
+                return Err(Error::refused(format!(
                     "cannot roll back TalosOperation {}, because it is not the cluster's last Talos upgrade",
                     name_of(&own.metadata)
                 )));
@@ -285,19 +288,17 @@ fn confirm(
 async fn cluster_of(session: &Session, machines: &[TalosMachine]) -> Result<TalosCluster, Error> {
     let Some(first) = machines.first() else {
         let namespace = &session.namespace;
-        return Err(Error::Failed {
-            what: format!(
-                "no approved TalosMachine in namespace {namespace} matches the selection"
-            ),
-            next: format!(
-                "To list the machines:\n  kubectl get talosmachines --show-labels{}",
-                session.given.at(namespace)
-            ),
-        });
+        return Err(Error::failed(format!(
+            "no approved TalosMachine in namespace {namespace} matches the selection"
+        ))
+        .hint(
+            "To list the machines:",
+            Command::new("kubectl get talosmachines --show-labels"),
+        ));
     };
     let cluster = &first.spec.cluster_ref;
     if let Some(other) = machines.iter().find(|m| m.spec.cluster_ref != *cluster) {
-        return Err(Error::Usage(format!(
+        return Err(Error::usage(format!(
             "{} and {} belong to different clusters; roll back one cluster at a time, by machine names or with --of",
             name_of(&first.metadata),
             name_of(&other.metadata)
@@ -342,7 +343,7 @@ fn unbooted(session: &Session, machine: &TalosMachine) -> Option<String> {
 
 fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     if let Some(advice) = unbooted(session, machine) {
-        return Error::Refused(advice);
+        return Error::refused(advice);
     }
     let name = name_of(&machine.metadata);
     let cause = if is_rolled_back(machine) {
@@ -352,7 +353,7 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     } else {
         "Ichor did not install the machine's current image, so no previous image is recorded"
     };
-    Error::Refused(format!(
+    Error::refused(format!(
         "cannot roll back {name}: {cause}. To see its state:\n  {}",
         session.suggest("kubectl ichor status", name, "")
     ))

@@ -63,12 +63,12 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         && !is_cluster(session, name, namespace.as_deref()).await?
     {
         let shown = machine::show(session, name, args.watch, io).await;
-        if matches!(shown, Err(Error::NotFound { .. }))
+        if shown.as_ref().is_err_and(Error::is_missing)
             && let Ok(found) = patch::get(session, name).await
         {
             return Box::pin(patch::show(session, &found, view, io)).await;
         }
-        if matches!(shown, Err(Error::NotFound { .. }))
+        if shown.as_ref().is_err_and(Error::is_missing)
             && resources::operation(session, name).await.is_ok()
         {
             return Box::pin(crate::commands::status::operation::status(

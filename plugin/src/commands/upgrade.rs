@@ -10,7 +10,7 @@ use crate::client::resources::name_of;
 use crate::client::session::{DryRun, Session};
 use crate::plan::upgrade::preview;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::watch::upgrade;
@@ -92,10 +92,7 @@ pub async fn run(
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
     if !preview.plan.is_up_to_date() {
-        io.note(&format!(
-            "To watch the upgrade:\n  {}",
-            session.suggest("kubectl ichor upgrade", name, "-w")
-        ));
+        io.hint("To watch the upgrade:", ichor("upgrade", name).words("-w"));
     }
     Ok(exit::DONE)
 }

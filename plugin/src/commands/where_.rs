@@ -56,7 +56,7 @@ pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result
     let found = find(
         session,
         &crate::client::target::declared(session, &args.object).await,
-        io.in_is_terminal && io.err_is_terminal,
+        io.is_interactive(),
     )
     .await;
     session.tell(io);
@@ -107,19 +107,16 @@ async fn find(session: &Session, object: &Object, interactive: bool) -> Result<W
         }
         TrackingDecision::Known(tracking) => found.manager = Some(tracking.to_string()),
         TrackingDecision::CannotTell(why) => {
-            return Err(Error::Failed {
-                what: format!("cannot tell whether Argo CD or Flux manages {}: {why}", found.object),
-                next: "If access was denied, ask an administrator for the ClusterRole ichor-gitops-reader.".to_owned(),
-            });
+            return Err(Error::failed(format!("cannot tell whether Argo CD or Flux manages {}: {why}", found.object)).note("If access was denied, ask an administrator for the ClusterRole ichor-gitops-reader."));
         }
     }
     let manager = found.manager.clone().unwrap_or_default();
-    let no = |why: String, next: &str| Error::Failed {
-        what: format!(
+    let no = |why: String, next: &str| {
+        Error::failed(format!(
             "{} is managed by {manager}, but Ichor cannot locate the manifest: {why}",
             found.object
-        ),
-        next: next.to_owned(),
+        ))
+        .note(next.to_owned())
     };
     let (repository, branch, path, declared) = match (&gathered.source, gathered.gitops()) {
         (

@@ -31,14 +31,11 @@ pub async fn run(session: &Session, args: &WhyArgs, io: &mut Io<'_>) -> Result<u
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
 pub(crate) fn suggest_restore(error: Error) -> Error {
-    match error.next() {
-        Some(next) if error.is_outage() => Error::Failed {
-            what: error.to_string(),
-            next: format!(
-                "{next}\nIf etcd may have lost quorum, check it and preview a restore:\n  {}",
-                advice::restore_command(&[], None)
-            ),
-        },
-        _ => error,
+    if !error.is_outage() {
+        return error;
     }
+    let restore = advice::restore_command(&[], None);
+    error.note(format!(
+        "If etcd may have lost quorum, check it and preview a restore:\n  {restore}"
+    ))
 }

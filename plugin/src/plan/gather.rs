@@ -35,7 +35,7 @@ use crate::plan::pods::{self, BudgetKey, Seen, Tried};
 use crate::plan::reset::Reset;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED};
-use crate::ui::error::{Error, Request};
+use crate::ui::error::{Error, Request, ichor};
 use crate::ui::format::Format;
 
 /// How many machines are planned at a time.
@@ -342,7 +342,7 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
         ),
         None if plan.verdict == ichor_rules::Verdict::Refuse => Advice::run(
             "To see the state of the machine:",
-            Command::new("kubectl ichor why").arg(&plan.machine),
+            ichor("why", &plan.machine),
             &here,
         ),
         None => run(

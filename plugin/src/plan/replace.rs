@@ -19,7 +19,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
 use crate::client::tracking::{self, is_in_git};
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// The name of the checks of the machine that joins.
 const REPLACEMENT: &str = "replacement";
@@ -48,7 +48,7 @@ pub(crate) async fn gather(
     let name = name_of(&old.metadata);
     let snapshot = Snapshot::read(session, &old.spec.cluster_ref.name).await?;
     let mut plan = Box::pin(plan_in(session, &snapshot, &old, None)).await?;
-    let mut start = Command::new("kubectl ichor replace").arg(name);
+    let mut start = ichor("replace", name);
     let (steps, obstacle) = match with {
         Some(with) => {
             start = start.flag("--with", with);
@@ -84,7 +84,7 @@ pub(crate) async fn gather(
         )),
         Some(_) => Some(Advice::run(
             "To see what blocks the removal:",
-            Command::new("kubectl ichor plan remove").arg(name),
+            ichor("plan remove", name),
             &here,
         )),
     };
@@ -199,17 +199,15 @@ fn join_obstacle(new: &TalosMachine) -> Option<PlanCheck> {
     })
 }
 
-/// Converts a refusal of `replace` into a check. Its first line is the cause.
+/// Converts a refusal of `replace` into a check.
 fn refusal(result: Result<(), Error>) -> Result<Option<PlanCheck>, Error> {
-    let Err(Error::Refused(text)) = result else {
-        return result.map(|()| None);
-    };
-    let cause = text
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .trim_end_matches('.');
-    Ok(Some(PlanCheck::own(REPLACEMENT, Verdict::Refuse, cause)))
+    match result {
+        Err(error) if error.is_refused() => {
+            let cause = error.message.trim_end_matches('.');
+            Ok(Some(PlanCheck::own(REPLACEMENT, Verdict::Refuse, cause)))
+        }
+        result => result.map(|()| None),
+    }
 }
 
 /// Fails unless `new` can take the place of `old`.
@@ -224,7 +222,7 @@ pub async fn check_pair(
         && new.spec.role == old.spec.role
         && new.spec.cluster_ref == old.spec.cluster_ref;
     if !fits {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "cannot replace {name} with {with}: the replacement must be another {} of cluster {} that is not being removed",
             old.spec.role, old.spec.cluster_ref.name
         )));
@@ -236,10 +234,7 @@ pub async fn check_pair(
         && !old.is_being_deleted()
         && !is_spare(session, new).await?
     {
-        return Err(Error::Refused(format!(
-            "cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.\nTo remove {name} without a replacement:\n  {}",
-            session.suggest("kubectl ichor remove", name, "")
-        )));
+        return Err(Error::refused(format!("cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.")).hint(format!("To remove {name} without a replacement:"), ichor("remove", name)));
     }
     Ok(())
 }
@@ -248,10 +243,7 @@ pub async fn check_pair(
 pub async fn require_unmanaged(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
     let name = name_of(&machine.metadata);
     if tracking::is_in_git(session, machine).await {
-        return Err(Error::Refused(format!(
-            "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
-            session.suggest("kubectl ichor replace", name, "--with NEW")
-        )));
+        return Err(Error::refused(format!("cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.")).hint("To use a different machine:", ichor("replace", name).words("--with NEW")));
     }
     Ok(())
 }
@@ -320,15 +312,15 @@ pub async fn replacement(
     old: &TalosMachine,
 ) -> Result<TalosMachine, Error> {
     let mut found = resources::machine(session, name).await;
-    if let Err(Error::NotFound { hint, .. }) = &mut found {
-        let add = Command::new("kubectl ichor add")
-            .arg(name)
+    if let Err(error) = &mut found
+        && error.is_missing()
+    {
+        let add = ichor("add", name)
             .words("--address ADDRESS")
             .flag("--role", old.spec.role.as_str())
             .flag("--of", &old.spec.cluster_ref.name)
             .words("--no-approve");
-        let here = session.here();
-        *hint = Some(format!("To create it:\n  {add}{here}"));
+        error.hints = vec![Advice::run("To create it:", add, "")];
     }
     found
 }

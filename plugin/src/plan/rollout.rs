@@ -20,7 +20,7 @@ use super::snapshot::Snapshot;
 use super::{Plan, PlanCheck, exit_code};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::format::escaped;
 
 /// The result of `plan reboot` for several machines.
@@ -224,11 +224,7 @@ impl RolloutPlan {
             Some(blocked) if verdict != Verdict::Proceed => match &blocked.next {
                 Some(advice) if advice.command.is_none() => advice.clone(),
                 // The suggested command of one machine could start a reboot of only that machine.
-                _ => Advice::run(
-                    "For details:",
-                    Command::new("kubectl ichor plan reboot").arg(&blocked.machine),
-                    here,
-                ),
+                _ => Advice::run("For details:", ichor("plan reboot", &blocked.machine), here),
             },
             _ => Advice::run("To start the rollout:", start, here),
         };

@@ -128,7 +128,7 @@ impl Selection<'_> {
         };
         let (name, cluster) = (name_of(&first.metadata), &first.spec.cluster_ref);
         if let Some(other) = rest.iter().find(|m| m.spec.cluster_ref != *cluster) {
-            return Err(Error::Usage(format!(
+            return Err(Error::usage(format!(
                 "{name} and {} belong to different clusters; reboot one cluster at a time",
                 name_of(&other.metadata)
             )));
@@ -141,7 +141,7 @@ impl Selection<'_> {
             let request = spec.node.insert(NodeOperation::new(name, action, mode));
             request.override_rules = overridden;
         } else if overridden {
-            return Err(Error::Usage(format!(
+            return Err(Error::usage(format!(
                 "--override requires exactly one machine, but {} are selected",
                 machines.len()
             )));
@@ -223,10 +223,10 @@ impl Selection<'_> {
             }
             _ => "To list the machines:\n  kubectl get talosmachines --show-labels",
         };
-        Error::Failed {
-            what: format!("no approved TalosMachine in namespace {namespace} {filter}"),
-            next: format!("{next}{}", session.given.at(namespace)),
-        }
+        Error::failed(format!(
+            "no approved TalosMachine in namespace {namespace} {filter}"
+        ))
+        .note(format!("{next}{}", session.given.at(namespace)))
     }
 }
 

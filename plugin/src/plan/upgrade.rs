@@ -20,7 +20,6 @@ use ichor_rules::membership::may_be_member;
 use ichor_rules::nodes::{NodeSummary, foreign};
 use ichor_schedule::window::Closed;
 use ichor_text::abridged;
-use ichor_text::shell::Command;
 use ichor_upgrade::{Plan, untested};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
@@ -28,7 +27,7 @@ use serde::Serialize;
 use crate::client::factory::Factories;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// How many machines and blockers are listed without `-o wide`.
 pub const SHOWN: usize = 8;
@@ -240,8 +239,7 @@ fn holds(
     plan: &Plan,
     here: &str,
 ) -> Vec<String> {
-    let resume = Command::new("kubectl ichor resume")
-        .arg(format_args!("tcl/{}", name_of(&cluster.metadata)));
+    let resume = ichor("resume", format_args!("tcl/{}", name_of(&cluster.metadata)));
     let hold = cluster.upgrade_hold().filter(|hold| {
         Component::ALL
             .iter()

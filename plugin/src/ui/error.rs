@@ -1,10 +1,11 @@
 //! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
 use ichor_api::reason::Reason;
-use ichor_diagnosis::advice::EDIT_THE_PATCH;
+use ichor_diagnosis::advice::{Advice, EDIT_THE_PATCH};
 use ichor_k8s::connect::ConnectError;
 use ichor_k8s::reader::ReadError;
 use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::core::Status;
 
 /// The RBAC resource name for TalosConfigPatches.
@@ -91,72 +92,60 @@ impl std::fmt::Display for Request {
     }
 }
 
+/// The class of an error, which decides the exit code.
+#[derive(Debug)]
+pub enum Kind {
+    /// The command line is invalid, or a required prompt cannot be answered.
+    Usage,
+    /// The command did not achieve the requested result.
+    Failed,
+    /// This namespace has no such object.
+    NotFound(String),
+    /// A rule or RBAC rejects the request, with the condition reasons of the obstacles.
+    Refused(Vec<Reason>),
+    /// The request would be admitted, but has to wait for these reasons.
+    Blocked(Vec<Reason>),
+    /// The API server returned an error or could not be reached.
+    Api(Option<Box<Request>>, Box<kube::Error>),
+    /// The API server did not respond in time.
+    Timeout,
+    /// Ctrl-C.
+    Interrupted,
+}
+
 /// The error type of all commands.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The command line is invalid, or a required prompt cannot be answered.
-    #[error("{0}")]
-    Usage(String),
-    /// A client could not be created from the kubeconfig.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The API server returned an error or could not be reached.
-    #[error("failed to {request}: {}", why(.source))]
-    Api {
-        /// The request that failed.
-        request: Request,
-        /// The underlying error.
-        #[source]
-        source: Box<kube::Error>,
-    },
-    /// The API server did not respond in time.
-    #[error("failed to {request}: the API server did not respond within {limit:?}")]
-    Timeout {
-        /// The request that timed out.
-        request: Request,
-        /// The timeout.
-        limit: std::time::Duration,
-    },
-    /// A direct read failed.
-    #[error("{}", read_failure(.0))]
-    Read(#[from] ReadError),
-    /// There is no such object.
-    #[error("{what} not found in namespace {namespace}")]
-    NotFound {
-        /// Kind and name.
-        what: String,
-        /// The namespace that was searched.
-        namespace: String,
-        /// An optional suggestion.
-        hint: Option<String>,
-    },
-    /// A rule rejects the request.
-    #[error("{0}")]
-    Refused(String),
-    /// The request would be admitted, but then blocked.
-    #[error("{0}")]
-    WouldWait(String),
-    /// The checks of a plan, or the agent, do not let the request start.
-    #[error("{message}")]
-    Blocked {
-        /// Whether waiting cannot help.
-        is_refused: bool,
-        /// The condition reasons of the obstacles.
-        reasons: Vec<Reason>,
-        /// The causes and the next step.
-        message: String,
-    },
-    /// The command did not achieve the requested result.
-    #[error("{what}")]
-    Failed {
-        /// What failed.
-        what: String,
-        /// What to do.
-        next: String,
-    },
-    /// Ctrl-C.
-    #[error("interrupted")]
-    Interrupted,
+#[error("{message}")]
+pub struct Error {
+    pub(crate) kind: Kind,
+    /// The result and its cause.
+    pub(crate) message: String,
+    /// The next steps. Their commands get the namespace and connection flags when they are printed.
+    pub(crate) hints: Vec<Advice>,
+}
+
+/// The plugin's command `words` about the object `name`.
+pub fn ichor(words: &'static str, name: impl std::fmt::Display) -> Command {
+    Command::new("kubectl ichor").words(words).arg(name)
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Self {
+        Self::failed(error.to_string())
+            .note("Check the cluster and the user of this context: kubectl config view --minify")
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Api { what, source } => {
+                let message = format!("failed to read {what}: {}", why(&source));
+                Self::new(Kind::Api(None, source), message)
+            }
+            ReadError::Timeout { .. } => Self::new(Kind::Timeout, error.to_string()),
+        }
+    }
 }
 
 /// Formats an error down to its root cause, because "client error (Connect)" alone is not useful.
@@ -169,13 +158,6 @@ fn why(error: &kube::Error) -> String {
         };
     }
     chain(error)
-}
-
-fn read_failure(error: &ReadError) -> String {
-    match error {
-        ReadError::Api { what, source } => format!("failed to read {what}: {}", why(source)),
-        timeout @ ReadError::Timeout { .. } => timeout.to_string(),
-    }
 }
 
 /// Formats an error and its causes, without repeating any.
@@ -194,12 +176,96 @@ pub fn chain(error: &dyn std::error::Error) -> String {
 }
 
 impl Error {
-    /// Wraps the error that `request` failed with.
-    pub fn api(request: Request, source: kube::Error) -> Self {
-        Self::Api {
-            request,
-            source: Box::new(source),
+    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            hints: Vec::new(),
         }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(Kind::Usage, message)
+    }
+
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::new(Kind::Failed, message)
+    }
+
+    pub(crate) fn refused(message: impl Into<String>) -> Self {
+        Self::new(Kind::Refused(Vec::new()), message)
+    }
+
+    pub(crate) fn would_wait(message: impl Into<String>) -> Self {
+        Self::new(Kind::Blocked(Vec::new()), message)
+    }
+
+    /// The checks of a plan stop the request. If it `is_refused`, waiting cannot help.
+    pub(crate) fn blocked(is_refused: bool, reasons: Vec<Reason>, message: String) -> Self {
+        if is_refused {
+            return Self::new(Kind::Refused(reasons), message);
+        }
+        Self::new(Kind::Blocked(reasons), message)
+    }
+
+    pub(crate) fn not_found(object: impl std::fmt::Display, namespace: &str) -> Self {
+        let message = format!("{object} not found in namespace {namespace}");
+        Self::new(Kind::NotFound(namespace.to_owned()), message)
+    }
+
+    pub(crate) fn api(request: Request, source: kube::Error) -> Self {
+        let message = format!("failed to {request}: {}", why(&source));
+        Self::new(Kind::Api(Some(request.into()), source.into()), message)
+    }
+
+    pub(crate) fn timeout(request: &Request, limit: std::time::Duration) -> Self {
+        let cause = format!("the API server did not respond within {limit:?}");
+        Self::new(Kind::Timeout, format!("failed to {request}: {cause}"))
+    }
+
+    /// The user pressed Ctrl-C.
+    pub fn interrupted() -> Self {
+        Self::new(Kind::Interrupted, "interrupted")
+    }
+
+    /// Adds a next step with a command.
+    pub(crate) fn hint(mut self, text: impl Into<String>, command: Command) -> Self {
+        self.hints.push(Advice::run(text, command, ""));
+        self
+    }
+
+    /// Adds a next step that needs no flags, unless `text` is empty.
+    pub(crate) fn note(mut self, text: impl Into<String>) -> Self {
+        self.hints
+            .extend(Some(Advice::note(text)).filter(|note| !note.text.is_empty()));
+        self
+    }
+
+    /// Replaces the hints, if there is a `better` one.
+    pub(crate) fn preferring(mut self, better: Option<String>) -> Self {
+        self.hints = better.map_or(self.hints, |text| vec![Advice::note(text)]);
+        self
+    }
+
+    /// The request that the API server has rejected.
+    pub(crate) fn request(&self) -> Option<&Request> {
+        match &self.kind {
+            Kind::Api(request, _) => request.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the object does not exist, although its resource type does.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self.kind, Kind::NotFound(_))
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        matches!(self.kind, Kind::Refused(_))
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        matches!(self.kind, Kind::Interrupted)
     }
 
     /// The user declined a confirmation prompt.
@@ -207,25 +273,9 @@ impl Error {
         Self::failed("not confirmed; no changes were made")
     }
 
-    /// A failure for which no command helps.
-    pub fn failed(what: impl Into<String>) -> Self {
-        Self::Failed {
-            what: what.into(),
-            next: String::new(),
-        }
-    }
-
-    /// A failure, with the `command` that helps after the text `purpose`.
-    pub fn advising(what: impl Into<String>, purpose: &str, command: &str) -> Self {
-        Self::Failed {
-            what: what.into(),
-            next: format!("{purpose}\n  {command}"),
-        }
-    }
-
     fn kube(&self) -> Option<&kube::Error> {
-        match self {
-            Self::Api { source, .. } | Self::Read(ReadError::Api { source, .. }) => Some(source),
+        match &self.kind {
+            Kind::Api(_, source) => Some(source),
             _ => None,
         }
     }
@@ -262,7 +312,7 @@ impl Error {
 
     /// Whether the object, or its resource type, does not exist.
     pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::NotFound { .. }) || self.code() == Some(404)
+        self.is_missing() || self.code() == Some(404)
     }
 
     /// Whether the webhook could not be called, or could not read what it needs to decide.
@@ -283,26 +333,20 @@ impl Error {
 
     /// Whether a write may have succeeded although no response arrived.
     pub fn is_unknown_outcome(&self) -> bool {
-        match self {
-            Self::Timeout { .. } => true,
-            _ => match self.kube() {
-                Some(kube::Error::Api(status)) => status.code == 504 || status.code == 502,
-                Some(_) => true,
-                None => false,
-            },
+        match self.kube() {
+            Some(kube::Error::Api(status)) => status.code == 504 || status.code == 502,
+            Some(_) => true,
+            None => matches!(self.kind, Kind::Timeout),
         }
     }
 
     /// The exit code for this error.
     pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Usage(_) => exit::USAGE,
-            Self::Refused(_)
-            | Self::Blocked {
-                is_refused: true, ..
-            } => exit::REFUSED,
-            Self::WouldWait(_) | Self::Blocked { .. } => exit::WAIT,
-            Self::Interrupted => exit::INTERRUPTED,
+        match self.kind {
+            Kind::Usage => exit::USAGE,
+            Kind::Refused(_) => exit::REFUSED,
+            Kind::Blocked(_) => exit::WAIT,
+            Kind::Interrupted => exit::INTERRUPTED,
             _ if self.is_refusal() => exit::REFUSED,
             _ => exit::ERROR,
         }
@@ -310,59 +354,47 @@ impl Error {
 
     /// Whether the API server is unreachable or failing.
     pub(crate) fn is_outage(&self) -> bool {
-        matches!(
-            self,
-            Self::Timeout { .. } | Self::Read(ReadError::Timeout { .. })
-        ) || self.code().is_some_and(|code| code >= 500)
+        matches!(self.kind, Kind::Timeout)
+            || self.code().is_some_and(|code| code >= 500)
             || matches!(
                 self.kube(),
                 Some(kube::Error::Service(_) | kube::Error::HyperError(_))
             )
     }
 
-    /// The suggested next step, if there is one.
-    pub(crate) fn next(&self) -> Option<String> {
-        match self {
-            Self::Failed { next, .. } => Some(next.clone()).filter(|next| !next.is_empty()),
-            Self::NotFound {
-                namespace, hint, ..
-            } => Some(hint.clone().unwrap_or_else(|| {
+    /// The next step that follows from the kind alone.
+    fn general_hint(&self) -> Option<String> {
+        Some(match &self.kind {
+            Kind::NotFound(namespace) if self.hints.is_empty() => {
                 format!("To search outside namespace {namespace}, use -n NAMESPACE.")
-            })),
-            Self::Connect(_) => Some(
-                "Check the cluster and the user of this context: kubectl config view --minify"
-                    .to_owned(),
-            ),
-            Self::Timeout { .. } | Self::Read(ReadError::Timeout { .. }) => {
-                Some("Try again, or increase --request-timeout.".to_owned())
             }
-            Self::Api { request, .. }
+            Kind::Timeout => "Try again, or increase --request-timeout.".to_owned(),
+            Kind::Api(Some(request), _)
                 if request.resource == PATCHES && self.is_webhook_unavailable() =>
             {
-                Some(format!(
-                    "{EDIT_THE_PATCH}. To find the cause: kubectl ichor doctor"
-                ))
+                format!("{EDIT_THE_PATCH}. To find the cause: kubectl ichor doctor")
             }
-            _ => self.kube().and_then(next_for).map(str::to_owned),
-        }
+            _ => next_for(self.kube()?)?.to_owned(),
+        })
     }
 
-    /// Formats the error and the suggested next step for the user.
-    pub fn render(&self) -> String {
-        format!("error: {}", self.message())
-    }
-
-    /// The error and the suggested next step.
-    pub fn message(&self) -> String {
-        let head = match self {
+    /// The message and the next steps. `here` holds the namespace and connection flags.
+    pub(crate) fn text(&self, here: &str) -> String {
+        let mut lines = vec![match &self.kind {
             // Print the API server's message unchanged, because it is the rule's own text.
-            Self::Api { source, .. } if self.is_refusal() => why(source),
-            other => other.to_string(),
-        };
-        match self.next() {
-            Some(next) => format!("{head}\n{next}"),
-            None => head,
+            Kind::Api(Some(_), source) if self.is_refusal() => why(source),
+            _ => self.message.clone(),
+        }];
+        lines.extend(self.general_hint());
+        for hint in &self.hints {
+            lines.push(hint.text.clone());
+            lines.extend(
+                hint.command
+                    .iter()
+                    .map(|command| format!("  {command}{here}")),
+            );
         }
+        lines.join("\n")
     }
 }
 
@@ -416,7 +448,7 @@ mod tests {
         for code in [400, 403, 422] {
             let error = answered(code, said);
             assert_eq!(error.exit_code(), exit::REFUSED);
-            assert_eq!(error.render(), format!("error: {said}"));
+            assert_eq!(error.text(""), said);
         }
         assert!(answered(403, said).is_forbidden());
     }
@@ -428,7 +460,7 @@ mod tests {
             "Internal error occurred: failed calling webhook \"x\": connection refused",
         );
         assert_eq!(error.exit_code(), exit::ERROR);
-        assert!(error.render().contains("kubectl ichor doctor"));
+        assert!(error.text("").contains("kubectl ichor doctor"));
     }
 
     #[test]
@@ -437,10 +469,10 @@ mod tests {
         assert!(!answered(403, "no").is_unknown_outcome());
         assert!(answered(504, "timeout").is_unknown_outcome());
         assert!(
-            Error::Timeout {
-                request: Request::many("list", "pods", None),
-                limit: std::time::Duration::from_millis(1)
-            }
+            Error::timeout(
+                &Request::many("list", "pods", None),
+                std::time::Duration::from_millis(1)
+            )
             .is_unknown_outcome()
         );
     }

@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
+use ichor_text::shell::Command;
 use ichor_text::wrap::wrap;
 use ichor_text::{is_unprintable, printable};
 
+use crate::ui::error::Error;
 use crate::ui::format::Output;
 
 /// The program's environment.
@@ -79,6 +81,8 @@ pub struct Io<'a> {
     pub lines_to_stderr: bool,
     /// Whether a document has been printed, so that the next YAML document needs a separator.
     pub printed_document: bool,
+    /// The namespace and connection flags that each suggested command repeats.
+    pub here: String,
     closed: bool,
     lost: Option<std::io::Error>,
 }
@@ -108,6 +112,7 @@ impl<'a> Io<'a> {
             output: None,
             lines_to_stderr: false,
             printed_document: false,
+            here: String::new(),
             closed: false,
             lost: None,
         }
@@ -209,6 +214,19 @@ impl<'a> Io<'a> {
         self.write_err(&format!("{text}\n"));
     }
 
+    /// Suggests a command on stderr.
+    pub fn hint(&mut self, text: impl std::fmt::Display, command: Command) {
+        self.note(&format!("{text}\n  {command}{}", self.here));
+    }
+
+    /// Prints `error` with its hints, and returns its exit code.
+    pub fn fail(&mut self, error: &Error) -> u8 {
+        if !error.is_interrupted() {
+            self.note(&format!("error: {}", error.text(&self.here)));
+        }
+        error.exit_code()
+    }
+
     fn write_err(&mut self, text: &str) {
         let text = self.prepare(text, self.err_is_terminal);
         let _ = self.err.write_all(text.as_bytes());
@@ -234,6 +252,13 @@ impl<'a> Io<'a> {
     pub fn confirm(&mut self, question: &str) -> bool {
         let answer = self.ask(&format!("{question} [y/N] "));
         answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"))
+    }
+
+    /// Fails unless the user answers `question` with yes.
+    pub fn require(&mut self, question: &str) -> Result<(), Error> {
+        self.confirm(question)
+            .then_some(())
+            .ok_or_else(Error::declined)
     }
 
     /// Prompts on stderr and reads a line. Returns `None` at end of input or on an error.

@@ -8,7 +8,7 @@ use ichor_text::is_unprintable;
 use kube::Resource;
 use serde::Serialize;
 
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, Kind, exit};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 
@@ -26,10 +26,7 @@ pub struct Unserializable(String);
 
 impl From<Unserializable> for Error {
     fn from(error: Unserializable) -> Self {
-        Self::Failed {
-            what: error.to_string(),
-            next: "This is a bug in the plugin. Please report it.".to_owned(),
-        }
+        Self::failed(error.to_string()).note("This is a bug in the plugin. Please report it.")
     }
 }
 
@@ -53,24 +50,19 @@ struct Blocked<'a> {
 /// With `-o json` or `-o yaml`, prints a document if a rule or the state of the cluster stopped
 /// the request. Other errors print none: a missing permission to watch does not stop the work.
 pub fn blocked(io: &mut Io<'_>, error: &Error) {
-    let is_decision = error.rule().is_some()
-        || matches!(
-            error,
-            Error::Blocked { .. } | Error::Refused(_) | Error::WouldWait(_)
-        );
-    let verdict = match error.exit_code() {
-        exit::WAIT if is_decision => Verdict::Wait,
-        exit::REFUSED if is_decision => Verdict::Refuse,
+    let (verdict, reasons) = match &error.kind {
+        Kind::Blocked(reasons) => (Verdict::Wait, &reasons[..]),
+        Kind::Refused(reasons) => (Verdict::Refuse, &reasons[..]),
+        _ if error.rule().is_some() && error.exit_code() == exit::REFUSED => {
+            (Verdict::Refuse, &[][..])
+        }
         _ => return,
     };
     let result = Blocked {
         verdict,
-        reasons: match error {
-            Error::Blocked { reasons, .. } => reasons.iter().map(|r| r.as_str()).collect(),
-            _ => Vec::new(),
-        },
+        reasons: reasons.iter().map(|reason| reason.as_str()).collect(),
         rule: error.rule(),
-        message: error.message(),
+        message: error.text(&io.here),
     };
     if let Some(form) = io.output.filter(|form| DOCUMENTS.contains(form))
         && let Ok(text) = serialize(form, &result)
@@ -126,7 +118,7 @@ pub fn only(output: Option<Output>, allowed: &[Output], command: &str) -> Result
         return Ok(());
     };
     let formats: Vec<_> = allowed.iter().map(|form| form.as_str()).collect();
-    Err(Error::Usage(if formats.is_empty() {
+    Err(Error::usage(if formats.is_empty() {
         format!("{command:?} does not support --output")
     } else {
         format!(

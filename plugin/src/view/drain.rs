@@ -6,10 +6,10 @@ use ichor_api::machine::{DrainPodStatus, DrainStatus};
 use ichor_diagnosis::operation::of_an_operation;
 use ichor_diagnosis::{Finding, Group, Subject, advice};
 use ichor_text::count;
-use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::client::resources::{name_of, namespace_of, node_of};
+use crate::ui::error::ichor;
 use crate::ui::format::{Format, escaped};
 use crate::ui::table::Table;
 
@@ -72,7 +72,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
         };
         return vec![
             format!("{name} (Node {node}) {state}. To see the progress of its removal:"),
-            format!("  {}{here}", Command::new("kubectl ichor status").arg(name)),
+            format!("  {}{here}", ichor("status", name)),
         ];
     };
     let mut head = format!("{name} (Node {node}): {}", totals(drain));
@@ -111,7 +111,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
     lines.extend([
         String::new(),
         "To see how to unblock the drain:".to_owned(),
-        format!("  {}{here}", Command::new("kubectl ichor why").arg(name)),
+        format!("  {}{here}", ichor("why", name)),
     ]);
     lines
 }

@@ -13,6 +13,7 @@ use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::client::resources::{name_of, namespace_of, node_of};
+use crate::ui::error::ichor;
 use crate::ui::format::{Format, escaped};
 use crate::ui::table::Table;
 use crate::view::drain;
@@ -210,9 +211,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         .is_some_and(|c| c.status == ConditionStatus::False);
     if machine.is_being_deleted() && stands && !machine.is_past_leave() {
         let here = format.given.at(namespace_of(&machine.metadata));
-        let cancel = Command::new("kubectl ichor remove")
-            .arg(name_of(&machine.metadata))
-            .words("--cancel");
+        let cancel = ichor("remove", name_of(&machine.metadata)).words("--cancel");
         let cancel = format!("  {cancel}{here}");
         if !lines.contains(&cancel) {
             lines.extend(["To cancel the removal:".to_owned(), cancel]);

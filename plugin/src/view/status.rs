@@ -27,6 +27,7 @@ use ichor_text::{abridged, count};
 
 use crate::client::resources::{is_active_rollout, name_of, node_of};
 use crate::plan::judge::lock_line;
+use crate::ui::error::ichor;
 use crate::ui::format::{Format, escaped};
 use crate::ui::table::Table;
 use crate::view::backup::size;
@@ -529,8 +530,7 @@ pub fn lines(
             trouble_in.push(group.namespace);
         }
         if findings::restore_hold(group).is_some() {
-            let resume =
-                Command::new("kubectl ichor resume").arg(format_args!("tcl/{}", group.name));
+            let resume = ichor("resume", format_args!("tcl/{}", group.name));
             let here = format.given.at(group.namespace);
             lines.push(format!(
                 "Cancel any unwanted work, then let the rest run: {resume}{here}"

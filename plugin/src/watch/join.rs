@@ -8,7 +8,7 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;
 use crate::watch::explain::Topic;
@@ -43,11 +43,11 @@ pub async fn follow(
             .ending(code)
     });
     let followed = followed.await;
-    if matches!(followed, Err(Error::Interrupted)) {
-        let command = session.suggest("kubectl ichor status", name, "-w");
-        io.note(&format!(
-            "\nStopped watching. {name} continues to join. To watch again:\n  {command}"
-        ));
+    if followed.as_ref().is_err_and(Error::is_interrupted) {
+        io.hint(
+            format!("\nStopped watching. {name} continues to join. To watch again:"),
+            ichor("status", name).words("-w"),
+        );
     }
     let code = followed?;
     if code == exit::DONE && machine.is_control_plane() {

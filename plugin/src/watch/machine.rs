@@ -8,7 +8,7 @@ use crate::client::objects::Objects;
 use crate::client::removed::{self, leftover};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -71,14 +71,13 @@ pub async fn watch_machine(
         }
     });
     let followed = followed.await;
-    if matches!(followed, Err(Error::Interrupted)) && last.is_being_deleted() {
-        let watch = session.suggest("kubectl ichor status", &name, "-w");
-        let cancel = session.suggest("kubectl ichor remove", &name, "--cancel");
-        io.note(&format!(
-            "\nThe removal of {name} continues. To watch it again:\n  {watch}"
-        ));
+    if followed.as_ref().is_err_and(Error::is_interrupted) && last.is_being_deleted() {
+        io.hint(
+            format!("\nThe removal of {name} continues. To watch it again:"),
+            ichor("status", &name).words("-w"),
+        );
         if !last.is_past_return() {
-            io.note(&format!("To cancel it:\n  {cancel}"));
+            io.hint("To cancel it:", ichor("remove", &name).words("--cancel"));
         }
     }
     followed?;

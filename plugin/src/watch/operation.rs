@@ -12,7 +12,7 @@ use super::{Frame, Watch, wait};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Format;
 use crate::ui::io::Io;
 use crate::view::operation::{has_report, lines};
@@ -92,11 +92,13 @@ pub(crate) async fn follow(
     })
     .await;
     if followed.is_err() {
-        io.note(&format!(
-            "\nStopped watching. The {} was not canceled. To cancel:\n  {}",
-            action(&latest),
-            session.suggest("kubectl ichor cancel", &name, "")
-        ));
+        io.hint(
+            format!(
+                "\nStopped watching. The {} was not canceled. To cancel:",
+                action(&latest)
+            ),
+            ichor("cancel", &name),
+        );
     }
     followed
 }

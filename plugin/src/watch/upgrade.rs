@@ -11,7 +11,7 @@ use ichor_text::printable;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Format;
 use crate::ui::io::Io;
 use crate::view::progress::Display;
@@ -64,10 +64,10 @@ pub async fn run(
     });
     let followed = followed.await;
     if followed.is_err() {
-        io.note(&format!(
-            "\nStopped watching. The upgrade was not canceled. To watch again:\n  {}",
-            session.suggest("kubectl ichor upgrade", name, "-w")
-        ));
+        io.hint(
+            "\nStopped watching. The upgrade was not canceled. To watch again:",
+            ichor("upgrade", name).words("-w"),
+        );
     }
     followed
 }

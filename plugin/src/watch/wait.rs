@@ -131,7 +131,7 @@ pub async fn admitted<T>(
         }
         let _listening = Listening::begin();
         tokio::select! {
-            () = interrupt::pressed() => return Err(Error::Interrupted),
+            () = interrupt::pressed() => return Err(Error::interrupted()),
             () = tokio::time::sleep(Duration::from_secs(2)) => {}
         }
     }

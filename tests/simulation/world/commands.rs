@@ -183,16 +183,11 @@ impl World {
             match limit {
                 Some(limit) => tokio::time::timeout(limit, command)
                     .await
-                    .unwrap_or(Err(Error::Interrupted)),
+                    .unwrap_or(Err(Error::interrupted())),
                 None => command.await,
             }
         };
-        let code = ended.unwrap_or_else(|error| {
-            if !matches!(error, Error::Interrupted) {
-                io.note(&error.render());
-            }
-            error.exit_code()
-        });
+        let code = ended.unwrap_or_else(|error| io.fail(&error));
         drop(io);
         let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         Output {

@@ -17,7 +17,7 @@ use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, rollout};
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::view::operation::{has_report, message, reason};
 use crate::view::render;
 
@@ -75,7 +75,7 @@ impl Operate<'_> {
         if let Some(advice) = self.override_advice(&plan) {
             lines.push(advice);
         } else {
-            let command = Command::new("kubectl ichor plan").arg(&verb).arg(name);
+            let command = ichor("plan", &verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
             if self.request.spec.reboot.is_some()
@@ -89,14 +89,14 @@ impl Operate<'_> {
                 lines.push(format!("Then, to continue without {name}:\n  {skip}"));
             }
         }
-        Err(Error::Blocked {
-            is_refused: refused,
-            reasons: blocking
+        Err(Error::blocked(
+            refused,
+            blocking
                 .iter()
                 .filter_map(|check| check.reason.map(Reason::from))
                 .collect(),
-            message: lines.join("\n"),
-        })
+            lines.join("\n"),
+        ))
     }
 
     /// How to accept the downtime, if that is what blocks `plan`.
@@ -167,13 +167,7 @@ impl Operate<'_> {
                 Ok(current) if current.is_being_deleted() => break,
                 Ok(current) if retry => operation = current,
                 _ => {
-                    return Err(Error::Failed {
-                        what: format!("{title} is blocked: {}", printable(message(&operation))),
-                        next: format!(
-                            "The operation could not be canceled and may start later ({error}). To cancel:\n  {}",
-                            self.cancel_command(&name)
-                        ),
-                    });
+                    return Err(Error::failed(format!("{title} is blocked: {}", printable(message(&operation)))).hint(format!("The operation could not be canceled and may start later ({error}). To cancel:"), ichor("cancel", &name)));
                 }
             }
         }
@@ -185,11 +179,11 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());
-        Err(Error::Blocked {
-            is_refused: false,
-            reasons: Vec::from_iter(reason(&operation)),
-            message: lines.join("\n"),
-        })
+        Err(Error::blocked(
+            false,
+            Vec::from_iter(reason(&operation)),
+            lines.join("\n"),
+        ))
     }
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.

@@ -35,11 +35,7 @@ impl Operate<'_> {
             _ => "Reboot",
         };
         // A long list scrolls out of view, so the question repeats the context.
-        if io.confirm(&format!("{action} {}?", self.scope())) {
-            Ok(())
-        } else {
-            Err(Error::declined())
-        }
+        io.require(&format!("{action} {}?", self.scope()))
     }
 
     /// Makes the same checks as the command, and stores nothing.

@@ -50,7 +50,7 @@ fn require_member(session: &Session, machine: &TalosMachine) -> Result<(), Error
     } else {
         return Ok(());
     };
-    Err(Error::Refused(format!(
+    Err(Error::refused(format!(
         "cannot reset {name}: {cause}. To see its state:\n  {}",
         session.suggest("kubectl ichor status", name, "")
     )))
@@ -95,11 +95,11 @@ async fn request(
     let accept_data_loss = async {
         let consent = |m: &TalosMachine| Ok(Vec::from_iter(remove.data_loss(m)));
         let stored = remove.annotate(machine.clone(), &consent).await;
-        stored.map(drop).map_err(|error| Error::Failed {
-            what: format!(
+        stored.map(drop).map_err(|error| {
+            Error::failed(format!(
                 "the reset of {name} was requested, but the data loss was not accepted: {error}"
-            ),
-            next: "Run the command again.".to_owned(),
+            ))
+            .note("Run the command again.")
         })
     };
     Box::pin(submission.submit(accept_data_loss, io)).await

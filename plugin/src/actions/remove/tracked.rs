@@ -22,7 +22,7 @@ impl Remove<'_> {
             override_asked: overridden,
             dry_run: self.dry(),
             silent: self.args.yes,
-            interactive: io.in_is_terminal && io.err_is_terminal,
+            interactive: io.is_interactive(),
             ..Call::new(self.session, ACTION, &self.name)
         }
     }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{Afterward, Annotations, Remove, replaced};
 use crate::client::resources::{self, name_of};
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::admitted;
 
@@ -30,14 +30,11 @@ impl Remove<'_> {
         let marked_before = machine.consents(names::ALLOW_DELETE);
         let wanted = |m: &TalosMachine| {
             if m.is_being_deleted() {
-                return Err(Error::advising(
-                    format!(
-                        "TalosMachine {} was deleted by another client while this command was running",
-                        name_of(&m.metadata)
-                    ),
-                    "To check the removal:",
-                    &self.session.suggest("kubectl ichor status", &self.name, ""),
-                ));
+                return Err(Error::failed(format!(
+                    "TalosMachine {} was deleted by another client while this command was running",
+                    name_of(&m.metadata)
+                ))
+                .hint("To check the removal:", ichor("status", &self.name)));
             }
             let allowed = (names::ALLOW_DELETE, "true".to_owned());
             let again = (self.args.afterward == Afterward::JoinsAgain).then(join_again);
@@ -126,8 +123,8 @@ impl Remove<'_> {
         }
         match resources::machine(self.session, &self.name).await {
             Ok(now) if now.metadata.uid == uid && !now.is_being_deleted() => Err(error),
-            Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(_) => Err(error),
+            Err(read) if !read.is_missing() => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -154,9 +151,6 @@ impl Remove<'_> {
         let command = Command::new("kubectl annotate tm")
             .arg(name)
             .arg(format_args!("{key}-"));
-        io.note(&format!(
-            "Warning: failed to remove the annotation {key}, so {name} is not protected from deletion. To remove the annotation:\n  {command}{}",
-            self.session.here()
-        ));
+        io.hint(format!("Warning: failed to remove the annotation {key}, so {name} is not protected from deletion. To remove the annotation:"), command);
     }
 }

@@ -1,7 +1,6 @@
 //! Proposes the manifest of a new TalosMachine in the source that deploys its TalosCluster.
 
 use ichor_api::{TalosMachine, names};
-use ichor_text::shell::Command;
 use serde_json::Value;
 
 use super::gather::Gathered;
@@ -11,6 +10,7 @@ use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::git::{Change, Description, Error, Object, Outcome, Proposal, Work};
 use crate::plan::write::PullRequest;
+use crate::ui::error::ichor;
 
 /// A new machine for a cluster that Git manages.
 #[derive(Clone, Copy, Debug)]
@@ -110,9 +110,7 @@ impl Addition<'_> {
         } else {
             "The machine does not join until it is approved. After this pull request is merged and synced, run:"
         };
-        let approve = Command::new("kubectl ichor approve")
-            .arg(&object.name)
-            .namespace(&object.namespace);
+        let approve = ichor("approve", &object.name).namespace(&object.namespace);
         let mut paragraphs = vec![
             format!(
                 "Adds {} to cluster {} as a {}.",

@@ -30,8 +30,8 @@ pub async fn asked(
     let review = access::override_of(session, action.resource(), name);
     if !matches!(access::may(session, &review).await, Ok(false)) {
         // The advice to add --override would not help.
-        if let Err(denied @ Error::Refused(_)) =
-            access::require(session, &review, action.write_verbs()).await
+        if let Err(denied) = access::require(session, &review, action.write_verbs()).await
+            && denied.is_refused()
         {
             return Err(denied);
         }

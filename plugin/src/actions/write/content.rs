@@ -258,7 +258,7 @@ fn differences(a: &Value, b: &Value, at: &str, fields: &mut Vec<String>) {
 impl Wrong {
     /// Converts the error to a refusal for the user. Nothing has been sent to the cluster.
     pub fn refusal(&self, whence: &str) -> Error {
-        Error::Refused(format!(
+        Error::refused(format!(
             "cannot update the {KIND} from {whence}: {}",
             printable(&self.to_string())
         ))

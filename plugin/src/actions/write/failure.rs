@@ -12,14 +12,12 @@ use crate::ui::error::Error;
 /// Explains `error`, which writing or deleting `name` for `action` returned.
 pub async fn told(session: &Session, error: Error, action: Action, name: &str) -> Error {
     if error.is_unknown_outcome() && error.rule().is_none() {
-        Error::Failed {
-            what: format!(
-                "{error}. {} {name} may or may not have been {}; no pull request was opened",
-                action.kind(),
-                words(action).written
-            ),
-            next: retry_advice(session, action, name),
-        }
+        Error::failed(format!(
+            "{error}. {} {name} may or may not have been {}; no pull request was opened",
+            action.kind(),
+            words(action).written
+        ))
+        .note(retry_advice(session, action, name))
     } else {
         denial(session, error, action, name).await
     }
@@ -54,21 +52,17 @@ async fn denial(session: &Session, error: Error, action: Action, name: &str) -> 
         (Some("tracked"), Some(status)) if status.code == 403 => {
             let review = access::override_of(session, action.resource(), name);
             let actor = access::actor(session).await;
-            let actor = actor.unwrap_or_else(|_| access::UNKNOWN.to_owned());
             let grant = access::grant(&review, &actor, &session.given);
-            Error::Refused(format!("{}\n{grant}", status.message))
+            Error::refused(format!("{}\n{grant}", status.message))
         }
-        (Some(_), Some(status)) if status.code == 503 => Error::Failed {
-            what: format!(
+        (Some(_), Some(status)) if status.code == 503 => Error::failed(format!(
                 "{} {name} was not changed: {}",
                 action.kind(),
                 status.message
-            ),
-            next: format!(
+            )).note(format!(
                 "Your permissions are not the cause. Try again, or check the agent logs:\n  kubectl logs deployment/ichor-agent{}",
                 session.given.named(names::AGENT_NAMESPACE)
-            ),
-        },
+            )),
         _ => access::explained(session, error).await,
     }
 }

@@ -205,7 +205,7 @@ pub enum Response {
 pub fn check_now(now: bool, start: bool, overridden: bool) -> Result<(), Error> {
     if (now || start) && !overridden {
         let flag = if now { "--now" } else { "--start" };
-        return Err(Error::Usage(format!(
+        return Err(Error::usage(format!(
             "{flag} skips a safety delay, so it requires --override"
         )));
     }
@@ -290,14 +290,14 @@ impl<'a> Run<'a> {
             && !wanted.is_live
             && !base.is_made(&gathered.object)
         {
-            return Err(boxed(Error::Failed {
-                what: format!(
+            return Err(boxed(
+                Error::failed(format!(
                     "{} {} was not updated, because {base} changed while the command ran",
                     call.action.kind(),
                     call.name
-                ),
-                next: "Run the command again.".to_owned(),
-            }));
+                ))
+                .note("Run the command again."),
+            ));
         }
         let wanted = match call.joining {
             Some(joining) => wanted.joining(joining, &gathered.object),
@@ -315,9 +315,7 @@ impl<'a> Run<'a> {
 
     /// Looks up the caller's username. A failure is ignored, so that it cannot block an emergency.
     pub async fn identify(&mut self) {
-        if let Ok(actor) = access::actor(self.call.session).await {
-            self.actor = actor;
-        }
+        self.actor = access::actor(self.call.session).await;
     }
 
     async fn carry_out(&mut self, interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
@@ -407,7 +405,7 @@ impl<'a> Run<'a> {
         Box::new(Failed {
             patch: Some(self.by_hand(None)),
             offer: Some(self.offer(false)),
-            ..Failed::from(Error::Refused(message))
+            ..Failed::from(Error::refused(message))
         })
     }
 
@@ -484,8 +482,8 @@ impl<'a> Run<'a> {
             _ => {}
         }
         let error = match why {
-            GitError::Impossible(_) => Error::Refused(format!("{what}\n{next}")),
-            _ => Error::Failed { what, next },
+            GitError::Impossible(_) => Error::refused(format!("{what}\n{next}")),
+            _ => Error::failed(what).note(next),
         };
         Box::new(Failed {
             patch: patch.or_else(|| Some(self.by_hand(Some(edit)))),

@@ -97,10 +97,9 @@ impl Gathered {
     pub async fn about(session: &Session, name: &str, object: Value) -> Result<Self, Error> {
         let reader = session.reader();
         let namespace = session.namespace.clone();
-        let subject = Subject::from_json(&object).map_err(|error| Error::Failed {
-            what: format!("failed to read {name}: {error}"),
-            next: "Check that you are using the right cluster: kubectl config current-context"
-                .to_owned(),
+        let subject = Subject::from_json(&object).map_err(|error| {
+            Error::failed(format!("failed to read {name}: {error}"))
+                .note("Check that you are using the right cluster: kubectl config current-context")
         })?;
         let argocd = session.env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
         let (cluster, (tracking, owner)) = futures::join!(cluster(session, &object), async {

@@ -85,12 +85,8 @@ impl Call<'_> {
             self.session.tell(io);
             code = self.show(&ended, io)?;
         }
-        if let Some(Err(error)) = self
-            .start
-            .map(|start| start.result(self.session, self.name))
-        {
-            io.note(&error.render());
-            code = error.exit_code();
+        if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
+            code = io.fail(&error);
         }
         let content_refused = match &ended {
             Err(failed) => failure::content_refused(&failed.error),
@@ -154,7 +150,7 @@ impl Call<'_> {
                 output::blocked(io, &failed.error);
                 match &failed.state {
                     Some(state) => io.note(state),
-                    None => io.note(&failed.error.render()),
+                    None => _ = io.fail(&failed.error),
                 }
                 Ok(failed.error.exit_code())
             }

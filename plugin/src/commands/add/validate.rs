@@ -14,7 +14,7 @@ use crate::ui::error::Error;
 /// Needs no permission, like the pull request.
 pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {
     let refuse = |cause: String| {
-        Error::Refused(format!(
+        Error::refused(format!(
             "cannot add {}: {cause}",
             name_of(&machine.metadata)
         ))

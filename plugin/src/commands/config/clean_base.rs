@@ -42,9 +42,7 @@ pub fn run(args: &CleanBaseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     match &args.output_dir {
         Some(directory) => clean_directory(args, directory, io)?,
         None if args.input.is_dir() => {
-            return Err(Error::Usage(
-                "a directory requires --output-dir DIR".to_owned(),
-            ));
+            return Err(Error::usage("a directory requires --output-dir DIR"));
         }
         None => clean_secret(args, io)?,
     }

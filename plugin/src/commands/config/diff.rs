@@ -5,7 +5,6 @@ use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::differences;
-use ichor_text::shell::Command;
 
 use crate::actions::patch::{parsed_patches, warn_if_stale};
 use crate::args::complete::complete_machine_or_node;
@@ -13,7 +12,7 @@ use crate::args::parse::parse_machine_or_node;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::config::{Machine, Report, Setting, Unchecked};
@@ -90,14 +89,7 @@ pub async fn run(session: &Session, args: &DiffArgs, io: &mut Io<'_>) -> Result<
     }
     if let Some(name) = theirs {
         let text = format!("To overwrite the changes made outside Ichor on {name}:");
-        io.out_lines(
-            Advice::run(
-                text,
-                Command::new("kubectl ichor config apply").arg(name),
-                &here,
-            )
-            .lines(),
-        );
+        io.out_lines(Advice::run(text, ichor("config apply", name), &here).lines());
     }
     Ok(code)
 }

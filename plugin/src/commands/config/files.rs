@@ -23,10 +23,7 @@ pub struct Documents {
 }
 
 pub fn failure(what: &str, next: &str) -> Error {
-    Error::Failed {
-        what: printable(what).into_owned(),
-        next: next.to_owned(),
-    }
+    Error::failed(printable(what).into_owned()).note(next.to_owned())
 }
 
 pub fn unreadable(path: &Path, cause: impl Display) -> Error {

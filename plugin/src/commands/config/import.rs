@@ -120,9 +120,9 @@ impl From<ImportError> for Error {
     fn from(error: ImportError) -> Self {
         let cause = error.to_string();
         let next = match error {
-            ImportError::NoCluster => return Self::Usage(format!("{cause}. Add --of CLUSTER")),
+            ImportError::NoCluster => return Self::usage(format!("{cause}. Add --of CLUSTER")),
             ImportError::UnknownHost(_) => {
-                return Self::Usage(format!("--rename: {}", printable(&cause)));
+                return Self::usage(format!("--rename: {}", printable(&cause)));
             }
             ImportError::Input { .. } | ImportError::Empty => "",
             ImportError::Unresolved(_) => "Export them, or add --env-file FILE.",
@@ -140,10 +140,7 @@ impl From<ImportError> for Error {
 }
 
 fn failure(cause: &str, next: &str) -> Error {
-    Error::Failed {
-        what: format!("nothing was imported: {}", printable(cause)),
-        next: next.to_owned(),
-    }
+    Error::failed(format!("nothing was imported: {}", printable(cause))).note(next.to_owned())
 }
 
 fn list(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, io: &mut Io<'_>) {

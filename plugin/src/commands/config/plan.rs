@@ -52,11 +52,11 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
             .iter()
             .find(|cluster| name_of(&cluster.metadata) == name)
         else {
-            return Err(Error::NotFound {
-                what: format!("TalosCluster {}", ichor_text::printable(name)),
-                namespace: session.namespace.clone(),
-                hint: resources::elsewhere(session, "status").await,
-            });
+            return Err(Error::not_found(
+                format!("TalosCluster {}", ichor_text::printable(name)),
+                &session.namespace,
+            )
+            .preferring(resources::elsewhere(session, "status").await));
         };
         report.patches.push(check(
             proposed,

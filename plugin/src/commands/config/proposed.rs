@@ -38,9 +38,7 @@ impl Input {
             }
         }
         if input.manifests.is_empty() && input.bare.is_empty() {
-            return Err(Error::Usage(
-                "the input contains no TalosConfigPatch".to_owned(),
-            ));
+            return Err(Error::usage("the input contains no TalosConfigPatch"));
         }
         Ok(input)
     }
@@ -115,17 +113,13 @@ impl Input {
             }
         }
         if patches.is_empty() {
-            return Err(Error::NotFound {
-                what: "TalosCluster".to_owned(),
-                namespace: namespace.to_owned(),
-                hint: None,
-            });
+            return Err(Error::not_found("TalosCluster", namespace));
         }
         let parsed = patches.into_iter().map(|mut patch| {
             let own = patch.metadata.namespace.get_or_insert_with(|| namespace.to_owned());
             if own != namespace {
                 let own = printable(own);
-                return Err(Error::Usage(format!("the input has a patch in namespace {own}, not {namespace}. Select it with --namespace")));
+                return Err(Error::usage(format!("the input has a patch in namespace {own}, not {namespace}. Select it with --namespace")));
             }
             patch.status = None;
             let rules = rules_for(&patch, stored);

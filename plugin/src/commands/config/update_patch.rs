@@ -83,7 +83,7 @@ pub async fn run(
     };
     match &args.filename {
         Some(file) => update.by_file(file, io).await,
-        None if !(io.in_is_terminal && io.out_is_terminal) => Err(Error::Usage(format!(
+        None if !(io.in_is_terminal && io.out_is_terminal) => Err(Error::usage(format!(
             "cannot edit TalosConfigPatch {} without a terminal; provide the new content with -f FILE, or -f - for standard input",
             args.name
         ))),
@@ -105,13 +105,12 @@ impl Update<'_> {
         } else {
             (file.display().to_string(), read(file))
         };
-        let bytes = read.map_err(|error| Error::Failed {
-            what: format!("failed to read {whence}: {error}"),
-            next: "Specify a file that contains the patch text or a TalosConfigPatch manifest."
-                .to_owned(),
+        let bytes = read.map_err(|error| {
+            Error::failed(format!("failed to read {whence}: {error}"))
+                .note("Specify a file that contains the patch text or a TalosConfigPatch manifest.")
         })?;
         if bytes.len() as u64 > READ_AT_MOST {
-            return Err(Error::Refused(format!(
+            return Err(Error::refused(format!(
                 "cannot update the TalosConfigPatch from {whence}: the input exceeds {READ_AT_MOST} bytes"
             )));
         }
@@ -149,7 +148,7 @@ impl Update<'_> {
             override_asked: self.overridden,
             dry_run,
             silent,
-            interactive: io.in_is_terminal && io.err_is_terminal,
+            interactive: io.is_interactive(),
             ..Call::new(self.session, ACTION, &self.args.name)
         };
         if !silent && let Some(reach) = self.reach(&content.text).await {

@@ -24,7 +24,7 @@ use crate::client::session::{DryRun, Session};
 use crate::git::Change;
 use crate::plan::upgrade::preview;
 use crate::plan::write::{Action, Reason, WritePlan, plan_write};
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -116,7 +116,7 @@ pub(super) async fn run(
     let (old, machines) = (&selection.cluster, &selection.machines);
     let installers = entries::rewritten(old, machines, &assignments, &selection.targets);
     if installers.len() > entries::LIMIT {
-        return Err(Error::Refused(format!(
+        return Err(Error::refused(format!(
             "spec.upgrades.installers was not changed, because it would have more than {} entries. Replace entries that name machines with roles or selectors",
             entries::LIMIT
         )));
@@ -151,10 +151,10 @@ pub(super) async fn run(
     };
     let code = Box::pin(upgrade::submit(call, preview.as_ref(), args.queue, io)).await?;
     if code == exit::DONE && !dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
-        io.note(&format!(
-            "To watch the installation, once the cluster has the change:\n  {}",
-            session.suggest("kubectl ichor upgrade", name, "-w")
-        ));
+        io.hint(
+            "To watch the installation, once the cluster has the change:",
+            ichor("upgrade", name).words("-w"),
+        );
     }
     Ok(code)
 }
@@ -164,7 +164,9 @@ fn check_confirmable(args: &ExtensionsArgs, io: &Io<'_>) -> Result<(), Error> {
     if args.yes || args.dry_run != DryRun::None || io.is_interactive() {
         return Ok(());
     }
-    Err(Error::Usage("changing extensions reboots machines and requires confirmation, but there is no terminal. To skip the prompt, add --yes".to_owned()))
+    Err(Error::usage(
+        "changing extensions reboots machines and requires confirmation, but there is no terminal. To skip the prompt, add --yes",
+    ))
 }
 
 /// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.
@@ -192,10 +194,10 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<()
         return Ok(());
     }
     let object = format!("tcl/{}", name_of(&cluster.metadata));
-    Err(Error::WouldWait(format!(
+    Err(Error::would_wait(format!(
         "the extensions were not changed, because that would restart an upgrade that is held: {}. Set spec.talos.version and spec.upgrades.installers to what the machines run, or continue that upgrade first:\n  {}{}",
         printable(&hold.message),
-        Command::new("kubectl ichor resume").arg(object),
+        ichor("resume", object),
         session.here()
     )))
 }
@@ -213,7 +215,7 @@ async fn check_permission(
             WritePlan::Refused {
                 reason: Reason::CannotTell,
                 message,
-            } => return Err(Error::Refused(message)),
+            } => return Err(Error::refused(message)),
             WritePlan::Direct => {}
             // A change in Git needs the schematic, but no permission in the cluster.
             _ => return Ok(()),
@@ -392,10 +394,7 @@ impl<'m> Group<'m> {
         let mut machines = self.machines.clone();
         let id = if self.is_changed() {
             let schematic = self.schematic.with_extensions(&self.extensions);
-            let schematic = schematic.ok_or_else(|| Error::Failed {
-                what: format!("cannot edit the schematic of {}", printable(&self.repository.to_string())),
-                next: "Register the new schematic yourself, and name its installer in spec.upgrades.installers.".to_owned(),
-            })?;
+            let schematic = schematic.ok_or_else(|| Error::failed(format!("cannot edit the schematic of {}", printable(&self.repository.to_string()))).note("Register the new schematic yourself, and name its installer in spec.upgrades.installers."))?;
             io.note(&format!("{}\n", self.upload("Uploading").join("\n")));
             self.factory.register(&schematic).await?
         } else {

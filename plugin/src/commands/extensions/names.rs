@@ -30,15 +30,14 @@ pub(super) fn resolve(
                 .filter(|(score, _)| *score > 0.75)
                 .max_by(|a, b| a.0.total_cmp(&b.0));
             let hint = nearest.map(|(_, name)| format!("Did you mean {}? ", printable(name)));
-            Err(Error::Failed {
-                what: format!("Talos {version} has no extension {typed:?}"),
-                next: format!(
+            Err(
+                Error::failed(format!("Talos {version} has no extension {typed:?}")).note(format!(
                     "{}To list the extensions:\n  {list}",
                     hint.unwrap_or_default()
-                ),
-            })
+                )),
+            )
         }
-        _ => Err(Error::Usage(format!(
+        _ => Err(Error::usage(format!(
             "several extensions are called {typed:?}. Name one of them: {}",
             printable(&found.join(", "))
         ))),
@@ -65,7 +64,7 @@ mod tests {
             ),
             ("wayland", Err("\nTo list the extensions:")),
         ] {
-            let found = resolve(typed, &known, &version, "list").map_err(|error| error.render());
+            let found = resolve(typed, &known, &version, "list").map_err(|error| error.text(""));
             match expected {
                 Ok(name) => assert_eq!(found.as_deref(), Ok(name)),
                 Err(part) => assert!(found.unwrap_err().contains(part), "{typed}"),

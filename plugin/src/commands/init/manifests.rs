@@ -72,29 +72,24 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         let observe = Command::new("kubectl patch tcl")
             .arg(name)
             .merge_patch(&json!({"spec": {"mode": Mode::Observe}}));
-        return Err(Error::Failed {
-            what: format!(
-                "TalosCluster {name} already exists in Manage mode, and init changes no existing object"
-            ),
-            next: format!(
-                "To switch it to Observe mode:\n  {observe}{}",
-                found.given.named(namespace_of(&cluster.metadata))
-            ),
-        });
+        return Err(Error::failed(format!(
+            "TalosCluster {name} already exists in Manage mode, and init changes no existing object"
+        ))
+        .note(format!(
+            "To switch it to Observe mode:\n  {observe}{}",
+            found.given.named(namespace_of(&cluster.metadata))
+        )));
     }
     let there = there.map(|c| (namespace_of(&c.metadata), name_of(&c.metadata)));
     if let Some((namespace, cluster)) = there
         && (at.is_some_and(|at| at != namespace) || name.is_some_and(|name| name != cluster))
     {
-        return Err(Error::Failed {
-            what: format!(
+        return Err(Error::failed(format!(
                 "TalosCluster {cluster} in namespace {namespace} already manages this Kubernetes cluster"
-            ),
-            next: format!(
+            )).note(format!(
                 "To generate the missing TalosMachines:\n  kubectl ichor init{}",
                 found.given.named(namespace)
-            ),
-        });
+            )));
     }
     let (at, cluster) = there.unwrap_or((
         at.unwrap_or(names::CLUSTERS_NAMESPACE),
@@ -157,11 +152,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         machines.push(object("TalosMachine", at, name, &spec));
     }
     if control_planes.is_empty() {
-        return Err(Error::advising(
-            format!("no Node that runs Talos has the label {CONTROL_PLANE}"),
-            "Check that the current context points to a Talos cluster:",
-            &format!("kubectl get nodes -o wide{}", found.given.flags()),
-        ));
+        return Err(Error::failed(format!("no Node that runs Talos has the label {CONTROL_PLANE}")).note(format!("Check that the current context points to a Talos cluster:\n  kubectl get nodes -o wide{}", found.given.flags())));
     }
     if there.is_some() {
         declared.there.push(format!("TalosCluster {cluster}"));
@@ -318,7 +309,7 @@ mod tests {
             }
             assert!(!text.contains("os:admin"), "{text}");
             found.clusters.push(cluster(&["cp-1"]));
-            let refused = declare(&found, None, None).unwrap_err().render();
+            let refused = declare(&found, None, None).unwrap_err().text("");
             assert!(refused.contains("kubectl patch tcl demo"), "{refused}");
         }
     }
@@ -358,7 +349,7 @@ mod tests {
         assert_eq!(names.collect::<Vec<_>>(), ["cp-3", "worker-1"]);
         assert_eq!(declared.notes.len(), 1, "{:?}", declared.notes);
         for (at, name) in [(Some("shop"), None), (None, Some("prod"))] {
-            let refused = declare(&found, at, name).unwrap_err().render();
+            let refused = declare(&found, at, name).unwrap_err().text("");
             assert!(
                 refused.contains("kubectl ichor init -n default"),
                 "{refused}"

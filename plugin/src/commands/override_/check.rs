@@ -159,9 +159,7 @@ async fn check(
     let (through, incomplete) = access::rules_for(session, &review)
         .await
         .unwrap_or((Vec::new(), true));
-    let actor = access::actor(session)
-        .await
-        .unwrap_or_else(|_| access::UNKNOWN.to_owned());
+    let actor = access::actor(session).await;
     let revert = gathered.as_ref().map(|gathered| {
         let change = Change::Fields {
             paths: vec![match resource {

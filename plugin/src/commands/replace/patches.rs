@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::actions::patch;
 use crate::client::resources;
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::until;
 
@@ -73,10 +73,10 @@ pub async fn wait(
                 ),
                 None => (format!("{name} has joined, but"), ""),
             };
-            return Err(Error::WouldWait(format!(
-                "{result} does not have all of its patches: {cause}\nFix the cause{then}:\n  {}",
-                session.suggest("kubectl ichor why", name, "")
-            )));
+            return Err(Error::would_wait(format!(
+                "{result} does not have all of its patches: {cause}"
+            ))
+            .hint(format!("Fix the cause{then}:"), ichor("why", name)));
         }
         if cause != shown {
             io.note(&format!("Waiting for the patches of {name}: {cause}"));

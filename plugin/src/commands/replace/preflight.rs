@@ -8,13 +8,14 @@ use std::time::Duration;
 use ichor_api::conditions::JOINING;
 use ichor_api::{TalosMachine, names};
 use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::tracking::is_in_git;
 use crate::plan::replace::in_maintenance;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::{self, admitted};
 
@@ -34,16 +35,12 @@ pub(super) async fn before_dead_removal(
         return Ok(());
     }
     if new.spec.rejected {
-        return Err(refusal(
-            session,
-            name,
-            &format!("{with} has spec.rejected set"),
-        ));
+        return Err(refusal(name, &format!("{with} has spec.rejected set")));
     }
     if !in_maintenance(&new) {
         // A machine that is joining has left maintenance mode because it accepted its configuration.
         if new.condition(JOINING).is_none() {
-            return Err(Error::WouldWait(format!(
+            return Err(Error::would_wait(format!(
                 "{name} was not removed: its replacement {with} has not been seen in maintenance mode at {}.\nBoot {with} into maintenance mode, then run the same command again.",
                 printable(&new.spec.address)
             )));
@@ -54,7 +51,7 @@ pub(super) async fn before_dead_removal(
             "Ichor cannot check in advance that the replacement {with} can join: the check annotates its TalosMachine, which only Git may change"
         );
         if !is_in_git(session, old).await {
-            return Err(refusal(session, name, &cause));
+            return Err(refusal(name, &cause));
         }
         io.note(&format!(
             "Warning: {cause}. Check its join configuration before you merge the removal of {name}."
@@ -86,24 +83,18 @@ pub(super) async fn can_join(
     session.tell(io);
     match result? {
         Some(check) if check.passed => Ok(()),
-        Some(check) => Err(refusal(session, old, &printable(&check.message))),
-        None => Err(Error::Failed {
-            what: format!(
+        Some(check) => Err(refusal( old, &printable(&check.message))),
+        None => Err(Error::failed(format!(
                 "{old} was not removed: the agent did not report within {TIMEOUT:?} whether {name} can join"
-            ),
-            next: format!(
-                "Check that the agent is running and is not older than the plugin:\n  kubectl ichor doctor{}",
-                session.here()
-            ),
-        }),
+            )).hint("Check that the agent is running and is not older than the plugin:", Command::new("kubectl ichor doctor"))),
     }
 }
 
-fn refusal(session: &Session, old: &str, cause: &str) -> Error {
-    Error::Refused(format!(
-        "{old} was not removed: {cause}\nTo remove {old} without a replacement:\n  {}",
-        session.suggest("kubectl ichor remove", old, "")
-    ))
+fn refusal(old: &str, cause: &str) -> Error {
+    Error::refused(format!("{old} was not removed: {cause}")).hint(
+        format!("To remove {old} without a replacement:"),
+        ichor("remove", old),
+    )
 }
 
 async fn annotate(

@@ -40,11 +40,10 @@ pub async fn run(
     let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
     let route = route(session, &cluster, Action::Resume, overridden).await?;
     if !is_stopped && route == Route::Direct {
-        return Err(Error::advising(
-            format!("TalosCluster {name} is not paused and has no held work to resume"),
-            "To see what is blocked:",
-            &format!("kubectl ichor why{}", session.here()),
-        ));
+        return Err(Error::failed(format!(
+            "TalosCluster {name} is not paused and has no held work to resume"
+        ))
+        .hint("To see what is blocked:", Command::new("kubectl ichor why")));
     }
     if let Some(hold) = hold {
         io.note(&format!(
@@ -65,9 +64,7 @@ pub async fn run(
         for warning in findings::obstacles(&cluster, session.clock()) {
             io.note(&warning);
         }
-        if !io.confirm("Continue?") {
-            return Err(Error::declined());
-        }
+        io.require("Continue?")?;
     }
     for (key, token) in tokens.into_iter().flatten() {
         let patch = json!({"metadata": {"annotations": {key: token}}});
@@ -88,8 +85,8 @@ async fn release(
     io.note(&summary(cluster, &here).join("\n"));
     if !yes {
         if !io.in_is_terminal {
-            return Err(Error::Usage(
-                "the held work was not resumed: confirmation needs a terminal. To resume it without a prompt, add --yes".to_owned(),
+            return Err(Error::usage(
+                "the held work was not resumed: confirmation needs a terminal. To resume it without a prompt, add --yes",
             ));
         }
         if io.ask(&format!("Type {name} to resume: ")).as_deref() != Some(name) {
@@ -103,10 +100,10 @@ async fn release(
         .restore_hold()
         .is_some_and(|current| current != token)
     {
-        return Err(Error::Failed {
-            what: format!("TalosCluster {name} was not resumed: the cause of the hold has changed"),
-            next: "Run the command again to review the new hold.".to_owned(),
-        });
+        return Err(Error::failed(format!(
+            "TalosCluster {name} was not resumed: the cause of the hold has changed"
+        ))
+        .note("Run the command again to review the new hold."));
     }
     let line = format!("TalosCluster {name} resumed.");
     audit::changed(session, "resume", &cluster, &line, io).await?;

@@ -10,7 +10,7 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 
 /// Warns if one of `machines` is damaged, and asks on a terminal.
@@ -40,11 +40,8 @@ pub async fn accept_loss(
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
     let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
-        return Err(Error::advising(
-            format!("{name} has no loss to accept"),
-            "To see its state:",
-            &session.suggest("kubectl ichor why", name, ""),
-        ));
+        return Err(Error::failed(format!("{name} has no loss to accept"))
+            .hint("To see its state:", ichor("why", name)));
     };
     confirm(session, &machine, &[name], !yes, io).await?;
     let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});
@@ -80,10 +77,10 @@ async fn confirm(
             "Any machine that gets the same change later may be damaged in the same way".to_owned()
         }
     };
-    io.note(&format!(
-        "Warning: {cause}.\n{next}. For safer choices:\n  {}",
-        session.suggest("kubectl ichor why", name, "")
-    ));
+    io.hint(
+        format!("Warning: {cause}.\n{next}. For safer choices:"),
+        ichor("why", name),
+    );
     if may_ask && io.is_interactive() && !io.confirm("Continue anyway?") {
         return Err(Error::declined());
     }

@@ -11,7 +11,7 @@ use crate::actions::pause::require_rollout;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 
 /// How often the patch is attempted while the agent keeps updating the status.
@@ -34,7 +34,7 @@ pub async fn run(
     let mut candidates = match target.filter(|target| !skipped.contains(target)) {
         Some(name) => {
             let operation = resources::operation(session, name).await?;
-            require_rollout(session, &operation, "skip a machine in")?;
+            require_rollout(&operation, "skip a machine in")?;
             vec![operation]
         }
         None => resources::operations(session, Some(&session.namespace)).await?,
@@ -44,20 +44,23 @@ pub async fn run(
     let operation = match &candidates[..] {
         [operation] => operation,
         [] => {
-            return Err(Error::Failed {
-                what: format!("cannot skip {list}: no matching rollout is in progress"),
-                next: format!("To list the operations:\n  kubectl get talosoperations{here}"),
-            });
+            return Err(Error::failed(format!(
+                "cannot skip {list}: no matching rollout is in progress"
+            ))
+            .hint(
+                "To list the operations:",
+                Command::new("kubectl get talosoperations"),
+            ));
         }
         several => {
             let commands: Vec<_> = several
                 .iter()
                 .map(|o| {
-                    let resume = Command::new("kubectl ichor resume").arg(name_of(&o.metadata));
+                    let resume = ichor("resume", name_of(&o.metadata));
                     format!("  {}{here}", resume.flag("--skip", &list))
                 })
                 .collect();
-            return Err(Error::Usage(format!(
+            return Err(Error::usage(format!(
                 "several rollouts are in progress. Name one:\n{}",
                 commands.join("\n")
             )));

@@ -92,11 +92,11 @@ pub async fn ignore(
     crate::actions::start::check_unpaused(session, rollback)?;
     let marker = marker(session, cluster, rollback, checks);
     let stored = resources::patch(session, rollback, Start::patch(Some(&marker))).await;
-    stored.map(drop).map_err(|error| Error::Failed {
-        what: format!(
+    stored.map(drop).map_err(|error| {
+        Error::failed(format!(
             "the rollback was requested, but may still wait for the health checks: {error}"
-        ),
-        next: "Run the command again.".to_owned(),
+        ))
+        .note("Run the command again.")
     })
 }
 

@@ -13,7 +13,7 @@ use crate::client::session::{DryRun, Session};
 use crate::commands::rollback::RollbackArgs;
 use crate::plan::selection::Selection;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 
 const ALL: Selection<'static> = Selection::Matching {
@@ -110,13 +110,9 @@ pub(super) async fn run(
     }
     let code = Box::pin(withdraw(session, name, &upgrades, &plan, io))
         .await
-        .unwrap_or_else(|error| {
-            io.note(&error.render());
-            error.exit_code()
-        });
+        .unwrap_or_else(|error| io.fail(&error));
     if code != exit::DONE {
-        let repeat = session.suggest("kubectl ichor rollback --revert --of", name, "");
-        io.note(&format!("The spec may still request the upgrade. A rollback that was requested continues. To finish the revert:\n  {repeat}"));
+        io.hint("The spec may still request the upgrade. A rollback that was requested continues. To finish the revert:", ichor("rollback --revert --of", name));
     }
     let code = code.max(Box::pin(check_others(session, name, &machines, io)).await);
     match rollback {
@@ -165,7 +161,7 @@ fn checked_plan<'m>(
                     .iter()
                     .find_map(|m| crate::commands::rollback::unbooted(session, m)) =>
             {
-                return Error::Refused(format!("nothing was changed: {advice}"));
+                return Error::refused(format!("nothing was changed: {advice}"));
             }
             Refusal::NotBegun(version) => format!(
                 "To set the target back:\n  {} --talos {version}",
@@ -176,7 +172,7 @@ fn checked_plan<'m>(
                 suggest("kubectl ichor rollback --all --dry-run --of")
             ),
         };
-        Error::Refused(format!(
+        Error::refused(format!(
             "nothing was changed, because the upgrade cannot be reverted: {refusal}\n{next}"
         ))
     })?;
@@ -186,7 +182,7 @@ fn checked_plan<'m>(
             .all(|own| own.metadata.name != m.metadata.name)
     }) {
         None => Ok(plan),
-        Some(other) => Err(Error::Refused(format!(
+        Some(other) => Err(Error::refused(format!(
             "nothing was changed, because {} runs the upgrade too. To revert it on every machine:\n  {}",
             name_of(&other.metadata),
             suggest("kubectl ichor rollback --revert --of")

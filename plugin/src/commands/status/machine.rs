@@ -22,7 +22,7 @@ pub async fn show(
 ) -> Result<u8, Error> {
     output::only(io.output, &output::TABLES, "status MACHINE")?;
     let found = resources::find_machine(session, name).await;
-    if let Err(Error::NotFound { .. }) = found
+    if found.as_ref().is_err_and(Error::is_missing)
         && let Some(became) = became(session, name).await
     {
         session.tell(io);

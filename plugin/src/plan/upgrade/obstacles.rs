@@ -18,7 +18,6 @@ use ichor_fleet::queue::reported_reason;
 use ichor_machine_config::ParsedPatch;
 use ichor_rollout::{Gate, Wait};
 use ichor_rules::verdict::Rule;
-use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use ichor_upgrade::predecessor;
 use tokio::time::sleep;
@@ -28,6 +27,7 @@ use crate::client::session::Session;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::upgrade::{Obstacle, Preview};
 use crate::plan::{DRAIN, Plan, gather};
+use crate::ui::error::ichor;
 
 const REBOOTS: &str = "drains and the last worker";
 
@@ -307,7 +307,7 @@ fn drain(plan: &Plan, here: &str) -> Option<Obstacle> {
         [] => check.message.clone(),
         _ => abridged(&pods, 2),
     };
-    let details = Command::new("kubectl ichor plan reboot").arg(name);
+    let details = ichor("plan reboot", name);
     let message = format!("on {name}, {cause}. For the fix: {details}{here}");
     Some(Obstacle::new(Reason::DrainFailed, Some(name), message))
 }

@@ -5,6 +5,7 @@ use ichor_text::abridged;
 use ichor_text::shell::Command;
 
 use crate::client::resources::name_of;
+use crate::ui::error::ichor;
 
 /// Names the stale values of `source`. The caller adds the command.
 pub fn stale(audit: &BaseAudit, source: &str) -> Option<String> {
@@ -39,7 +40,7 @@ pub fn disks(audit: &BaseAudit) -> Option<(String, String)> {
 
 /// The command that removes the stale values from `input`.
 pub fn clean(audit: &BaseAudit, input: impl std::fmt::Display) -> Command {
-    let command = Command::new("kubectl ichor config clean-base").arg(input);
+    let command = ichor("config clean-base", input);
     audit
         .stale_files
         .iter()

@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 
 use ichor_api::overrides::digest;
 use ichor_gitops::forecast::{Forecast, Outcome};
-use ichor_text::shell::Command;
 use serde_json::Value;
 
 use super::Run;
@@ -16,6 +15,7 @@ use crate::actions::write::gitops;
 use crate::actions::write::markdown::escape;
 use crate::git::{Change, Description, Work};
 use crate::plan::write::{Action, Edit};
+use crate::ui::error::ichor;
 
 /// What a pull request describes.
 #[derive(Clone, Copy)]
@@ -172,8 +172,7 @@ Action::Upgrade | Action::Extensions => return None,
             ),
             Action::DeleteMachine if edit == Edit::AddAllowDelete => format!(
                 "This allows deleting machine {name}, but does not remove it. After the merge is synced, open the second pull request with:\n\n    {}",
-                Command::new("kubectl ichor remove")
-                    .arg(&self.gathered.name)
+                ichor("remove", &self.gathered.name)
                     .namespace(&self.gathered.namespace)
             ),
             Action::DeleteMachine if overridden => format!(

@@ -115,7 +115,7 @@ impl Run<'_> {
                 }
                 self.hand_over(&mut finished, patch, Some(request.edit));
             }
-            None if self.call.dry_run => return Err(Box::new(Error::Interrupted.into())),
+            None if self.call.dry_run => return Err(Box::new(Error::interrupted().into())),
             None => {
                 self.hand_over(&mut finished, None, Some(request.edit));
                 return Err(interrupted(format!(
@@ -193,7 +193,7 @@ impl Run<'_> {
 fn interrupted(state: String) -> Box<Failed> {
     Box::new(Failed {
         state: Some(state),
-        ..Failed::from(Error::Interrupted)
+        ..Failed::from(Error::interrupted())
     })
 }
 

@@ -2,11 +2,9 @@
 
 use std::path::PathBuf;
 
-use ichor_text::shell::Command;
-
 use crate::client::session::Session;
 use crate::git::patch_file;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Env;
 
 /// The editor to use if none is configured, as in kubectl.
@@ -56,9 +54,7 @@ impl Draft {
                 folder.display()
             ))
         })?;
-        let command = Command::new("kubectl ichor update-patch")
-            .arg(name)
-            .flag("-f", path.display());
+        let command = ichor("update-patch", name).flag("-f", path.display());
         let retry = format!("{command}{}", session.given.at(namespace));
         Ok(Self { path, retry })
     }
@@ -99,10 +95,8 @@ impl Draft {
 }
 
 fn failed(what: &str) -> Error {
-    Error::Failed {
-        what: format!("{what}. The TalosConfigPatch was not changed"),
-        next: "Provide the new content with -f FILE instead.".to_owned(),
-    }
+    Error::failed(format!("{what}. The TalosConfigPatch was not changed"))
+        .note("Provide the new content with -f FILE instead.")
 }
 
 /// Opens `draft` in `KUBE_EDITOR` or else `EDITOR`, and waits for the editor to exit. Either

@@ -3,10 +3,10 @@
 use ichor_api::TalosCluster;
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::findings;
-use ichor_text::shell::Command;
 
 use super::{Check, Found, State, check, wrong};
 use crate::client::resources::{name_of, namespace_of};
+use crate::ui::error::ichor;
 use crate::view::backup;
 
 pub(super) fn checks(found: &Found, clock: Clock) -> Vec<Check> {
@@ -28,8 +28,7 @@ fn of_cluster(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         };
     };
     let create = found.command(
-        Command::new("kubectl ichor backup create")
-            .arg(name)
+        ichor("backup create", name)
             .words("-w")
             .namespace(namespace),
     );

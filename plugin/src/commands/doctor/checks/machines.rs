@@ -5,10 +5,10 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{advice, reachability};
 use ichor_rules::availability::is_off;
-use ichor_text::shell::Command;
 
 use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
 use crate::client::resources::{name_of, namespace_of};
+use crate::ui::error::ichor;
 
 /// Whether the machine's cluster became Ready so recently that the machine's status may be older.
 fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {
@@ -104,8 +104,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             wrong(title, told, command)
         } else {
             let command = found.command(
-                Command::new("kubectl ichor why")
-                    .arg(name)
+                ichor("why", name)
                     .namespace(namespace),
             );
             wrong(title, &ready.message, command)

@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::{Check, Found, State, check};
 use crate::client::resources::{name_of, namespace_of};
+use crate::ui::error::ichor;
 
 pub(super) fn checks(found: &Found) -> impl Iterator<Item = Check> {
     let patches = found
@@ -55,7 +56,7 @@ fn operation(found: &Found, operation: &TalosOperation) -> Option<Check> {
     let is_paused = operation.is_rollout() && operation.phase() == OperationPhase::Paused;
     (is_paused && !Capability::AutomaticResume.applies_to(operation)).then(|| {
         let message = "stays paused even if its machine recovers, because an earlier release of Ichor started it";
-        let why = Command::new("kubectl ichor why").arg(format!("top/{}", name_of(&operation.metadata)));
+        let why = ichor("why", format!("top/{}", name_of(&operation.metadata)));
         warning(found, "operation", &operation.metadata, message, why)
     })
 }

@@ -1,4 +1,5 @@
-//! Checks that each layer imports only lower layers, and that procedures do not import each other.
+//! Checks that each layer of the agent and the plugin imports only lower layers, and that
+//! procedures and commands do not import each other.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::path::Path;
 const CRATE_ROOTS: [&str; 2] = ["lib", "main"];
 
 /// From lowest to highest.
-const LAYERS: [&str; 18] = [
+const AGENT: [&str; 18] = [
     "runtime",
     "drain",
     "error",
@@ -28,16 +29,24 @@ const LAYERS: [&str; 18] = [
     "run",
 ];
 
+const PLUGIN: [&str; 10] = [
+    "ui", "client", "git", "plan", "view", "watch", "actions", "args", "commands", "cli",
+];
+
 /// The forbidden paths in `source`, the text of `module`. Groups such as `crate::{a, b}` and
 /// re-exports from the crate root hide their layer, so they are forbidden too.
-fn violations(module: &[&str], source: &str) -> Vec<String> {
-    let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
+fn violations(layers: &[&str], module: &[&str], source: &str) -> Vec<String> {
+    let rank = |name: &str| layers.iter().position(|layer| *layer == name);
     let Some(own) = rank(module[0]) else {
-        return vec!["anything until it is listed in LAYERS".to_owned()];
+        return vec!["anything until it is listed as a layer".to_owned()];
     };
     if let Some((production, tests)) = source.split_once("\nmod tests {") {
         let inner = [module, &["tests"]].concat();
-        return [violations(module, production), violations(&inner, tests)].concat();
+        return [
+            violations(layers, module, production),
+            violations(layers, &inner, tests),
+        ]
+        .concat();
     }
     let code = source.lines().filter(|l| !l.trim().starts_with("//"));
     let words = code.flat_map(|l| l.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)));
@@ -53,7 +62,7 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
             }
         }
         rank(target[0]).is_none_or(|rank| rank > own)
-            || (module[0] == "procedures"
+            || (matches!(module, ["procedures", ..] | ["commands", _, ..])
                 && target[0] == module[0]
                 && target.get(1) != module.get(1))
     };
@@ -61,10 +70,10 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
     paths.filter(is_forbidden).map(str::to_owned).collect()
 }
 
-#[test]
-fn layers_import_only_downward() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut paths = vec![root.clone()];
+/// The path and the text of each module of `program`.
+fn modules(program: &str) -> BTreeMap<String, String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../{program}/src"));
+    let (mut paths, mut found) = (vec![root.clone()], BTreeMap::new());
     while let Some(path) = paths.pop() {
         let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
         if path.is_dir() {
@@ -72,10 +81,60 @@ fn layers_import_only_downward() {
         } else if let Some(module) = name.strip_suffix(".rs")
             && !CRATE_ROOTS.contains(&module)
         {
-            let module: Vec<_> = module.split('/').collect();
-            let found = violations(&module, &std::fs::read_to_string(&path).unwrap());
+            found.insert(module.to_owned(), std::fs::read_to_string(&path).unwrap());
+        }
+    }
+    found
+}
+
+/// The plugin without its tests, which share fixtures and render the plans that they check.
+fn plugin() -> BTreeMap<String, String> {
+    let mut all = modules("plugin");
+    all.retain(|name, source| {
+        source.truncate(source.find("\nmod tests {").unwrap_or(source.len()));
+        !name
+            .split('/')
+            .any(|part| part == "tests" || part == "testing")
+    });
+    all
+}
+
+#[test]
+fn layers_import_only_downward() {
+    for (layers, all) in [(&AGENT[..], modules("agent")), (&PLUGIN, plugin())] {
+        for (name, source) in all {
+            let found = violations(layers, &name.split('/').collect::<Vec<_>>(), &source);
             assert!(found.is_empty(), "{name} must not import {found:?}");
         }
+    }
+}
+
+#[test]
+fn a_command_cannot_import_another() {
+    for source in ["use super::remove;", "crate::commands::remove::run()"] {
+        assert_eq!(
+            violations(&PLUGIN, &["commands", "replace"], source).len(),
+            1
+        );
+    }
+}
+
+#[test]
+fn the_plugin_waits_and_creates_operations_in_one_place() {
+    for (pattern, place) in [
+        (
+            r"sleep\([^)]*\)+(\.await| =>)|time::interval|watcher\(",
+            "watch",
+        ),
+        ("generate_name", "actions/submit"),
+    ] {
+        let (mut users, pattern) = (plugin(), regex::Regex::new(pattern).unwrap());
+        users.retain(|_, source| pattern.is_match(source));
+        let names: Vec<_> = users.keys().collect();
+        assert!(
+            !names.is_empty() && names.iter().all(|name| name.starts_with(place)),
+            "{names:?}"
+        );
     }
 }
 
@@ -90,14 +149,14 @@ fn upward_and_sideways_imports_are_detected() {
         ("use crate::{controllers, engine};", 1),
         ("use crate::remove;", 1),
     ] {
-        let found = violations(&["procedures", "join", "send"], source);
+        let found = violations(&AGENT, &["procedures", "join", "send"], source);
         assert_eq!(found.len(), expected, "{source}");
     }
 }
 
 #[test]
 fn the_rollout_modules_have_no_import_cycle() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/rollout");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agent/src/rollout");
     let mut imports = BTreeMap::<String, Vec<String>>::new();
     for path in root
         .read_dir()
