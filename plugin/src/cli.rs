@@ -8,10 +8,12 @@ mod tests;
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{ArgAction, Args, FromArgMatches as _, Parser};
+use clap::{ArgAction, ArgMatches, Args, FromArgMatches as _, Parser};
 
-use crate::args::complete::{self};
+use crate::args::complete;
+use crate::args::write::WriteFlags;
 use crate::client::flags::ConnectionFlags;
+use crate::client::session::DryRun;
 use crate::commands::Command;
 use crate::ui::format::Output;
 
@@ -57,14 +59,20 @@ pub struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+    /// The mode of a command that writes.
+    #[arg(skip)]
+    pub dry_run: DryRun,
 }
 
 /// Parses a command line.
 ///
 /// # Errors
 /// If the command line is invalid or requests help.
-pub fn parsed(command: clap::Command, args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let args = with_dry_run_mode(&command, args);
+pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    if let Some((at, true)) = separate_mode(&command, &args) {
+        let mode = args.remove(at + 1);
+        args[at].extend(["=".into(), mode]);
+    }
     let plain = command.clone().try_get_matches_from(&args);
     let matches = match plain {
         // kubectl accepts `--watch=true` and `--watch=false` for every boolean flag, and users and
@@ -74,24 +82,31 @@ pub fn parsed(command: clap::Command, args: Vec<OsString>) -> Result<Cli, clap::
         }
         plain => plain,
     };
-    Cli::from_arg_matches(&matches?)
+    let matches = matches?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    if let Some((_, leaf)) = leaf(&matches)
+        && matches!(leaf.try_contains_id("dry_run"), Ok(true))
+    {
+        cli.dry_run = WriteFlags::from_arg_matches(leaf)?.dry_run;
+    }
+    Ok(cli)
 }
 
-/// Some commands accept `--dry-run server`, so clap also takes the name in `--dry-run NAME` for a mode.
-fn with_dry_run_mode(command: &clap::Command, mut args: Vec<OsString>) -> Vec<OsString> {
-    let is_bare = |pair: &[OsString]| {
-        pair[0] == "--dry-run"
-            && ["client", "server", "none"]
-                .iter()
-                .all(|mode| pair[1] != *mode)
-    };
-    if let Some(at) = args.windows(2).position(is_bare)
-        && let Err(error) = switches_with_values(command.clone()).try_get_matches_from(&args)
-        && error.kind() == ErrorKind::ValueValidation
-    {
-        args[at] = "--dry-run=server".into();
-    }
-    args
+fn leaf(matches: &ArgMatches) -> Option<(&str, &ArgMatches)> {
+    std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand()).last()
+}
+
+/// The position of a `--dry-run` before a word such as `server`, and whether that word is its mode.
+/// Four commands were released with this form. All others read the word as a name, as kubectl does.
+pub(crate) fn separate_mode(command: &clap::Command, args: &[OsString]) -> Option<(usize, bool)> {
+    const RELEASED: [&str; 4] = ["approve", "reject", "update-patch", "delete-patch"];
+    let is_mode = |word: &OsString| matches!(word.to_str(), Some("client" | "server" | "none"));
+    let at = args
+        .windows(2)
+        .position(|pair| pair[0] == "--dry-run" && is_mode(&pair[1]))?;
+    let lenient = switches_with_values(command.clone()).ignore_errors(true);
+    let matches = lenient.try_get_matches_from(&args[..at]).ok()?;
+    Some((at, RELEASED.contains(&leaf(&matches)?.0)))
 }
 
 fn switches_with_values(command: clap::Command) -> clap::Command {

@@ -37,17 +37,12 @@ use clap::Subcommand;
 use clap_complete::engine::ArgValueCompleter;
 
 use self::config::ConfigAction;
-use self::config::delete_patch::{self, DeletePatchArgs, DeletePatchWriteArgs};
-use self::config::update_patch::{self, UpdatePatchArgs, UpdatePatchWriteArgs};
-use self::remove::RemoveWriteArgs;
-use self::upgrade::UpgradeWriteArgs;
-use crate::actions::gated;
+use self::config::delete_patch::{self, DeletePatchArgs};
+use self::config::update_patch::{self, UpdatePatchArgs};
 use crate::args::complete::{complete_machine, complete_object};
-use crate::args::machines::GatedWriteArgs;
 use crate::args::parse::{parse_machine, parse_object};
 use crate::client::kinds::Object;
 use crate::client::session::Session;
-use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 
@@ -117,20 +112,20 @@ pub enum Command {
 #[derive(Subcommand, Clone, Debug)]
 pub enum OverrideAction {
     /// Same as approve --override
-    Approve(GatedWriteArgs),
+    Approve(approve::ApproveArgs),
     /// Same as reject --override
-    Reject(GatedWriteArgs),
+    Reject(reject::RejectArgs),
     /// Same as update-patch --override
     #[command(name = "update-patch")]
-    UpdatePatch(UpdatePatchWriteArgs),
+    UpdatePatch(UpdatePatchArgs),
     /// Same as delete-patch --override
     #[command(name = "delete-patch")]
-    DeletePatch(DeletePatchWriteArgs),
+    DeletePatch(DeletePatchArgs),
     /// Same as remove --override
-    Remove(RemoveWriteArgs),
+    Remove(remove::RemoveArgs),
     /// Same as upgrade --override
     #[command(override_usage = "kubectl ichor override upgrade [OPTIONS] [CLUSTER]")]
-    Upgrade(UpgradeWriteArgs),
+    Upgrade(upgrade::UpgradeArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
     Check {
         /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
@@ -184,6 +179,11 @@ impl Command {
     /// Runs the command, and returns its exit code.
     pub async fn run(&self, session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
         macro_rules! start {
+            ($run:path, $args:ident; overriding) => {{
+                let mut args = $args.clone();
+                args.git.override_ = true;
+                start!($run, &args)
+            }};
             ($run:path, $($argument:expr),*) => {
                 boxed(|| $run(session, $($argument,)* io)).await
             };
@@ -215,26 +215,20 @@ impl Command {
             Self::History(args) => start!(history::run, args),
             Self::Export(args) => start!(export::run, args),
             Self::Report(args) => start!(report::run, args),
-            Self::Upgrade(args) => start!(upgrade::run, &args.write, args.override_),
-            Self::UpdatePatch(args) => start!(update_patch::run, &args.write, args.override_),
-            Self::DeletePatch(args) => start!(delete_patch::run, &args.write, args.override_),
+            Self::Upgrade(args) => start!(upgrade::run, args),
+            Self::UpdatePatch(args) => start!(update_patch::run, args),
+            Self::DeletePatch(args) => start!(delete_patch::run, args),
             Self::Removal {
                 action: RemovalAction::Status { machine, watch },
             } => start!(status::machine::show, machine, *watch),
             Self::Override { action } => match action {
-                OverrideAction::Approve(args) => {
-                    start!(gated::run, args.batch(Action::Approve, true))
-                }
-                OverrideAction::Reject(args) => {
-                    start!(gated::run, args.batch(Action::Reject, true))
-                }
-                OverrideAction::UpdatePatch(args) => start!(update_patch::run, args, true),
-                OverrideAction::DeletePatch(args) => start!(delete_patch::run, args, true),
-                OverrideAction::Remove(args) => {
-                    let request = args.request();
-                    start!(crate::actions::remove::run, &request, true)
-                }
-                OverrideAction::Upgrade(args) => start!(upgrade::run, args, true),
+                OverrideAction::Approve(args) => start!(approve::run, args; overriding),
+                OverrideAction::Reject(args) => start!(reject::run, args; overriding),
+                OverrideAction::UpdatePatch(args) => start!(update_patch::run, args; overriding),
+                OverrideAction::DeletePatch(args) => start!(delete_patch::run, args; overriding),
+                OverrideAction::Remove(args) => start!(remove::run, args; overriding),
+                OverrideAction::Upgrade(args) => start!(upgrade::run, args; overriding),
+
                 OverrideAction::Check { object } => start!(override_::check::run, object.as_ref()),
                 OverrideAction::List { all_namespaces } => {
                     start!(override_::list::run, *all_namespaces)

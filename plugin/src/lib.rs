@@ -63,6 +63,12 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
         return code;
     }
     let command = cli::help::command().bin_name(cli::called_as(Path::new(&program), env));
+    if let Some((at, false)) = cli::separate_mode(&command, &args) {
+        let word = args[at + 1].display();
+        io.note(&format!(
+            "Warning: {word} is read as a name. To select that mode, use --dry-run={word}."
+        ));
+    }
     let cli = match cli::parsed(command, args) {
         Ok(mut cli) => {
             cli.connection.drop_empty();
@@ -145,7 +151,7 @@ pub async fn dispatch(
 ) -> Result<u8, Error> {
     (io.output, session.env) = (cli.output.output, env.clone());
     session.given = crate::client::flags::given(&cli.connection, &session.namespace);
-    io.here = session.here();
+    (io.here, session.dry_run) = (session.here(), cli.dry_run);
     let outcome = cli.command.run(&session, io).await;
     if let Err(error) = &outcome {
         output::blocked(io, error);

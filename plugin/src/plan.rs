@@ -23,6 +23,7 @@ pub mod write;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::NodeAction;
+use ichor_api::reason::Reason;
 use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Check, Verdict};
 use serde::Serialize;
@@ -225,6 +226,12 @@ impl Plan {
             is_new
         });
         blocking
+    }
+
+    /// The condition reasons of the blocking checks.
+    pub fn reasons(&self) -> Vec<Reason> {
+        let blocking = self.blocking().into_iter();
+        blocking.filter_map(|c| c.reason.map(Into::into)).collect()
     }
 
     /// The exit code for the verdict.

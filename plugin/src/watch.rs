@@ -9,6 +9,7 @@ pub mod store;
 pub mod stream;
 pub mod upgrade;
 pub mod wait;
+pub mod work;
 
 use std::fmt::Debug;
 use std::time::Duration;

@@ -161,3 +161,17 @@ pub async fn changed<K: Resource<DynamicType = ()>>(
     }
     Ok(())
 }
+
+/// Like [`changed`]. In a dry run, the first line of `text` says so.
+pub async fn done<K: Resource<DynamicType = ()>>(
+    session: &Session,
+    action: &str,
+    object: &K,
+    text: &str,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let first = text.lines().next().unwrap_or_default();
+    let (result, rest) = text.split_at(first.trim_end_matches(['.', ':']).len());
+    let text = [result, session.dry_run.suffix(), rest].concat();
+    changed(session, action, object, &text, io).await
+}

@@ -1,15 +1,19 @@
 //! Approves machines, rejects machines or deletes patches, one after another.
 
+use serde_json::Value;
+
 use crate::actions::join;
 use crate::actions::start::WithPatch;
 use crate::actions::write::Joining;
 use crate::actions::write::flow::{Call, Interrupt};
 use crate::actions::write::words::words;
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
+use crate::client::target;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::{interrupt, output};
+use crate::watch::wait;
 
 /// The same change to each of several objects.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +24,6 @@ pub struct Batch<'a> {
     pub names: &'a [String],
     /// Whether to skip prompts.
     pub yes: bool,
-    /// How far the change goes.
-    pub dry_run: DryRun,
     /// Whether to write before Git has the change.
     pub overridden: bool,
     /// Whether an approval first removes the machine's old etcd member.
@@ -30,6 +32,8 @@ pub struct Batch<'a> {
     pub now: bool,
     /// Whether a deletion also passes the schedule.
     pub start: bool,
+    /// Whether an approval also waits for its pull request, and follows the join.
+    pub watch: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -39,11 +43,11 @@ impl<'a> Batch<'a> {
             action,
             names,
             yes,
-            dry_run: DryRun::None,
             overridden: false,
             replace_member: false,
             now: false,
             start: false,
+            watch: false,
         }
     }
 }
@@ -63,14 +67,14 @@ pub async fn run_until(
 ) -> Result<u8, Error> {
     let action = batch.action;
     output::only(io.output, &output::CHANGES, words(action).command)?;
-    let mut code = exit::DONE;
+    let (mut code, mut approved) = (exit::DONE, Vec::new());
     crate::actions::write::flow::check_now(batch.now, batch.start, batch.overridden)?;
     for (index, name) in batch.names.iter().enumerate() {
         let name = &match action {
             Action::DeletePatch => name.clone(),
-            _ => crate::client::target::machine_at(session, name).await?,
+            _ => target::machine_name(session, name).await?,
         };
-        let (silent, dry_run) = (batch.yes, batch.dry_run != DryRun::None);
+        let (silent, dry_run) = (batch.yes, session.is_dry());
         let member = if batch.replace_member {
             Some(join::old_member(session, name, io).await?)
         } else {
@@ -99,7 +103,6 @@ pub async fn run_until(
                 member,
             }),
             override_asked: batch.overridden,
-            dry_run,
             silent,
             interactive: io.is_interactive(),
             ..Call::new(session, action, name)
@@ -135,14 +138,24 @@ pub async fn run_until(
             }
             return Ok(exit::INTERRUPTED);
         }
-        if let Some(fingerprint) = &fingerprint
+        if batch.watch && ended.completed && !dry_run {
+            approved.push((name.clone(), fingerprint));
+        } else if let Some(fingerprint) = &fingerprint
             && ended.completed
             && !dry_run
             && io.output.is_none()
         {
-            let followed = crate::watch::join::follow(session, name, fingerprint, io).await?;
+            let followed = crate::watch::join::follow(session, name, Some(fingerprint), io).await?;
             code = if code == exit::DONE { followed } else { code };
         }
+    }
+    for (name, fingerprint) in approved {
+        io.lines_to_stderr |= io.output.is_some();
+        let has_change = |m: &Value| {
+            m["spec"]["approved"] == true && fingerprint.iter().all(|f| m["spec"]["join"] == *f)
+        };
+        wait::for_sync(session, action, &name, has_change, io).await?;
+        code = code.max(crate::watch::join::follow(session, &name, None, io).await?);
     }
     Ok(code)
 }

@@ -13,7 +13,7 @@ use ichor_text::shell::Command;
 
 use super::gated::Batch;
 use crate::client::resources;
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::config::base;
@@ -76,7 +76,7 @@ pub async fn confirmed(
         return Ok(None);
     }
     let fingerprint = Ok(Some(shown.fingerprint.clone()));
-    if args.yes || args.dry_run != DryRun::None {
+    if args.yes || session.is_dry() {
         return fingerprint;
     }
     for warning in findings::obstacles(&without_own_fault(cluster, name), session.clock()) {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::submit;
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::plan::selection::Selection;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::Output;
@@ -29,7 +29,6 @@ pub struct Options {
     pub wait_for_storage: bool,
     pub allow_downtime: bool,
     pub yes: bool,
-    pub dry_run: DryRun,
 }
 
 /// One run of the command.
@@ -83,7 +82,7 @@ pub async fn run(
         args,
     };
     let existing = this.existing().await?;
-    if args.dry_run != DryRun::None {
+    if session.is_dry() {
         return Box::pin(this.dry_run(existing, io)).await;
     }
     let created = existing.is_none();
@@ -189,7 +188,7 @@ impl Operate<'_> {
             "without --mode powercycle"
         } else if self.request.spec.node.is_some() && self.args.wait_for_storage && !waits {
             "without --wait-for-storage"
-        } else if waits && !self.args.wait_for_storage && self.args.dry_run == DryRun::None {
+        } else if waits && !self.args.wait_for_storage && !self.session.is_dry() {
             // A shutdown on battery power must not inherit the wait.
             let patch = serde_json::json!({"metadata": {"annotations": {WAIT_FOR_STORAGE: null}}});
             return resources::patch(self.session, &other, patch)
@@ -218,8 +217,7 @@ impl Operate<'_> {
             operation.metadata.annotations =
                 Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
         }
-        let is_dry = self.args.dry_run != DryRun::None;
-        submit::create_operation(self.session, operation, is_dry, self.existing()).await
+        submit::create_operation(self.session, operation, self.existing()).await
     }
 
     async fn report<'r>(
@@ -239,7 +237,7 @@ impl Operate<'_> {
         Report {
             record: AuditRecord { notice, ..record },
             machines: self.machines.iter().map(|m| name_of(&m.metadata)).collect(),
-            dry_run: self.args.dry_run != DryRun::None,
+            dry_run: self.session.is_dry(),
             operation: operation.map(|operation| OperationSummary {
                 name: name_of(&operation.metadata),
                 phase: operation.phase(),

@@ -102,6 +102,7 @@ pub async fn set_paused(
             .rollout()
             .paused
             != paused
+        && !session.is_dry()
     {
         return Err(Error::failed(format!(
                 "failed to {command} TalosCluster {name}: the API server did not store spec.rollout.paused"
@@ -111,6 +112,6 @@ pub async fn set_paused(
             )));
     }
     let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
-    audit::changed(session, command, cluster, &line, io).await?;
+    audit::done(session, command, cluster, &line, io).await?;
     Ok(exit::DONE)
 }

@@ -48,7 +48,6 @@ pub struct RemovalRequest {
     pub queue: bool,
     /// The PersistentVolumeClaims whose data may be lost.
     pub accept_data_loss: Vec<String>,
-    pub dry_run: DryRun,
     /// Whether a failed control plane is removed before its replacement joins.
     pub before_replacement: bool,
 }
@@ -89,11 +88,7 @@ pub async fn run(
     overridden: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    require_confirmation(
-        args.yes || args.dry_run != DryRun::None,
-        &args.machines.join(", "),
-        io,
-    )?;
+    require_confirmation(args.yes || session.is_dry(), &args.machines.join(", "), io)?;
     for name in &args.machines {
         // Without a prompt, do not accept a Node name, because names are reused.
         let read = if args.yes {
@@ -148,7 +143,7 @@ impl Remove<'_> {
         } else {
             machine
         };
-        if self.overridden && self.args.dry_run != DryRun::Client {
+        if self.overridden && self.session.dry_run != DryRun::Client {
             let code = self.propose_again(io).await?;
             if code != exit::DONE {
                 return Ok(code);
@@ -178,16 +173,8 @@ impl Remove<'_> {
         format!("{command}{}", self.session.here())
     }
 
-    fn dry(&self) -> bool {
-        self.args.dry_run == DryRun::Server
-    }
-
     fn result_line(&self, what: &str) -> String {
-        let dry = match self.args.dry_run {
-            DryRun::None => "",
-            DryRun::Client => " (dry run)",
-            DryRun::Server => " (server dry run)",
-        };
+        let dry = self.session.dry_run.suffix();
         format!("talosmachine.{} {:?} {what}{dry}", names::GROUP, self.name)
     }
 
@@ -240,7 +227,7 @@ impl Remove<'_> {
             io.out_lines(&lines);
         }
         let without = plan.clone().without(Rule::LocalData.as_str());
-        let may_ask = io.in_is_terminal && !self.args.yes && self.args.dry_run == DryRun::None;
+        let may_ask = io.in_is_terminal && !self.args.yes && !self.session.is_dry();
         let goes_on = without.verdict == Verdict::Proceed
             || (without.verdict == Verdict::Wait && self.args.queue);
         if !plan.lost.is_empty() && may_ask && goes_on {
@@ -257,11 +244,7 @@ impl Remove<'_> {
             self.accepted.append(&mut plan.lost);
             plan = without;
         }
-        let reasons = plan
-            .blocking()
-            .iter()
-            .filter_map(|c| c.reason.map(Into::into))
-            .collect();
+        let reasons = plan.reasons();
         let queue = self
             .session
             .suggest("kubectl ichor remove", &self.name, "--queue");
@@ -324,7 +307,7 @@ impl Remove<'_> {
 
     /// Continues only if the user types `word`.
     fn confirm(&self, io: &mut Io<'_>, what: &str, word: &str) -> Result<(), Error> {
-        if self.args.yes || self.args.dry_run != DryRun::None {
+        if self.args.yes || self.session.is_dry() {
             return Ok(());
         }
         let shown = if word.contains(' ') {
@@ -341,7 +324,7 @@ impl Remove<'_> {
 
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         self.plan(&machine, io).await?;
-        if self.args.dry_run == DryRun::Client {
+        if self.session.dry_run == DryRun::Client {
             self.report(
                 &machine,
                 &Action::DeleteMachine.audit(false),
@@ -392,7 +375,7 @@ impl Remove<'_> {
             return Ok(exit::DONE);
         }
         self.plan(&machine, io).await?;
-        if self.args.dry_run == DryRun::Client {
+        if self.session.dry_run == DryRun::Client {
             self.report(&machine, RESUME, "removal resumed", io).await?;
             return Ok(exit::DONE);
         }
@@ -414,7 +397,7 @@ impl Remove<'_> {
             .await?;
         self.session.tell(io);
         self.report(&machine, RESUME, "removal resumed", io).await?;
-        if self.dry() {
+        if self.session.is_dry() {
             return Ok(exit::DONE);
         }
         self.follow(&machine, io).await
@@ -461,8 +444,8 @@ impl Remove<'_> {
             Ok(vec![(names::CANCEL_REMOVAL, "true".to_owned())])
         };
         judge(&machine)?;
-        if self.args.dry_run == DryRun::Client {
-            self.report(&machine, CANCEL, "removal is being canceled", io)
+        if self.session.dry_run == DryRun::Client {
+            self.report(&machine, CANCEL, "removal would be canceled", io)
                 .await?;
             return Ok(exit::DONE);
         }
@@ -481,7 +464,7 @@ impl Remove<'_> {
             self.report(&machine, CANCEL, "removal is being canceled", io)
                 .await?;
         }
-        if self.dry() {
+        if self.session.is_dry() {
             return Ok(exit::DONE);
         }
         if is_in_git(self.session, &machine).await {

@@ -123,13 +123,8 @@ impl WithPatch {
         let patch: TalosConfigPatch =
             resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await?;
         let cluster = &patch.spec.cluster_ref.name;
-        access::require(
-            session,
-            &access::override_of(session, "talosclusters", cluster),
-            &["override", "patch"],
-        )
-        .await?;
         let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
+        require(session, &scope.cluster, "talosclusters", cluster).await?;
         scope.check(session)?;
         let others: Vec<_> = scope
             .pending()
@@ -156,7 +151,7 @@ impl WithPatch {
     }
 
     /// Stores the marker for this generation of the patch, or for its deletion.
-    pub(crate) async fn store(&self, session: &Session, generation: Option<i64>, dry_run: bool) {
+    pub(crate) async fn store(&self, session: &Session, generation: Option<i64>) {
         let mut marker = self.marker.clone();
         if let Some(inputs) = &mut marker.inputs {
             inputs.patches.remove(&self.uid);
@@ -164,9 +159,7 @@ impl WithPatch {
                 .patches
                 .extend(generation.map(|new| (self.uid.clone(), new)));
         }
-        let stored =
-            resources::try_patch(session, &self.cluster, Start::patch(Some(&marker)), dry_run)
-                .await;
+        let stored = resources::patch(session, &self.cluster, Start::patch(Some(&marker))).await;
         let _ = self.stored.set(stored.map(drop));
     }
 
@@ -199,4 +192,15 @@ pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(
         "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {}",
         session.suggest("kubectl ichor why", name, "")
     )))
+}
+
+/// Fails unless the caller may store a marker on this object.
+pub async fn require(
+    session: &Session,
+    _cluster: &TalosCluster,
+    resource: &'static str,
+    name: &str,
+) -> Result<(), Error> {
+    let review = access::override_of(session, resource, name);
+    access::require(session, &review, &["override", "patch"]).await
 }

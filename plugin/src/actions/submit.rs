@@ -5,7 +5,7 @@ use ichor_diagnosis::operation::{action, single_machine};
 use ichor_text::shell::Command;
 
 use super::audit;
-use crate::client::resources::{self, name_of, post_params};
+use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
@@ -20,7 +20,6 @@ pub struct Submission<'a> {
     /// The machines that it acts on.
     pub machines: &'a [TalosMachine],
     pub watch: bool,
-    pub dry_run: DryRun,
 }
 
 impl Submission<'_> {
@@ -43,15 +42,20 @@ impl Submission<'_> {
 
     /// Fails if admission would deny the operation, so that the user is not asked in vain.
     pub async fn check_admission(&self, io: &mut Io<'_>) -> Result<(), Error> {
-        if self.dry_run != DryRun::Client {
-            admitted(io, async || self.create(true).await).await?;
+        if self.session.dry_run != DryRun::Client {
+            self.create(&self.session.probing(), io).await?;
         }
         Ok(())
     }
 
     /// Creates the operation.
     pub async fn request(&self, io: &mut Io<'_>) -> Result<TalosOperation, Error> {
-        admitted(io, async || self.create(false).await).await
+        self.create(self.session, io).await
+    }
+
+    async fn create(&self, session: &Session, io: &mut Io<'_>) -> Result<TalosOperation, Error> {
+        let create = async || create_operation(session, self.operation(), self.existing()).await;
+        admitted(io, create).await
     }
 
     /// Creates the operation, runs `then`, and reports. A dry run only says so.
@@ -60,20 +64,16 @@ impl Submission<'_> {
         then: impl Future<Output = Result<(), Error>>,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
-        let kind = match self.dry_run {
-            DryRun::None => {
-                let operation = self.request(io).await?;
-                then.await?;
-                return Box::pin(self.report(operation, "created", io)).await;
-            }
-            DryRun::Client => "dry run",
-            DryRun::Server => "server dry run",
-        };
+        if !self.session.is_dry() {
+            let operation = self.request(io).await?;
+            then.await?;
+            return Box::pin(self.report(operation, "created", io)).await;
+        }
         let verb = action(&self.operation());
         for machine in self.machines {
             let name = name_of(&machine.metadata);
-            let line = format!("The {verb} of {name} would be requested ({kind}).");
-            audit::changed(self.session, &verb, machine, &line, io).await?;
+            let line = format!("The {verb} of {name} would be requested.");
+            audit::done(self.session, &verb, machine, &line, io).await?;
         }
         Ok(exit::DONE)
     }
@@ -88,10 +88,6 @@ impl Submission<'_> {
         TalosOperation::new("", self.spec.clone())
     }
 
-    async fn create(&self, dry_run: bool) -> Result<TalosOperation, Error> {
-        create_operation(self.session, self.operation(), dry_run, self.existing()).await
-    }
-
     pub async fn report(
         &self,
         operation: TalosOperation,
@@ -103,7 +99,7 @@ impl Submission<'_> {
         session.tell(io);
         let line = format!("TalosOperation {name} {result}.");
         audit::changed(session, &verb, &operation, &line, io).await?;
-        if self.dry_run != DryRun::None {
+        if self.session.is_dry() {
             return Ok(exit::DONE);
         }
         if self.watch {
@@ -129,18 +125,15 @@ impl Submission<'_> {
 pub async fn create_operation(
     session: &Session,
     mut request: TalosOperation,
-    dry_run: bool,
     existing: impl Future<Output = Result<Option<TalosOperation>, Error>>,
 ) -> Result<TalosOperation, Error> {
     let backup = request.spec.etcd_snapshot.as_ref();
     let verb = backup.map_or_else(|| action(&request), |_| "backup".to_owned());
-    let namespace = session.namespace.as_str();
     let subject = single_machine(&request).unwrap_or(&request.spec.cluster_ref.name);
     request.metadata.generate_name = Some(format!("{verb}-{subject}-"));
     request.metadata.name = None;
-    let params = post_params(dry_run);
-    match session.create(Some(namespace), &request, &params).await {
-        Err(error) if error.is_unknown_outcome() && !dry_run => {
+    match session.create(&request, None).await {
+        Err(error) if error.is_unknown_outcome() && !session.is_dry() => {
             let hint = format!("The {verb} may have been requested anyway. To check:");
             let found = existing.await.ok().flatten();
             found.ok_or_else(|| {

@@ -40,7 +40,7 @@ pub async fn submit(
             return Ok(exit::WAIT);
         }
         if !call.silent
-            && !call.dry_run
+            && !call.session.is_dry()
             && io.is_interactive()
             && !io.confirm(&format!(
                 "\nSet these {what} for TalosCluster {}/{name} ({})?",

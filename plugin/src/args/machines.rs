@@ -1,20 +1,64 @@
-//! The arguments that select machines, and those that `reboot` and `shutdown` share.
+//! The arguments that select machines, and the flags for restarting or wiping them.
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
 
-use super::complete::{complete_machine, complete_machine_or_node};
-use super::parse::{parse_machine, parse_machine_or_node, parse_server_dry_run};
-use crate::actions::gated::Batch;
+use super::cluster::OfFlag;
+use super::complete::complete_machine_or_node;
+use super::parse::parse_machine_or_node;
+use super::write::{WatchFlag, WriteFlags};
 use crate::actions::operate::Options;
-use crate::client::session::DryRun;
+use crate::actions::remove::{Afterward, RemovalRequest};
 use crate::plan::selection::Selection;
-use crate::plan::write::Action;
 use crate::ui::error::Error;
+
+#[derive(Args, Clone, Debug)]
+pub struct MachineArg {
+    /// A TalosMachine, by name, Node or address
+    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    pub machine: String,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct MachinesArg {
+    /// TalosMachines, by name, Node or address
+    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    pub names: Vec<String>,
+}
+
+/// The flags of the commands that wipe a machine.
+#[derive(Args, Clone, Debug)]
+pub struct WipeFlags {
+    /// If the request is blocked, queue it. It continues automatically once it is safe
+    #[arg(long, alias = "wait")]
+    pub queue: bool,
+    /// Accept losing the data of these PersistentVolumeClaims, each as NAMESPACE/NAME. --yes does not accept that
+    #[arg(long, value_name = "CLAIMS", value_delimiter = ',')]
+    pub accept_data_loss: Vec<String>,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
+}
+
+impl WipeFlags {
+    pub fn request(&self, machines: Vec<String>, afterward: Afterward) -> RemovalRequest {
+        RemovalRequest {
+            machines,
+            afterward,
+            yes: self.write.yes,
+            watch: self.follow.watch,
+            queue: self.queue,
+            accept_data_loss: self.accept_data_loss.clone(),
+            before_replacement: false,
+        }
+    }
+}
 
 /// The machines of `reboot` and `plan reboot`.
 #[derive(Args, Clone, Debug)]
+#[command(mut_arg("of", |of| of.conflicts_with("machines")))]
 pub struct SelectionArgs {
     /// TalosMachines, by name, Node or address
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "pending"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
@@ -31,14 +75,13 @@ pub struct SelectionArgs {
     /// Select machines by TalosMachine labels (not Node labels)
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines")]
     pub selector: Option<String>,
+    #[command(flatten)]
+    pub scope: OfFlag,
 }
 
 /// Arguments of `reboot` and `shutdown`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OperateArgs {
-    /// Watch until the operation ends or pauses. A blocked operation stays queued
-    #[arg(short, long)]
-    pub watch: bool,
     /// Queue the operation if it is blocked. It starts automatically once it is safe
     #[arg(long, alias = "wait")]
     pub queue: bool,
@@ -48,46 +91,10 @@ pub struct OperateArgs {
     /// Allow downtime of the last worker or the only control plane. Also spelled --allow-downtime, because here it does not concern Git. Requires the RBAC verb override
     #[arg(long = "override", alias = "allow-downtime")]
     pub override_: bool,
-    /// Skip the confirmation prompt, which is shown only on a terminal
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Preview the operation. "client" lists the machines; "server" also runs admission
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
-}
-
-/// What a gated write is done to, and how.
-#[derive(Args, Clone, Debug, Default)]
-pub struct GatedWriteArgs {
-    /// TalosMachines, by name or address
-    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
-    pub names: Vec<String>,
-    /// Skip prompts. For approve, accepts the reported fingerprint. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
-    pub dry_run: DryRun,
-}
-
-/// Arguments of `approve` and `reject`.
-#[derive(Args, Clone, Debug, Default)]
-pub struct GatedArgs {
     #[command(flatten)]
-    pub write: GatedWriteArgs,
-    /// Change a Git-managed object immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-}
-
-impl GatedWriteArgs {
-    pub fn batch(&self, action: Action, overridden: bool) -> Batch<'_> {
-        Batch {
-            dry_run: self.dry_run,
-            overridden,
-            ..Batch::new(action, &self.names, self.yes)
-        }
-    }
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 impl SelectionArgs {
@@ -108,6 +115,7 @@ impl SelectionArgs {
             }),
             labels: self.selector.as_deref(),
             pending: self.pending,
+            cluster: self.scope.of.as_deref(),
         })
     }
 }
@@ -115,12 +123,11 @@ impl SelectionArgs {
 impl OperateArgs {
     pub fn options(self) -> Options {
         Options {
-            watch: self.watch,
+            watch: self.follow.watch,
             queue: self.queue || self.wait_for_storage,
             wait_for_storage: self.wait_for_storage,
             allow_downtime: self.override_,
-            yes: self.yes,
-            dry_run: self.dry_run,
+            yes: self.write.yes,
         }
     }
 }

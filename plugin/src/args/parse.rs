@@ -4,20 +4,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ichor_api::MachineRole;
-use k8s_openapi::jiff::{SignedDuration, Span, SpanRelativeTo};
+use k8s_openapi::jiff::{Span, SpanRelativeTo};
 
-use crate::client::flags::parse_timeout;
 use crate::client::kinds::{self, Kind, Named, Object, check_name};
-use crate::client::session::DryRun;
-
-/// Gated writes have no client dry run, because everything they show depends on the API server.
-pub fn parse_server_dry_run(text: &str) -> Result<DryRun, String> {
-    match text {
-        "none" => Ok(DryRun::None),
-        "server" => Ok(DryRun::Server),
-        _ => Err("must be \"server\" or \"none\"".to_owned()),
-    }
-}
 
 /// Accepts `NAME`, or `TYPE/NAME` for one of `kinds`, as printed by `-o name`.
 pub fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
@@ -97,17 +86,22 @@ pub fn parse_label(text: &str) -> Result<(String, String), String> {
 
 pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_mins(1)..=Duration::from_hours(168);
-    let lifetime = parse_timeout(text)?.0.filter(|time| allowed.contains(time));
+    let lifetime = Some(parse_duration(text)?).filter(|time| allowed.contains(time));
     lifetime.ok_or_else(|| "must be between 1m and 168h".to_owned())
 }
 
-/// A positive duration in seconds. Days and weeks are allowed.
-pub fn parse_period(text: &str) -> Result<i64, String> {
-    let period = text
-        .parse::<Span>()
-        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let period = period.ok().filter(SignedDuration::is_positive);
-    period
-        .map(|period| period.as_secs())
+/// A number of seconds, or a duration such as `90s`, `12h` or `7d`.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let days = SpanRelativeTo::days_are_24_hours();
+    let span = text.parse::<Span>().and_then(|span| span.to_duration(days));
+    let span = span.ok().and_then(|span| span.try_into().ok());
+    span.or(text.parse().ok().map(Duration::from_secs))
         .ok_or_else(|| "must be a duration such as 30m, 12h or 7d".to_owned())
+}
+
+/// A positive duration in seconds.
+pub fn parse_period(text: &str) -> Result<i64, String> {
+    let period = Some(parse_duration(text)?).filter(|period| !period.is_zero());
+    let seconds = period.and_then(|period| period.as_secs().try_into().ok());
+    seconds.ok_or_else(|| "must be longer than 0s".to_owned())
 }

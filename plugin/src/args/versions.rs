@@ -1,13 +1,11 @@
 //! Defines the arguments of `upgrade` and `plan upgrade`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosCluster;
 use ichor_api::upgrade::Component;
 use ichor_upgrade::Version;
 
-use super::complete::complete_cluster;
-use super::parse::parse_cluster;
+use super::cluster::ClusterArg;
 use crate::client::factory::Factories;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -17,9 +15,6 @@ use crate::ui::io::Env;
 /// A cluster and its target versions.
 #[derive(Args, Clone, Debug)]
 pub struct VersionsArgs {
-    /// Name of the TalosCluster. Defaults to the only one in the namespace
-    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub cluster: Option<String>,
     /// The Talos version, such as v1.14.1. Defaults to spec.talos.version
     #[arg(long, value_name = "VERSION")]
     pub talos: Option<Version>,
@@ -29,6 +24,8 @@ pub struct VersionsArgs {
     /// URL of the Image Factory that is asked about the machines' extensions. Defaults to ICHOR_FACTORY, then the registry of each installer. "none" skips the check
     #[arg(long, value_name = "URL")]
     pub factory: Option<String>,
+    #[command(flatten)]
+    pub cluster: ClusterArg,
 }
 
 pub fn factories<'a>(args: &'a VersionsArgs, env: &'a Env) -> Factories<'a> {
@@ -46,7 +43,7 @@ pub fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String
 /// The cluster as it would be with the requested versions.
 pub async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosCluster, Error> {
     let mut cluster =
-        resources::named_or_only_cluster(session, args.cluster.as_deref(), "plan upgrade").await?;
+        resources::named_or_only_cluster(session, args.cluster.name(), "plan upgrade").await?;
     for (component, version) in requested(args) {
         match component {
             Component::Talos => cluster.spec.talos.version = Some(version),

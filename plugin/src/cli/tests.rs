@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::CommandFactory as _;
 
 use super::*;
+use crate::args::machines::MachineArg;
 use crate::args::parse::{parse_machine, parse_machine_or_node};
 use crate::client::flags::parse_timeout;
 use crate::client::session::DryRun;
@@ -145,7 +146,7 @@ fn boolean_flags_accept_true_and_false() {
         parsed(Cli::command(), args)
     };
     let remove = |line: &str| match parse(line).unwrap().command {
-        Command::Remove(args) => (args.write.yes, args.write.wait, args.cancel),
+        Command::Remove(args) => (args.wipe.write.yes, args.wipe.queue, args.cancel),
         other => panic!("{other:?}"),
     };
     assert_eq!(remove("x remove cp-1 --yes --wait"), (true, true, false));
@@ -189,7 +190,7 @@ fn cancel_conflicts_with_wait_and_override() {
     let Command::Remove(remove) = cli.command else {
         panic!()
     };
-    assert_eq!(remove.write.dry_run, DryRun::Client);
+    assert_eq!(remove.wipe.write.dry_run, DryRun::Client);
     assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel", "--override"]).is_err());
 }
 
@@ -205,7 +206,7 @@ fn shorthands_and_aliases_are_accepted() {
             panic!("{line}")
         };
         let planned = match action {
-            Some(PlanAction::Remove { machine }) => Some(machine),
+            Some(PlanAction::Remove(MachineArg { machine })) => Some(machine),
             _ => machine,
         };
         assert_eq!(planned.as_deref(), Some("cp-2"), "{line}");
@@ -215,7 +216,7 @@ fn shorthands_and_aliases_are_accepted() {
         parse("x drain cp-2"),
         Ok(Command::Drain(DrainArgs { name: Some(_), .. }))
     ));
-    assert!(matches!(parse("x delete a b"), Ok(Command::Remove(r)) if r.write.machines.len() == 2));
+    assert!(matches!(parse("x delete a b"), Ok(Command::Remove(r)) if r.machines.len() == 2));
     for help in ["x help", "x help remove", "x --version"] {
         assert_eq!(parse(help).unwrap_err().exit_code(), 0, "{help}");
     }

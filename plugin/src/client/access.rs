@@ -12,7 +12,7 @@ use k8s_openapi::api::authorization::v1::{
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use serde::Serialize;
 
-use crate::client::session::Session;
+use crate::client::session::{DryRun, Session};
 use crate::ui::error::Error;
 
 /// The permission that the caller needs.
@@ -84,6 +84,9 @@ pub async fn require(
     review: &AccessReview,
     verbs: &[&'static str],
 ) -> Result<(), Error> {
+    if session.dry_run == DryRun::Client {
+        return Ok(());
+    }
     let missing = missing(session, review, verbs).await?;
     if missing.is_empty() {
         return Ok(());

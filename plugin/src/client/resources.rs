@@ -13,14 +13,13 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::percent::encode;
 use crate::client::session::Session;
-use crate::ui::error::{Error, Request};
+use crate::ui::error::Error;
 
 pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
 
@@ -235,14 +234,6 @@ pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
     .note(elsewhere(session, command).await.unwrap_or_default())
 }
 
-/// The parameters of a create request.
-pub fn post_params(dry_run: bool) -> PostParams {
-    PostParams {
-        dry_run,
-        ..PostParams::default()
-    }
-}
-
 /// The TalosMachine called `name`.
 pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     let found: LightMachine = object(session, "talosmachines", "TalosMachine", name).await?;
@@ -289,60 +280,21 @@ pub async fn operation(session: &Session, name: &str) -> Result<TalosOperation, 
 pub async fn patch<K: Namespaced>(
     session: &Session,
     object: &K,
-    patch: serde_json::Value,
+    mut patch: serde_json::Value,
 ) -> Result<K, Error> {
-    try_patch(session, object, patch, false).await
+    patch["metadata"]["uid"] = object.meta().uid.clone().into();
+    let name = name_of(object.meta());
+    let patched = session.patch(&session.api(), name, &patch).await?;
+    Ok(patched.unwrap_or_else(|| object.clone()))
 }
 
-/// The options of each patch that the plugin sends.
-pub fn patch_params(dry_run: bool) -> PatchParams {
-    PatchParams {
-        dry_run,
-        field_manager: Some(names::FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    }
-}
-
-/// The options that delete only the object with this `uid`.
-pub fn delete_params(uid: Option<String>, dry_run: bool) -> DeleteParams {
-    DeleteParams {
-        dry_run,
-        preconditions: Some(Preconditions {
-            uid,
-            resource_version: None,
-        }),
-        ..DeleteParams::default()
-    }
-}
-
-/// Deletes the operation, unless it is gone.
-pub async fn delete(
-    session: &Session,
-    operation: &TalosOperation,
-    dry_run: bool,
-) -> Result<(), Error> {
-    let params = delete_params(operation.metadata.uid.clone(), dry_run);
-    match session.delete(operation, &params).await {
+/// Deletes `object`, unless it is gone.
+pub async fn delete<K: Namespaced>(session: &Session, object: &K) -> Result<(), Error> {
+    let (name, uid) = (name_of(object.meta()), object.meta().uid.clone());
+    match session.delete(&session.api::<K>(), name, uid, None).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Like [`patch`], optionally as a server dry run.
-pub async fn try_patch<K: Namespaced>(
-    session: &Session,
-    object: &K,
-    mut patch: serde_json::Value,
-    dry_run: bool,
-) -> Result<K, Error> {
-    let (name, namespace) = (name_of(object.meta()), &session.namespace);
-    patch["metadata"]["uid"] = object.meta().uid.clone().into();
-    let api: Api<K> = Api::namespaced(session.client(), namespace);
-    let params = patch_params(dry_run);
-    let request = Request::of_path("patch", &format!("{}/{name}", api.resource_url()));
-    session
-        .bounded(request, api.patch(name, &params, &Patch::Merge(patch)))
-        .await
 }
 
 /// Finds a machine by its own name, its Node's name or its address.

@@ -2,13 +2,14 @@
 //! and request log.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use futures::future::BoxFuture;
 use ichor_api::TalosCluster;
-use ichor_api::names::OVERRIDE_RECEIPT;
+use ichor_api::names::{self, OVERRIDE_RECEIPT};
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::Clock;
 use ichor_k8s::{DirectReader, Namespaced, Object};
@@ -17,12 +18,13 @@ use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use kube::Client;
-use kube::api::{Api, DeleteParams, PostParams, ResourceExt as _};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::client::Body;
 use kube::core::ListMeta;
+use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tower::{BoxError, Service};
 
 use crate::client::flags::{ConnectionFlags, Timeout};
@@ -42,6 +44,17 @@ pub enum DryRun {
     Client,
     /// Submit the change to the API server without persisting it
     Server,
+}
+
+impl DryRun {
+    /// The suffix of a result.
+    pub fn suffix(self) -> &'static str {
+        match self {
+            Self::None => "",
+            Self::Client => " (dry run)",
+            Self::Server => " (server dry run)",
+        }
+    }
 }
 
 /// The verbosity at which every request is logged, as in kubectl.
@@ -82,6 +95,8 @@ pub struct Session {
     pub place: String,
     /// The timeout of each request.
     pub limit: Option<Duration>,
+    /// Applies to every write of the session.
+    pub(crate) dry_run: DryRun,
     journal: Arc<Mutex<Journal>>,
 }
 
@@ -137,6 +152,7 @@ impl Session {
             namespace,
             env: Env::default(),
             limit: timeout.0,
+            dry_run: DryRun::None,
             journal,
         }
     }
@@ -147,6 +163,19 @@ impl Session {
         Self {
             client,
             limit,
+            ..self.clone()
+        }
+    }
+
+    /// Whether writes are only previewed.
+    pub(crate) fn is_dry(&self) -> bool {
+        self.dry_run != DryRun::None
+    }
+
+    /// The same session, with writes that only pass through admission.
+    pub(crate) fn probing(&self) -> Self {
+        Self {
+            dry_run: DryRun::Server,
             ..self.clone()
         }
     }
@@ -226,8 +255,23 @@ impl Session {
         self.fetch("get", path).await
     }
 
-    /// Creates `object`. `namespace` is `None` for a cluster-scoped kind.
+    /// Creates `object` in the session's namespace.
     pub async fn create<K: Object + Serialize>(
+        &self,
+        object: &K,
+        field_manager: Option<&str>,
+    ) -> Result<K, Error> {
+        if self.dry_run == DryRun::Client {
+            return Ok(object.clone());
+        }
+        let params = PostParams {
+            dry_run: self.is_dry(),
+            field_manager: field_manager.map(str::to_owned),
+        };
+        self.post(Some(&self.namespace), object, &params).await
+    }
+
+    async fn post<K: Object + Serialize>(
         &self,
         namespace: Option<&str>,
         object: &K,
@@ -246,24 +290,55 @@ impl Session {
         self.bounded(request, call).await
     }
 
-    /// Deletes `object` from the session's namespace.
-    pub async fn delete<K: Namespaced>(
+    /// Sends a merge patch. Returns `None` in a client dry run.
+    pub async fn patch<K: Resource + Clone + DeserializeOwned + Debug>(
         &self,
-        object: &K,
-        params: &DeleteParams,
+        api: &Api<K>,
+        name: &str,
+        patch: &Value,
+    ) -> Result<Option<K>, Error> {
+        if self.dry_run == DryRun::Client {
+            return Ok(None);
+        }
+        let params = PatchParams {
+            dry_run: self.is_dry(),
+            field_manager: Some(names::FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        let request = Request::of_path("patch", &format!("{}/{name}", api.resource_url()));
+        self.bounded(request, api.patch(name, &params, &Patch::Merge(patch)))
+            .await
+            .map(Some)
+    }
+
+    /// Deletes the object `name` if it has this `uid` and, if one is given, this `resource_version`.
+    pub async fn delete<K: Resource + Clone + DeserializeOwned + Debug>(
+        &self,
+        api: &Api<K>,
+        name: &str,
+        uid: Option<String>,
+        resource_version: Option<String>,
     ) -> Result<(), Error> {
-        let (api, name) = (
-            Api::<K>::namespaced(self.client(), &self.namespace),
-            object.name_any(),
-        );
+        let mut params = DeleteParams::default().preconditions(Preconditions {
+            uid,
+            resource_version,
+        });
+        params.dry_run = self.is_dry();
         let request = Request::of_path("delete", &format!("{}/{name}", api.resource_url()));
-        self.bounded(request, api.delete(&name, params)).await?;
+        if self.dry_run != DryRun::Client {
+            self.bounded(request, api.delete(name, &params)).await?;
+        }
         Ok(())
+    }
+
+    /// The API of the kind `K` in the session's namespace.
+    pub fn api<K: Namespaced>(&self) -> Api<K> {
+        Api::namespaced(self.client(), &self.namespace)
     }
 
     /// Asks the API server about a user or a permission.
     pub async fn review<K: Object + Serialize>(&self, question: &K) -> Result<K, Error> {
-        self.create(None, question, &PostParams::default()).await
+        self.post(None, question, &PostParams::default()).await
     }
 
     fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {

@@ -4,9 +4,9 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 
 use crate::client::kinds::{Kind, Named, Object};
 use crate::client::removed::became;
-use crate::client::resources::{self, name_of};
+use crate::client::resources;
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, exit};
 
 pub enum Found {
     Operation(Box<TalosOperation>),
@@ -48,15 +48,13 @@ impl Found {
     }
 }
 
-/// The name of the machine at the address `name`. Any other name costs no request.
-pub async fn machine_at(session: &Session, name: &str) -> Result<String, Error> {
-    if ichor_rules::owners::host(name)
-        .parse::<std::net::IpAddr>()
-        .is_err()
-    {
-        return Ok(name.to_owned());
+/// Replaces a Node name or an address. The command itself reports a machine that does not exist.
+pub async fn machine_name(session: &Session, name: &str) -> Result<String, Error> {
+    match resources::find_machine(session, name).await {
+        Ok(machine) => Ok(machine.metadata.name.unwrap_or_default()),
+        Err(ambiguous) if ambiguous.exit_code() == exit::USAGE => Err(ambiguous),
+        Err(_) => Ok(name.to_owned()),
     }
-    Ok(name_of(&resources::find_machine(session, name).await?.metadata).to_owned())
 }
 
 /// Replaces a Node name or an address. The command itself reports a machine that does not exist.

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::PostParams;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -22,8 +20,9 @@ use crate::actions::audit::{self, AuditRecord, GitResult, PullRequestReference};
 use crate::actions::gated::{self, Batch};
 use crate::actions::write::addition::Addition;
 use crate::actions::write::gather::Gathered;
-use crate::args::complete::complete_cluster;
-use crate::args::parse::{parse_cluster, parse_label, parse_machine, parse_machine_or_node, role};
+use crate::args::cluster::OfFlag;
+use crate::args::parse::{parse_label, parse_machine, parse_machine_or_node, role};
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -52,9 +51,6 @@ pub struct AddArgs {
     /// The role of the machine
     #[arg(long, value_parser = role())]
     pub role: MachineRole,
-    /// The TalosCluster to join. Defaults to the only one in the namespace
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub of: Option<String>,
     /// The machine's host name and Node name. Defaults to NAME if Ichor configures the machine. Set it if the machine already runs in a remote cluster
     #[arg(long, value_name = "NODE", value_parser = parse_machine_or_node)]
     pub node_name: Option<String>,
@@ -64,18 +60,14 @@ pub struct AddArgs {
     /// Only create the TalosMachine, for example for replace --with
     #[arg(long)]
     pub no_approve: bool,
-    /// If a pull request is needed, wait until it is merged and synced, then continue with the approval
-    #[arg(short, long)]
-    pub watch: bool,
-    /// Skip prompts and accept the reported fingerprint. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
-    /// If Git manages the cluster, add the machine immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-    /// Preview the change. "client" prints the manifest; "server" runs admission or shows the Git change
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub scope: OfFlag,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// One run of the command.
@@ -120,11 +112,7 @@ struct Document {
 pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "add")?;
     io.lines_to_stderr = io.output.is_some();
-    let cluster = resources::named_or_only_cluster(session, args.of.as_deref(), "status").await;
-    let cluster = cluster.map_err(|error| match error.exit_code() {
-        exit::USAGE => error.note("Use --of CLUSTER."),
-        _ => error,
-    })?;
+    let cluster = args.scope.read(session, "status").await?;
     let node_name = node_name(session, args, &cluster).await;
     let machine = machine(args, &cluster, node_name, &session.namespace);
     validate::locally(&machine)?;
@@ -135,7 +123,7 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         machine,
     };
     let exists = this.exists().await?;
-    if args.dry_run == DryRun::Client {
+    if session.dry_run == DryRun::Client {
         match io.output {
             Some(Output::Name) => output::name(io, &this.machine),
             Some(form) => output::document(io, form, &this.manifest)?,
@@ -145,9 +133,8 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     }
     let added = Box::pin(this.write(exists, io)).await?;
     session.tell(io);
-    let approves =
-        args.dry_run == DryRun::None && !args.no_approve && (added.is_live || args.watch);
-    if approves && !args.yes && !io.in_is_terminal {
+    let approves = !session.is_dry() && !args.no_approve && (added.is_live || args.follow.watch);
+    if approves && !args.write.yes && !io.in_is_terminal {
         this.print(&added, io.output, io).await?;
         return Err(Error::usage(format!(
             "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
@@ -159,13 +146,13 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         .output
         .filter(|form| !approves || (added.git.is_some() && *form != Output::Name));
     this.print(&added, own_output, io).await?;
-    if args.dry_run == DryRun::Server {
+    if session.dry_run == DryRun::Server {
         return Ok(exit::DONE);
     }
-    if !added.is_live && args.watch {
+    if !added.is_live && args.follow.watch {
         this.wait_for_sync(io).await?;
     }
-    if !added.is_live && !args.watch {
+    if !added.is_live && !args.follow.watch {
         io.hint(
             "After the change is merged and synced, approve the machine:",
             ichor("approve", &args.name),
@@ -175,8 +162,12 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     } else {
         io.lines_to_stderr &= io.output != Some(Output::Name);
         let approval = Batch {
-            overridden: args.override_,
-            ..Batch::new(Action::Approve, std::slice::from_ref(&args.name), args.yes)
+            overridden: args.git.override_,
+            ..Batch::new(
+                Action::Approve,
+                std::slice::from_ref(&args.name),
+                args.write.yes,
+            )
         };
         return Box::pin(gated::run(&wait::through_outages(session), approval, io)).await;
     }
@@ -290,10 +281,10 @@ impl Add<'_> {
     async fn write(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
         let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
         // With --override, an earlier run may have failed to open the pull request.
-        if exists && !self.args.override_ {
+        if exists && !self.args.git.override_ {
             return self.create(exists).await;
         }
-        let read = Gathered::read(session, Action::Upgrade, name, self.args.override_).await;
+        let read = Gathered::read(session, Action::Upgrade, name, self.args.git.override_).await;
         let cluster = if let Ok(cluster) = read {
             cluster
         } else {
@@ -314,7 +305,7 @@ impl Add<'_> {
             }
             cluster
         };
-        match plan_write(&cluster.snapshot(Action::Upgrade, None, self.args.override_)) {
+        match plan_write(&cluster.snapshot(Action::Upgrade, None, self.args.git.override_)) {
             WritePlan::Direct => self.create(exists).await,
             WritePlan::Refused { message, .. } => {
                 self.print_manifest(io);
@@ -387,15 +378,8 @@ impl Add<'_> {
             return Ok(Added::live("already exists"));
         }
         let session = self.session;
-        let params = PostParams {
-            dry_run: self.args.dry_run == DryRun::Server,
-            field_manager: Some(field_manager.to_owned()),
-        };
-        match session
-            .create(Some(&session.namespace), &self.machine, &params)
-            .await
-        {
-            Err(error) if error.is_unknown_outcome() && !params.dry_run => {
+        match session.create(&self.machine, Some(field_manager)).await {
+            Err(error) if error.is_unknown_outcome() && !session.is_dry() => {
                 if !matches!(self.exists().await, Ok(true)) {
                     return Err(Error::failed(error.to_string())
                         .note("You can safely run the command again."));
@@ -420,7 +404,6 @@ impl Add<'_> {
             machine: &self.machine,
             manifest: &self.manifest,
             overridden,
-            dry_run: self.args.dry_run == DryRun::Server,
             interactive: io.is_interactive(),
         };
         let proposed = Box::pin(addition.propose(request)).await;
@@ -457,10 +440,7 @@ impl Add<'_> {
         output: Option<Output>,
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
-        let dry = match self.args.dry_run {
-            DryRun::Server => " (server dry run)",
-            _ => "",
-        };
+        let dry = self.session.dry_run.suffix();
         let (name, result) = (&self.args.name, added.result);
         let line = format!("talosmachine.{} {name:?} {result}{dry}", names::GROUP);
         io.out_lines([&line]);

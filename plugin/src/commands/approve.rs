@@ -3,7 +3,8 @@
 use clap::Args;
 
 use crate::actions::gated::{self, Batch};
-use crate::args::machines::GatedArgs;
+use crate::args::machines::MachinesArg;
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::Error;
@@ -16,21 +17,27 @@ use crate::ui::io::Io;
 #[command(
     after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override\n  kubectl ichor approve cp-3 --replace-member"
 )]
+#[command(mut_arg("dry_run", on_server))]
 pub struct ApproveArgs {
-    #[command(flatten)]
-    pub gated: GatedArgs,
     /// For a control plane with a new or wiped boot disk: remove its old etcd member before it joins
     #[arg(long)]
     pub replace_member: bool,
+    #[command(flatten)]
+    pub machines: MachinesArg,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 pub async fn run(session: &Session, args: &ApproveArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let batch = Batch {
         replace_member: args.replace_member,
-        ..args
-            .gated
-            .write
-            .batch(Action::Approve, args.gated.override_)
+        overridden: args.git.override_,
+        watch: args.follow.watch,
+        ..Batch::new(Action::Approve, &args.machines.names, args.write.yes)
     };
     gated::run(session, batch, io).await
 }

@@ -1,7 +1,6 @@
 //! `kubectl ichor backup`: requests and lists etcd backups through custom resources.
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::backup::{BackupRecord, LISTED};
 use ichor_api::machine::ClusterReference;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
@@ -13,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::submit;
-use crate::args::complete::complete_cluster;
-use crate::args::parse::parse_cluster;
+use crate::args::cluster::ClusterArg;
+use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
@@ -39,21 +38,14 @@ pub enum BackupAction {
     Create {
         /// The cluster.
         #[command(flatten)]
-        target: BackupTarget,
-        /// Watch until the backup is verified or has failed
-        #[arg(short, long)]
-        watch: bool,
+        target: ClusterArg,
+        #[command(flatten)]
+        follow: WatchFlag,
+        #[command(flatten)]
+        write: WriteFlags,
     },
     /// List the verified backups, newest first
-    List(BackupTarget),
-}
-
-/// The cluster of a `backup` command.
-#[derive(Args, Clone, Debug)]
-pub struct BackupTarget {
-    /// Name of a TalosCluster. Optional if the namespace has only one
-    #[arg(value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub name: Option<String>,
+    List(ClusterArg),
 }
 
 /// The output of `backup create -o json`.
@@ -67,14 +59,14 @@ struct Report<'a> {
 
 pub async fn run(session: &Session, args: &BackupArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     match &args.action {
-        BackupAction::Create { target, watch } => {
+        BackupAction::Create { target, follow, .. } => {
             output::only(io.output, &output::CHANGES, "backup create")?;
-            let cluster = select(session, target.name.as_deref(), "backup create").await?;
-            create(session, name_of(&cluster.metadata), *watch, io).await
+            let cluster = select(session, target.name(), "backup create").await?;
+            create(session, &cluster, follow.watch, io).await
         }
         BackupAction::List(target) => {
             output::only(io.output, &output::TABLES, "backup list")?;
-            let cluster = select(session, target.name.as_deref(), "backup list").await?;
+            let cluster = select(session, target.name(), "backup list").await?;
             list(session, &cluster, io).await
         }
     }
@@ -147,10 +139,11 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
 /// Never reuses a running backup, whose snapshot may lack the caller's latest writes.
 async fn create(
     session: &Session,
-    cluster: &str,
+    object: &TalosCluster,
     watch: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
+    let cluster = name_of(&object.metadata);
     io.lines_to_stderr = io.output.is_some();
     let spec = TalosOperationSpec {
         cluster_ref: ClusterReference {
@@ -160,8 +153,13 @@ async fn create(
         ..TalosOperationSpec::default()
     };
     let (request, existing) = (TalosOperation::new("", spec), async { Ok(None) });
-    let mut operation = submit::create_operation(session, request, false, existing).await?;
+    let mut operation = submit::create_operation(session, request, existing).await?;
     session.tell(io);
+    if session.is_dry() {
+        let line = format!("A backup of {cluster} would be requested.");
+        audit::done(session, "backup", object, &line, io).await?;
+        return Ok(exit::DONE);
+    }
     let name = name_of(&operation.metadata).to_owned();
     let hint = session.suggest("kubectl get talosoperation", &name, "-o wide -w");
     if !watch {

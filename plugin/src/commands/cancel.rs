@@ -13,6 +13,7 @@ use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
 use crate::args::complete::complete_change;
 use crate::args::parse::parse_status_target;
+use crate::args::write::{OverrideFlag, WriteFlags};
 use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -36,15 +37,10 @@ pub struct CancelArgs {
     /// A TalosOperation, a TalosCluster, or a machine by name, Node or address. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
     pub name: Option<Named>,
-    /// Skip the confirmation prompt, which is shown only on a terminal
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Cancel the join of a Git-managed machine immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-    /// Preview the cancellation. "client" names the change; "server" also runs admission
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// Cancels the named change, or the only unfinished one.
@@ -59,17 +55,16 @@ pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Resul
         session.namespace,
         printable(&session.place)
     );
-    let asks = !args.yes && args.dry_run == DryRun::None && io.is_interactive();
+    let asks = !args.write.yes && !session.is_dry() && io.is_interactive();
     match change.work {
         Work::Patch { .. } => Err(filter.refuse_patch(session, "cancel", &change)),
         _ if asks && !io.confirm(&question) => Err(Error::declined()),
-        Work::Operation(own) => operation(session, &own, args.dry_run, io).await,
+        Work::Operation(own) => operation(session, &own, io).await,
         Work::Join(own) => Box::pin(join(session, &own, args, io)).await,
         Work::Removal => {
             let args = RemovalRequest {
                 machines: vec![change.name],
                 yes: true,
-                dry_run: args.dry_run,
                 ..RemovalRequest::default()
             };
             Box::pin(remove::cancel(session, &args, io)).await
@@ -107,33 +102,21 @@ async fn find(session: &Session, filter: &Filter) -> Result<Change, Error> {
     changes::only(session, "cancel", all, |_| true).await
 }
 
-fn suffix(dry_run: DryRun) -> &'static str {
-    match dry_run {
-        DryRun::None => "",
-        DryRun::Client => " (dry run)",
-        DryRun::Server => " (server dry run)",
-    }
-}
-
 async fn operation(
     session: &Session,
     operation: &TalosOperation,
-    dry_run: DryRun,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    if dry_run != DryRun::Client {
-        resources::delete(session, operation, dry_run == DryRun::Server).await?;
-    }
+    resources::delete(session, operation).await?;
     let (name, is_over) = (name_of(&operation.metadata), operation.phase().is_over());
     let result = if is_over {
         "had already ended, and is dismissed"
+    } else if session.is_dry() {
+        "would be canceled"
     } else {
         "is being canceled"
     };
-    let mut lines = vec![format!(
-        "TalosOperation {name} {result}{}.",
-        suffix(dry_run)
-    )];
+    let mut lines = vec![format!("TalosOperation {name} {result}.")];
     let Machines {
         done, in_flight, ..
     } = Machines::of(operation);
@@ -152,7 +135,7 @@ async fn operation(
                 .to_owned(),
         );
     }
-    audit::changed(session, "cancel", operation, &lines.join("\n"), io).await?;
+    audit::done(session, "cancel", operation, &lines.join("\n"), io).await?;
     Ok(exit::DONE)
 }
 
@@ -162,7 +145,7 @@ async fn join(
     args: &CancelArgs,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, dry_run) = (name_of(&machine.metadata), args.dry_run != DryRun::None);
+    let name = name_of(&machine.metadata);
     if machine.is(JOINING)
         || machine.intent().is_some()
         || (machine.condition(JOINING).is_some() && machine.maintenance().is_none())
@@ -185,23 +168,20 @@ async fn join(
         ];
         let call = Call {
             versions: &changes,
-            silent: args.yes,
-            override_asked: args.override_,
-            dry_run,
+            silent: args.write.yes,
+            override_asked: args.git.override_,
             ..Call::new(session, Action::Reject, name)
         };
         return Box::pin(upgrade::submit(call, None, false, io)).await;
     }
-    if args.dry_run != DryRun::Client {
+    if session.dry_run != DryRun::Client {
         // The agent records its request in the status before it sends the configuration.
         let version = &machine.metadata.resource_version;
         let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"join": null, "replaceMember": null}});
-        resources::try_patch(session, machine, patch, dry_run).await?;
+        resources::patch(session, machine, patch).await?;
     }
-    let line = format!(
-        "The join of {name} is canceled{}. The machine joins only after a new approval.",
-        suffix(args.dry_run)
-    );
-    audit::changed(session, "cancel", machine, &line, io).await?;
+    let line =
+        format!("The join of {name} is canceled.\nThe machine joins only after a new approval.");
+    audit::done(session, "cancel", machine, &line, io).await?;
     Ok(exit::DONE)
 }

@@ -42,12 +42,8 @@ pub async fn run(session: &Session, args: &ConfigArgs, io: &mut Io<'_>) -> Resul
         ConfigAction::Diff(args) => Box::pin(diff::run(session, args, io)).await,
         ConfigAction::Apply(args) => Box::pin(apply::run(session, args, io)).await,
         ConfigAction::Plan(args) => Box::pin(plan::run(session, args, io)).await,
-        ConfigAction::UpdatePatch(args) => {
-            Box::pin(update_patch::run(session, &args.write, args.override_, io)).await
-        }
-        ConfigAction::DeletePatch(args) => {
-            Box::pin(delete_patch::run(session, &args.write, args.override_, io)).await
-        }
+        ConfigAction::UpdatePatch(args) => Box::pin(update_patch::run(session, args, io)).await,
+        ConfigAction::DeletePatch(args) => Box::pin(delete_patch::run(session, args, io)).await,
         ConfigAction::Import(args) => import::run(args, &session.env, io),
         ConfigAction::Render(args) => render::run(args, &session.env, io),
         ConfigAction::CleanBase(args) => clean_base::run(args, io),

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::checks::{Check, Found, Seen, State};
-use crate::client::flags::{Timeout, parse_timeout};
+use crate::args::parse::parse_duration;
 use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -32,8 +32,8 @@ use crate::watch::wait;
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArgs {
     /// How long to wait for components that are starting; 0 checks once
-    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
-    pub timeout: Timeout,
+    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_duration)]
+    pub timeout: Duration,
 }
 
 const POLL: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ const POLL: Duration = Duration::from_secs(2);
 /// Returns 0 if every check passes or only warns, else 4. Waits up to `timeout` for components that
 /// are starting.
 pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let timeout = args.timeout.0.unwrap_or_default();
+    let timeout = args.timeout;
     output::only(io.output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
@@ -178,8 +178,9 @@ async fn silence(session: &Session) -> Result<Seen<String>, Error> {
     let mut probe = TalosOperation::new("ichor-doctor", TalosOperationSpec::default());
     "none".clone_into(&mut probe.spec.cluster_ref.name);
     probe.spec.reboot = serde_json::from_value(json!({"target": {"role": "worker"}})).ok();
-    let (namespace, params) = (Some(names::AGENT_NAMESPACE), resources::post_params(true));
-    match session.create(namespace, &probe, &params).await {
+    let mut session = session.probing();
+    names::AGENT_NAMESPACE.clone_into(&mut session.namespace);
+    match session.create(&probe, None).await {
         Ok(_) => Ok(Ok(None)),
         Err(error) if error.is_forbidden() => Ok(Err(error.to_string())),
         Err(error) => Ok(Ok(Some(error.to_string()))),

@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::names;
 use ichor_gitops::tracking::{FluxKind, Subject};
 use serde_json::{Value, json};
 
 use crate::actions::write::gitops::declared;
-use crate::args::complete::complete_cluster;
-use crate::args::parse::parse_cluster;
+use crate::args::cluster::ClusterArg;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -24,12 +22,11 @@ use crate::ui::output;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:\n  kubectl ichor export demo --only machines,patches")]
 pub struct ExportArgs {
-    /// Name of the TalosCluster. Defaults to the only one in the namespace
-    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub cluster: Option<String>,
     /// Print only the objects of these kinds
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     pub only: Vec<Exported>,
+    #[command(flatten)]
+    pub cluster: ClusterArg,
 }
 
 /// The objects that `export` prints.
@@ -53,7 +50,7 @@ const LASTING: [&str; 5] = [
 ];
 
 pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let (cluster, only) = (args.cluster.as_deref(), &args.only);
+    let (cluster, only) = (args.cluster.name(), &args.only);
     output::only(io.output, &output::DOCUMENTS, "export")?;
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));

@@ -16,12 +16,13 @@ use ichor_upgrade::extensions::has_booted;
 use ichor_upgrade::{FactoryRepository, GENERIC, Installer, Version, running};
 
 use self::edit::{ExtensionsArgs, Verb};
-use crate::args::complete::{complete_cluster, complete_machine};
-use crate::args::parse::{parse_cluster, parse_machine_or_node};
+use crate::args::cluster::OfFlag;
+use crate::args::complete::complete_machine;
+use crate::args::parse::parse_machine_or_node;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit, ichor};
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
 /// List, add and remove system extensions
@@ -59,9 +60,6 @@ pub enum ExtensionsAction {
 /// The machines of `extensions`, and their Image Factory.
 #[derive(Args, Clone, Debug)]
 pub struct ExtensionsScope {
-    /// Name of the TalosCluster. Defaults to the only one in the namespace
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub of: Option<String>,
     /// Select the machines with this role. Defaults to all machines
     #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with_all = ["machine", "selector"])]
     pub role: Option<String>,
@@ -74,6 +72,8 @@ pub struct ExtensionsScope {
     /// URL of the Image Factory. Defaults to ICHOR_FACTORY, then the registry of each machine's installer
     #[arg(long, value_name = "URL")]
     pub factory: Option<String>,
+    #[command(flatten)]
+    pub cluster: OfFlag,
 }
 
 pub async fn run(
@@ -105,12 +105,7 @@ struct Selection {
 impl Selection {
     async fn read(session: &Session, scope: &ExtensionsScope) -> Result<Self, Error> {
         let namespace = &session.namespace;
-        let of = scope.of.as_deref();
-        let cluster = resources::named_or_only_cluster(session, of, "extensions list").await;
-        let cluster = cluster.map_err(|error| match error.exit_code() {
-            exit::USAGE => error.note("Use --of CLUSTER."),
-            _ => error,
-        })?;
+        let cluster = scope.cluster.read(session, "extensions list").await?;
         let cluster_name = name_of(&cluster.metadata);
         let mut machines =
             resources::machines(session, Some(namespace), Some(cluster_name)).await?;

@@ -14,7 +14,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use self::manifests::{Declared, Found};
-use crate::args::parse::parse_cluster;
+use crate::args::cluster::ClusterArg;
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, Request, exit};
@@ -28,11 +28,8 @@ use crate::watch::wait;
 ///
 /// Generates a TalosCluster, and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set.
 #[derive(Args, Clone, Debug)]
+#[command(mut_arg("talos-cluster", |name| name.help("Name of the TalosCluster. Defaults to the existing one, or \"main\"")))]
 pub struct InitArgs {
-    /// Name of the TalosCluster. Defaults to the existing one, or "main"
-    // The argument needs its own ID, because --cluster is the kubeconfig cluster.
-    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
-    pub cluster: Option<String>,
     /// Create the objects instead of printing them
     #[arg(long)]
     pub apply: bool,
@@ -40,8 +37,10 @@ pub struct InitArgs {
     #[arg(long, conflicts_with = "only_namespace")]
     pub observe: bool,
     /// Generate only the Namespace and the agent's Role and RoleBinding
-    #[arg(long, conflicts_with = "talos-cluster")]
+    #[arg(long, conflicts_with_all = ["talos-cluster", "of"])]
     pub only_namespace: bool,
+    #[command(flatten)]
+    pub cluster: ClusterArg,
 }
 
 const TALOS_ACCOUNTS: &str = "serviceaccounts.talos.dev";
@@ -163,7 +162,7 @@ async fn declare(
         },
         given: session.given.clone(),
     };
-    manifests::declare(&found, namespace, args.cluster.as_deref())
+    manifests::declare(&found, namespace, args.cluster.name())
 }
 
 /// The API location of an object.

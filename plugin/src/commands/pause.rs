@@ -12,6 +12,7 @@ use crate::actions::changes::{self, Change, Filter, Work};
 use crate::actions::pause::{require_rollout, route, set_paused};
 use crate::args::complete::complete_pause_target;
 use crate::args::parse::parse_status_target;
+use crate::args::write::{OverrideFlag, WriteFlags};
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -29,9 +30,10 @@ pub struct PauseArgs {
     /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]
     pub target: Option<crate::client::kinds::Named>,
-    /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// Pauses the target. Repeating the command changes nothing.
@@ -40,7 +42,7 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
     let target = match Filter::named(session, args.target.as_ref()).await? {
         Filter::Object(Found::Cluster(cluster)) => {
             let name = name_of(&cluster.metadata);
-            let route = route(session, &cluster, Action::Pause, args.override_).await?;
+            let route = route(session, &cluster, Action::Pause, args.git.override_).await?;
             let mut rollouts = match resources::operations(session, Some(&session.namespace)).await
             {
                 Err(error) if cluster.rollout().paused && !error.is_not_found() => {
@@ -70,11 +72,14 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
             }
             resources::patch(session, &operation, patch).await?;
             let line = format!("talosoperation.{} {name:?} paused", names::GROUP);
-            audit::changed(session, "pause", &operation, &line, io).await?;
+            audit::done(session, "pause", &operation, &line, io).await?;
             name.to_owned()
         }
     };
-    let flag = if args.override_ { "--override" } else { "" };
+    if session.is_dry() {
+        return Ok(exit::DONE);
+    }
+    let flag = if args.git.override_ { "--override" } else { "" };
     io.hint(
         "A machine that is already restarting is not interrupted. To continue:",
         ichor("resume", &target).words(flag),

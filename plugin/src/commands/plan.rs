@@ -8,8 +8,8 @@ use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::args::complete::{complete_machine, complete_machine_or_node};
-use crate::args::machines::SelectionArgs;
-use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::args::machines::{MachineArg, SelectionArgs};
+use crate::args::parse::parse_machine_or_node;
 use crate::args::versions::{VersionsArgs, factories, with_targets};
 use crate::client::session::Session;
 use crate::client::target;
@@ -44,18 +44,14 @@ pub struct PlanArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum PlanAction {
     /// Check whether a machine can be removed
-    Remove {
-        /// A TalosMachine, by name, Node or address
-        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
-        machine: String,
-    },
+    Remove(MachineArg),
     /// Check whether a machine can be replaced, and show the order of the steps
     Replace {
         /// Name of the TalosMachine to replace, or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
         /// The new TalosMachine. If omitted, the same machine is wiped and joins again
-        #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+        #[arg(long, value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
         with: Option<String>,
     },
     /// Check whether machines can be rebooted
@@ -63,26 +59,22 @@ pub enum PlanAction {
     /// Show the steps, images and blockers of an upgrade
     Upgrade(VersionsArgs),
     /// Check whether a machine can be shut down
-    Shutdown {
-        /// A TalosMachine, by name, Node or address
-        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
-        machine: String,
-    },
+    Shutdown(MachineArg),
 }
 
 /// Prints the plan. The exit code gives its verdict.
 pub async fn run(session: &Session, args: &PlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::TABLES, "plan")?;
     let (format, wide) = (session.format(io), io.output == Some(Output::Wide));
-    let default = PlanAction::Remove {
+    let default = PlanAction::Remove(MachineArg {
         machine: args.machine.clone().unwrap_or_default(),
-    };
+    });
     let (machine, action) = match args.action.as_ref().unwrap_or(&default) {
-        PlanAction::Remove { machine } => (machine, None),
+        PlanAction::Remove(MachineArg { machine }) => (machine, None),
         PlanAction::Upgrade(args) => {
             return Box::pin(upgrade(session, args, io)).await;
         }
-        PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
+        PlanAction::Shutdown(MachineArg { machine }) => (machine, Some(NodeAction::Shutdown)),
         PlanAction::Reboot(args) => match args.selection()? {
             Selection::Names([machine]) => (machine, Some(NodeAction::Reboot)),
             selection => {

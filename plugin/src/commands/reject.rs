@@ -2,8 +2,9 @@
 
 use clap::Args;
 
-use crate::actions::gated;
-use crate::args::machines::GatedArgs;
+use crate::actions::gated::{self, Batch};
+use crate::args::machines::MachinesArg;
+use crate::args::write::{OverrideFlag, WriteFlags, on_server};
 use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::Error;
@@ -13,16 +14,20 @@ use crate::ui::io::Io;
 ///
 /// Opens a pull request if they are managed from Git.
 #[derive(Args, Clone, Debug)]
+#[command(mut_arg("dry_run", on_server))]
 pub struct RejectArgs {
     #[command(flatten)]
-    gated: GatedArgs,
+    pub machines: MachinesArg,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 pub async fn run(session: &Session, args: &RejectArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    gated::run(
-        session,
-        args.gated.write.batch(Action::Reject, args.gated.override_),
-        io,
-    )
-    .await
+    let batch = Batch {
+        overridden: args.git.override_,
+        ..Batch::new(Action::Reject, &args.machines.names, args.write.yes)
+    };
+    gated::run(session, batch, io).await
 }

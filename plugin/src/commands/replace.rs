@@ -10,20 +10,23 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
+use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
 
 use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
 use crate::actions::remove::{self, Afterward, RemovalRequest};
 use crate::args::complete::complete_machine;
-use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::args::machines::{MachineArg, WipeFlags};
+use crate::args::parse::parse_machine_or_node;
 use crate::client::objects::Objects;
 use crate::client::removed::became;
 use crate::client::resources::{self, name_of};
-use crate::client::session::Session;
-use crate::client::target::find;
+use crate::client::session::{DryRun, Session};
+use crate::client::target::{self, find};
 use crate::plan::replace::{
-    self, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged, was_wiped,
+    self, Step, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged,
+    was_wiped,
 };
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
@@ -39,54 +42,50 @@ use crate::watch::wait;
     after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
 )]
 pub struct ReplaceArgs {
-    /// Name of the TalosMachine to replace, or its Node
-    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
-    pub machine: String,
     /// The new TalosMachine, in maintenance mode. If omitted, the same machine is wiped and joins again
-    #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(long, value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub with: Option<String>,
-    /// Skip confirmation prompts and accept the reported fingerprint. Does not accept data loss
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Queue the removal if it is blocked. It continues automatically once it is safe
-    #[arg(long = "queue", alias = "wait")]
-    pub wait: bool,
-    /// Accept losing the data of these PersistentVolumeClaims, as listed in the plan
-    #[arg(long, value_name = "NAMESPACE/CLAIM", value_delimiter = ',')]
-    pub accept_data_loss: Vec<String>,
-    /// Has no effect: replace always watches
-    #[arg(short, long, hide = true)]
-    pub watch: bool,
+    #[command(flatten)]
+    pub target: MachineArg,
+    #[command(flatten)]
+    pub wipe: WipeFlags,
 }
 
 /// Replaces the machine and watches each step.
 pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "replace")?;
     io.lines_to_stderr = io.output.is_some();
-    remove::require_confirmation(args.yes, &args.machine, io)?;
-    let old = find(session, &args.machine).await;
+    if session.is_dry() {
+        return Box::pin(dry_run(session, args, io)).await;
+    }
+    remove::require_confirmation(args.wipe.write.yes, &args.target.machine, io)?;
+    let old = find(session, &args.target.machine).await;
     session.tell(io);
     let name = old
         .as_ref()
-        .map_or(args.machine.as_str(), |old| name_of(&old.metadata))
+        .map_or(args.target.machine.as_str(), |old| name_of(&old.metadata))
         .to_owned();
     let session = &wait::through_outages(session);
     // The steps print no documents of their own.
     let output = io.output.take();
-    let code = match (old, args.with.as_deref()) {
+    let with = match &args.with {
+        Some(with) => Some(target::machine_name(session, with).await?),
+        None => None,
+    };
+    let code = match (old, with.as_deref()) {
         (Ok(old), None) => Box::pin(reinstall(session, old, args, io)).await,
         (Ok(old), Some(new)) => Box::pin(exchange(session, old, new, args, io)).await,
         // The old machine has been removed, so only the join remains.
         (Err(error), Some(new))
             if error.is_not_found() && became(session, &name).await.is_some() =>
         {
-            join(session, new, args.yes, io).await
+            join(session, new, args.wipe.write.yes, io).await
         }
         (Err(error), _) => Err(error),
     };
     io.output = output;
     let code = code?;
-    let new_name = args.with.as_deref().unwrap_or(&name);
+    let new_name = with.as_deref().unwrap_or(&name);
     let stopped = format!(
         "the replacement of {name} has stopped. To see why:\n  {}",
         session.suggest("kubectl ichor why", new_name, "")
@@ -121,7 +120,7 @@ async fn exchange(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let new = replace::replacement(session, with, &old).await?;
-    let (name, yes) = (name_of(&old.metadata), args.yes);
+    let (name, yes) = (name_of(&old.metadata), args.wipe.write.yes);
     check_pair(session, &old, &new).await?;
     let has_joined = new.identity().node_id.is_some();
     let dead = is_dead(&old, session.clock().now);
@@ -158,7 +157,7 @@ async fn exchange(
         yes: yes || !old.is_being_deleted(),
         watch: true,
         queue: true,
-        accept_data_loss: args.accept_data_loss.clone(),
+        accept_data_loss: args.wipe.accept_data_loss.clone(),
         ..RemovalRequest::default()
     };
     if !dead {
@@ -257,7 +256,7 @@ async fn reinstall(
         }
         wait_for_maintenance(session, &machine, io).await?;
     }
-    let code = join(session, name, args.yes, io).await?;
+    let code = join(session, name, args.wipe.write.yes, io).await?;
     if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
         return Err(Error::would_wait(format!(
             "{name} has not joined the cluster yet. To watch:\n  {}",
@@ -286,18 +285,15 @@ async fn wipe(
         ));
     }
     let request = RemovalRequest {
-        machines: vec![name.to_owned()],
-        yes: args.yes,
         watch: true,
-        queue: args.wait,
-        accept_data_loss: args.accept_data_loss.clone(),
-        afterward: Afterward::JoinsAgain,
         // The agent reports the wait for a failed member, which needs no other control plane.
-        before_replacement: args.wait
+        before_replacement: args.wipe.queue
             && machine
                 .condition(READY)
                 .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
-        ..RemovalRequest::default()
+        ..args
+            .wipe
+            .request(vec![name.to_owned()], Afterward::JoinsAgain)
     };
     let code = Box::pin(remove::run(session, &request, false, io)).await?;
     if code == exit::DONE && powers_off(machine) {
@@ -359,4 +355,34 @@ async fn dies(session: &Session, machine: &TalosMachine) {
         Ok(current.filter(|current| is_dead(current, session.clock().now)))
     };
     let _ = wait::until(Duration::from_secs(2), Duration::MAX, check).await;
+}
+
+/// Prints the plan. Of the writes, only the approval can pass through admission in advance.
+async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    let old = find(session, &args.target.machine).await?;
+    let (name, with) = (name_of(&old.metadata), args.with.as_deref());
+    let mut report = Box::pin(replace::gather(session, name, with)).await?;
+    let (lost, accepted) = (&report.plan.lost, &args.wipe.accept_data_loss);
+    if !lost.is_empty() && lost.iter().all(|claim| accepted.contains(claim)) {
+        report.plan = report.plan.without(Rule::LocalData.as_str());
+    }
+    io.out_lines(report.lines(&session.format(io), false));
+    let verdict = report.plan.verdict;
+    if verdict == Verdict::Refuse || (verdict == Verdict::Wait && !args.wipe.queue) {
+        let message = format!("the replacement of {name} would be blocked");
+        return Err(Error::blocked(
+            verdict == Verdict::Refuse,
+            report.plan.reasons(),
+            message,
+        ));
+    }
+    if let Some(with) = with
+        .filter(|_| session.dry_run == DryRun::Server && report.steps.first() == Some(&Step::Join))
+        && let failed @ 1.. = join(session, with, true, io).await?
+    {
+        return Ok(failed);
+    }
+    let line = format!("{name} would be replaced.");
+    audit::done(session, "replace", &old, &line, io).await?;
+    Ok(exit::DONE)
 }

@@ -19,12 +19,14 @@ use crate::actions::audit;
 use crate::actions::changes::{self, Change, Filter};
 use crate::args::complete::{complete_machine_or_node, complete_resume_target};
 use crate::args::parse::{parse_machine_or_node, parse_named};
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::watch::work::Released;
 
 /// Resume paused or held work
 ///
@@ -34,7 +36,7 @@ use crate::ui::output;
     after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/demo"
 )]
 pub struct ResumeArgs {
-    /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional if only one operation is paused
+    /// A TalosMachine, a TalosOperation, a TalosCluster, or a TalosConfigPatch whose trial has failed. Optional if only one operation is paused
     #[arg(value_name = "NAME", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_resume_target))]
     pub target: Option<Target>,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
@@ -43,12 +45,12 @@ pub struct ResumeArgs {
     /// Let other machines change although the machine NAME has not recovered from its last change. Requires the RBAC verb override
     #[arg(long, requires = "target", conflicts_with = "skip")]
     pub accept_loss: bool,
-    /// Skip confirmation prompts
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Unpause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// The object that `resume` acts on.
@@ -65,10 +67,13 @@ pub enum Target {
 /// Resumes the cluster, operation or machine that `args` names.
 pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "resume")?;
-    match (&args.target, &args.skip[..]) {
+    let released = match (&args.target, &args.skip[..]) {
         (Some(Target::Work(name)), _) if args.accept_loss => {
             Box::pin(crate::commands::resume::consent::accept_loss(
-                session, name, args.yes, io,
+                session,
+                name,
+                args.write.skips_prompts(),
+                io,
             ))
             .await
         }
@@ -82,7 +87,7 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
                 &changes::only(session, "resume", all, |_| true).await?;
             let title = ichor_text::printable(title);
             // An empty variable in a script must not resume anything.
-            if !args.yes {
+            if !args.write.skips_prompts() {
                 crate::actions::start::confirm(
                     &format!("Resume TalosOperation {name} ({title})?"),
                     io,
@@ -90,24 +95,53 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
             }
             Box::pin(work(session, name, io)).await
         }
-        (Some(Target::Cluster(name)), []) => Box::pin(cluster::run(session, name, args, io)).await,
+        (Some(Target::Cluster(name)), []) => return Box::pin(whole(session, name, args, io)).await,
         (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::usage(
             "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch",
         )),
         (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, io)).await,
-        (Some(Target::Work(name)), []) => Box::pin(work(session, name, io)).await,
+        (Some(Target::Work(name)), []) => match Box::pin(work(session, name, io)).await {
+            Err(error) if error.is_missing() && resources::cluster(session, name).await.is_ok() => {
+                return Box::pin(whole(session, name, args, io)).await;
+            }
+            resumed => resumed,
+        },
         (target, machines) => {
             let name = match target {
                 Some(Target::Work(name)) => Some(name.as_str()),
                 _ => None,
             };
-            Box::pin(skip::run(session, name, machines, args.yes, io)).await
+            Box::pin(skip::run(
+                session,
+                name,
+                machines,
+                args.write.skips_prompts(),
+                io,
+            ))
+            .await
         }
+    };
+    released?.follow(session, args.follow.watch, io).await
+}
+
+async fn whole(
+    session: &Session,
+    name: &str,
+    args: &ResumeArgs,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    match cluster::run(session, name, args, io).await? {
+        exit::DONE => {
+            Released::Cluster(name.to_owned())
+                .follow(session, args.follow.watch, io)
+                .await
+        }
+        failed => Ok(failed),
     }
 }
 
 /// Repeats the failed trials of a patch.
-async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<Released, Error> {
     let mut machines = resources::machines(session, Some(&session.namespace), None).await?;
     machines.retain(|machine| {
         let mut entries = ichor_machine_config::on_record(machine).iter();
@@ -128,12 +162,15 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Err
         "TalosConfigPatch {name} will be tried again on {}.",
         tried.join(", ")
     );
-    audit::changed(session, "resume", last, &line, io).await?;
-    Ok(exit::DONE)
+    audit::done(session, "resume", last, &line, io).await?;
+    Ok(Released::Patch(
+        last.spec.cluster_ref.name.clone(),
+        name.to_owned(),
+    ))
 }
 
 /// Resumes the work of the machine or operation called `name`.
-async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<Released, Error> {
     let here = session.here();
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let named = operations.iter().find(|o| name_of(&o.metadata) == name);
@@ -159,8 +196,8 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
         let line = format!(
             "The configuration change that failed on {name} and was reverted will be tried again. To reboot machines with it:\n  {reboot}"
         );
-        audit::changed(session, "resume", machine, &line, io).await?;
-        return Ok(exit::DONE);
+        audit::done(session, "resume", machine, &line, io).await?;
+        return Ok(Released::Patches(machine.spec.cluster_ref.name.clone()));
     }
     if let Some(operation) = paused_at_machine.or(named)
         && (hold(operation).is_some() || objects::is_paused_by_user(operation))
@@ -171,9 +208,8 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
             names::GROUP,
             name_of(&operation.metadata)
         );
-        audit::changed(session, "resume", operation, &line, io).await?;
-
-        return Ok(exit::DONE);
+        audit::done(session, "resume", operation, &line, io).await?;
+        return Ok(Released::Operation(name_of(&operation.metadata).to_owned()));
     }
     if let Some(machine) = named
         .filter(|o| !o.phase().is_over())
@@ -196,14 +232,8 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Erro
             return Box::pin(patch(session, name, io)).await;
         }
         (None, None) => {
-            let command = session.suggest("kubectl ichor resume", &format!("tcl/{name}"), "");
-            return Err(Error::not_found(
-                format!("TalosMachine or TalosOperation {name}"),
-                &session.namespace,
-            )
-            .preferring(Some(format!(
-                "If {name} is a TalosCluster, run:\n  {command}"
-            ))));
+            let object = format!("TalosOperation, TalosMachine or TalosCluster {name}");
+            return Err(Error::not_found(object, &session.namespace));
         }
     };
     Err(Error::failed(what).hint(
@@ -232,7 +262,7 @@ pub fn parse_resume_target(text: &str) -> Result<Target, String> {
     parse_named(text, kinds::STATUS).map(target)
 }
 
-/// A bare name never selects a cluster, because resuming one releases all of its held work.
+/// A bare name selects a cluster only if no other object has that name.
 fn target(Named { name, kind }: Named) -> Target {
     match kind {
         Some(Kind::Cluster) => Target::Cluster(name),

@@ -20,12 +20,13 @@ use ichor_upgrade::{Installer, Version};
 use self::checks::{Ignored, ignore, ignored_checks};
 use crate::actions::start;
 use crate::actions::submit::Submission;
-use crate::args::complete::{complete_cluster, complete_machine};
+use crate::args::cluster::OfFlag;
+use crate::args::complete::complete_machine;
 use crate::args::machines::SelectionArgs;
-use crate::args::parse::parse_cluster;
+use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::kinds::{self, Named};
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::selection::Selection;
 use crate::plan::snapshot::Snapshot;
@@ -42,6 +43,7 @@ use crate::view::render;
 #[command(
     after_help = "Examples:\n  kubectl ichor rollback --revert -w\n  kubectl ichor rollback worker-1\n  kubectl ichor rollback --all --dry-run"
 )]
+#[command(mut_arg("of", |of| of.conflicts_with("machines")))]
 pub struct RollbackArgs {
     /// TalosMachines, by name, Node or address. A TalosCluster or its last upgrade selects all of its upgraded machines
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
@@ -61,18 +63,12 @@ pub struct RollbackArgs {
     /// Select the machines with these TalosMachine labels that run the last upgrade
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines", value_parser = NonEmptyStringValueParser::new())]
     pub selector: Option<String>,
-    /// Select only machines of this TalosCluster
-    #[arg(long, value_name = "CLUSTER", conflicts_with = "machines", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
-    pub of: Option<String>,
-    /// Watch until the rollback ends or pauses
-    #[arg(short, long)]
-    pub watch: bool,
-    /// Skip the confirmation prompt. Required without a terminal
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Preview the rollback. "client" lists the machines and images; "server" also runs admission
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub scope: OfFlag,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 impl RollbackArgs {
@@ -84,6 +80,7 @@ impl RollbackArgs {
             pending: false,
             role: self.role.clone(),
             selector: self.selector.clone(),
+            scope: self.scope.clone(),
         }
     }
 }
@@ -96,7 +93,7 @@ const HOLD: &str = "An upgrade to the current image stops if it is still running
 pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "rollback")?;
     io.lines_to_stderr = io.output.is_some();
-    let asks = !args.yes && args.dry_run == DryRun::None;
+    let asks = !args.write.yes && !session.is_dry();
     if asks && !io.in_is_terminal {
         return Err(Error::usage(
             "a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes",
@@ -105,12 +102,10 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let mut selection = args.selection();
     let whole = Box::pin(named_cluster(session, &args.machines)).await?;
     if whole.is_some() {
-        (selection.machines, selection.all) = (Vec::new(), true);
+        (selection.machines, selection.all, selection.scope.of) = (Vec::new(), true, whole);
     }
-    let of = whole.as_ref().or(args.of.as_ref());
     let selection = selection.selection()?;
     let mut machines = selection.machines(session, Kind::Rollback).await?;
-    machines.retain(|m| of.is_none_or(|of| m.spec.cluster_ref.name == *of));
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
@@ -120,12 +115,12 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
     let submission = submission(session, &cluster, &machines, selection, args);
     if let Some(existing) = submission.existing().await? {
-        if args.dry_run != DryRun::None {
+        if session.is_dry() {
             io.out_lines(preview(&machines));
             io.out_lines([HOLD]);
         }
         let ignored = ignored_checks(session, &cluster, args, io).await?;
-        if args.dry_run == DryRun::None && args.ignore_checks {
+        if !session.is_dry() && args.ignore_checks {
             if asks {
                 start::confirm("Continue the rollback?", io)?;
             }
@@ -158,7 +153,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     if asks {
         confirm(session, &cluster, &machines, io)?;
     }
-    if args.dry_run != DryRun::None {
+    if session.is_dry() {
         return Box::pin(submission.submit(std::future::ready(Ok(())), io)).await;
     }
     let operation = submission.request(io).await?;
@@ -232,8 +227,7 @@ fn submission<'a>(
         session,
         spec,
         machines,
-        watch: args.watch,
-        dry_run: args.dry_run,
+        watch: args.follow.watch,
     }
 }
 

@@ -16,13 +16,14 @@ use crate::actions::changes::{self, Change, Filter, Work};
 use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
 use crate::args::complete::complete_change;
 use crate::args::parse::{parse_lifetime, parse_status_target};
-use crate::client::access;
+use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::kinds::Named;
 use crate::client::resources::{self, is_active_rollout, name_of};
-use crate::client::session::{DryRun, Session};
-use crate::ui::error::{Error, exit};
+use crate::client::session::Session;
+use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::watch::work::Released;
 
 /// Start one waiting change now, outside its window
 ///
@@ -41,12 +42,10 @@ pub struct StartArgs {
     /// How long machines may start, at most 168h. Defaults to 4h
     #[arg(long = "for", value_name = "TIME", value_parser = parse_lifetime)]
     pub lifetime: Option<std::time::Duration>,
-    /// Skip the confirmation prompt. Required without a terminal
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Preview the start. "client" lists what would start; "server" also runs admission
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// Lists everything that would start, asks for confirmation, and stores the markers.
@@ -66,11 +65,11 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     let mut listed = Vec::new();
     if let Some(operation) = operation {
         check_unpaused(session, operation)?;
-        require(session, "talosoperations", &change.name, args).await?;
+        start::require(session, cluster, "talosoperations", &change.name).await?;
         listed.extend(describe(operation, &change.title, scope));
     }
     if !patches.is_empty() {
-        require(session, "talosclusters", name, args).await?;
+        start::require(session, cluster, "talosclusters", name).await?;
         listed.extend(describe_patches(&patches, scope, operation.is_some()));
     }
     io.out_lines(&listed);
@@ -94,8 +93,8 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         marker.settled = vec![change.name.clone()];
     }
     marker.operation = operation.and_then(|own| own.metadata.name.clone());
-    let is_dry = args.dry_run != DryRun::None;
-    if !args.yes && !is_dry {
+    let is_dry = session.is_dry();
+    if !args.write.yes && !is_dry {
         start::confirm(
             &format!(
                 "Start this now in TalosCluster {}/{name} ({})?",
@@ -105,8 +104,8 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
             io,
         )?;
     }
-    if !patches.is_empty() && args.dry_run != DryRun::Client {
-        resources::try_patch(session, cluster, Start::patch(Some(&marker)), is_dry).await?;
+    if !patches.is_empty() {
+        resources::patch(session, cluster, Start::patch(Some(&marker))).await?;
     }
     let line = if is_dry {
         "Nothing was started (dry run).".to_owned()
@@ -122,34 +121,18 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     };
     let Some(operation) = operation else {
         audit::changed(session, "start", cluster, &line, io).await?;
-        return Ok(exit::DONE);
+        return Released::Patches(name.clone())
+            .follow(session, args.follow.watch, io)
+            .await;
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
     marker.operation = None;
     marker.inputs.take_if(|_| !operation.is_automatic());
-    if args.dry_run != DryRun::Client {
-        resources::try_patch(session, operation, Start::patch(Some(&marker)), is_dry).await?;
-    }
+    resources::patch(session, operation, Start::patch(Some(&marker))).await?;
     audit::changed(session, "start", operation, &line, io).await?;
-    Ok(exit::DONE)
-}
-
-/// Fails before the first of two writes, and before the prompt.
-async fn require(
-    session: &Session,
-    resource: &'static str,
-    name: &str,
-    args: &StartArgs,
-) -> Result<(), Error> {
-    if args.dry_run == DryRun::Client {
-        return Ok(());
-    }
-    access::require(
-        session,
-        &access::override_of(session, resource, name),
-        &["override", "patch"],
-    )
-    .await
+    Released::Operation(change.name.clone())
+        .follow(session, args.follow.watch, io)
+        .await
 }
 
 async fn find(session: &Session, args: &StartArgs) -> Result<Change, Error> {

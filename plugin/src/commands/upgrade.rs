@@ -4,10 +4,10 @@ use clap::{ArgGroup, Args};
 
 use crate::actions::upgrade::{change, submit};
 use crate::actions::write::flow::Call;
-use crate::args::parse::parse_server_dry_run;
 use crate::args::versions::{VersionsArgs, factories, requested, with_targets};
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::resources::name_of;
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::plan::upgrade::preview;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
@@ -23,41 +23,24 @@ use crate::watch::upgrade;
     override_usage = "kubectl ichor upgrade [OPTIONS] [CLUSTER]",
     after_help = "Examples:\n  kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 -w\n  kubectl ichor upgrade -w"
 )]
+#[command(mut_arg("dry_run", on_server))]
+#[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]
 pub struct UpgradeArgs {
     #[command(flatten)]
-    pub write: UpgradeWriteArgs,
-    /// Change a Git-managed cluster immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-}
-
-/// Arguments of `override upgrade`.
-#[derive(Args, Clone, Debug)]
-#[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]
-pub struct UpgradeWriteArgs {
-    #[command(flatten)]
     pub versions: VersionsArgs,
-    /// Skip confirmation prompts. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Watch until the upgrade ends, pauses or is held. Without a version, only watches
-    #[arg(short, long)]
-    pub watch: bool,
     /// Set the versions even if the upgrade is blocked. It starts once the cause is fixed
     #[arg(long)]
     pub queue: bool,
-    /// Show the plan and the Git change, and run admission, without persisting anything
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "server")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 /// Sets the versions directly, in a pull request or with override.
-pub async fn run(
-    session: &Session,
-    args: &UpgradeWriteArgs,
-    override_asked: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "upgrade")?;
     let cluster = with_targets(session, &args.versions).await?;
     let (name, changes) = (
@@ -75,19 +58,18 @@ pub async fn run(
         || (preview.plan.kubernetes_is_independent
             && preview.holds.is_empty()
             && args.versions.talos.is_none());
-    let dry_run = args.dry_run != DryRun::None;
+    let dry_run = session.is_dry();
     let call = Call {
         versions: &changes,
-        silent: args.yes,
-        override_asked,
-        dry_run,
+        silent: args.write.yes,
+        override_asked: args.git.override_,
         ..Call::new(session, Action::Upgrade, name)
     };
     let code = Box::pin(submit(call, Some(&preview), queue, io)).await?;
     if code != exit::DONE || dry_run {
         return Ok(code);
     }
-    if args.watch {
+    if args.follow.watch {
         io.lines_to_stderr = io.output.is_some();
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }

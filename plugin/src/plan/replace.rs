@@ -311,7 +311,7 @@ pub async fn replacement(
     name: &str,
     old: &TalosMachine,
 ) -> Result<TalosMachine, Error> {
-    let mut found = resources::machine(session, name).await;
+    let mut found = resources::find_machine(session, name).await;
     if let Err(error) = &mut found
         && error.is_missing()
     {

@@ -32,6 +32,8 @@ pub enum Selection<'a> {
         labels: Option<&'a str>,
         /// `--pending`.
         pending: bool,
+        /// `--of`.
+        cluster: Option<&'a str>,
     },
 }
 
@@ -99,6 +101,7 @@ impl Selection<'_> {
                 role,
                 labels,
                 pending,
+                cluster,
             } => {
                 let mut found = match labels {
                     Some(labels) => resources::labelled(session, namespace, labels).await?,
@@ -106,6 +109,7 @@ impl Selection<'_> {
                 };
                 found.retain(|machine| {
                     machine.spec.approved
+                        && cluster.is_none_or(|name| machine.spec.cluster_ref.name == name)
                         && role.is_none_or(|role| machine.spec.role == role)
                         && (!pending || machine.waits_for_boot())
                 });
@@ -129,7 +133,7 @@ impl Selection<'_> {
         let (name, cluster) = (name_of(&first.metadata), &first.spec.cluster_ref);
         if let Some(other) = rest.iter().find(|m| m.spec.cluster_ref != *cluster) {
             return Err(Error::usage(format!(
-                "{name} and {} belong to different clusters; reboot one cluster at a time",
+                "{name} and {} belong to different clusters; reboot one cluster at a time, by machine names or with --of",
                 name_of(&other.metadata)
             )));
         }
@@ -164,6 +168,7 @@ impl Selection<'_> {
             role,
             labels: None,
             pending: false,
+            ..
         } = self
         {
             target.role = role;
@@ -184,17 +189,26 @@ impl Selection<'_> {
 
     /// Appends the arguments that repeat this selection.
     pub(crate) fn append_to(self, mut command: Command) -> Command {
+        if let Self::Matching {
+            cluster: Some(name),
+            ..
+        } = self
+        {
+            command = command.flag("--of", name);
+        }
         match self {
             Self::Names(names) => command.args(names),
             Self::Matching {
                 role: None,
                 labels: None,
                 pending: false,
+                ..
             } => command.words("--all"),
             Self::Matching {
                 role,
                 labels,
                 pending,
+                ..
             } => {
                 if let Some(role) = role {
                     command = command.flag("--role", role.as_str());

@@ -6,7 +6,7 @@ pub mod table;
 use std::collections::BTreeMap;
 
 use ichor_api::conditions::RestoredReason;
-use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus};
 use ichor_api::{TalosConfigPatch, TalosHistory, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::history::{self, PatchSummary, Present};
@@ -55,6 +55,21 @@ impl<'a> Timeline<'a> {
             .filter(|change| change.kind == K::kind(&()) && change.name == name_of(object.meta()))
             .filter_map(|change| self.present.get(&change.id))
             .min_by_key(|present| present.state)
+    }
+
+    /// The last change of the patch `name`, for a watch that passes the same `seen` for each frame.
+    pub fn of_patch(
+        name: &str,
+        group: &Group<'a>,
+        seen: &mut TalosHistoryStatus,
+        clock: Clock,
+    ) -> Option<(ChangeRecord, Option<Present<'a>>)> {
+        let patch = group.patch(name).map(PatchSummary::of);
+        let mut present = history::update(seen, group, Some(patch.as_slice()), clock.now);
+        let is_patch =
+            |c: &&ChangeRecord| matches!(c.type_, ChangeType::Patch | ChangeType::PatchDeletion);
+        let change = seen.changes.iter().rfind(is_patch)?;
+        Some((change.clone(), present.remove(&change.id)))
     }
 
     /// A change that has ended still needs action while it is a possible cause of a loss.

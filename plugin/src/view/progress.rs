@@ -1,6 +1,7 @@
 //! Renders the progress of an upgrade, a rollback or a rolling reboot.
 
 mod log;
+pub mod patch;
 
 use anstyle::AnsiColor;
 use ichor_api::TalosOperation;
@@ -196,10 +197,7 @@ impl Change {
     ) -> String {
         let (colour, word) = match state {
             _ if operation.phase() == OperationPhase::Failed => (AnsiColor::Red, "failed"),
-            Some(state @ (State::NeedsAction | State::Paused)) => {
-                (AnsiColor::Yellow, state.as_str())
-            }
-            _ => (AnsiColor::Green, state.map_or("requested", State::as_str)),
+            _ => (colour(state), state.map_or("requested", State::as_str)),
         };
         let verb = operation
             .planned_for()
@@ -369,4 +367,11 @@ fn table(progress: &Progress<'_>, has_all_rows: bool, clock: Clock) -> Table {
         table.row([step.machine.clone(), state.to_owned(), details]);
     }
     table
+}
+
+fn colour(state: Option<State>) -> AnsiColor {
+    match state {
+        Some(State::NeedsAction | State::Paused) => AnsiColor::Yellow,
+        _ => AnsiColor::Green,
+    }
 }

@@ -20,11 +20,11 @@ use crate::watch::{Frame, Watch, wait};
 pub async fn follow(
     session: &Session,
     name: &str,
-    fingerprint: &str,
+    fingerprint: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let machine = resources::machine(&wait::through_outages(session), name).await?;
-    if machine.spec.join.as_deref() != Some(fingerprint) {
+    if fingerprint.is_some() && machine.spec.join.as_deref() != fingerprint {
         return Ok(exit::DONE);
     }
     let mut began = false;

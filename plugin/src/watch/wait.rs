@@ -6,11 +6,13 @@ use http::Method;
 use ichor_api::TalosMachine;
 use kube::Client;
 use kube::client::Body;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tower::BoxError;
 
 use crate::client::resources;
 use crate::client::session::Session;
+use crate::plan::write::Action;
 use crate::ui::error::Error;
 use crate::ui::interrupt::{self, Listening};
 use crate::ui::io::Io;
@@ -135,4 +137,29 @@ pub async fn admitted<T>(
             () = tokio::time::sleep(Duration::from_secs(2)) => {}
         }
     }
+}
+
+/// Waits until an Ichor object `has_change`. A missing object is null. A review can take days.
+pub async fn for_sync(
+    session: &Session,
+    action: Action,
+    name: &str,
+    has_change: impl Fn(&Value) -> bool,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let mut note = Some("Waiting for the change to be merged and synced.");
+    let check = async || {
+        let object = match resources::object(session, action.resource(), action.kind(), name).await
+        {
+            Err(error) if error.is_missing() && has_change(&Value::Null) => Value::Null,
+            read => read?,
+        };
+        note.take()
+            .filter(|_| !has_change(&object))
+            .inspect(|note| io.note(note));
+        Ok(has_change(&object).then_some(()))
+    };
+    until(Duration::from_secs(2), Duration::MAX, check)
+        .await
+        .map(drop)
 }

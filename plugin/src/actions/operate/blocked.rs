@@ -11,7 +11,6 @@ use ichor_api::reason::Reason;
 use ichor_rules::Verdict;
 use ichor_text::printable;
 use ichor_text::shell::Command;
-use kube::api::{DeleteParams, Preconditions};
 
 use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
@@ -89,14 +88,7 @@ impl Operate<'_> {
                 lines.push(format!("Then, to continue without {name}:\n  {skip}"));
             }
         }
-        Err(Error::blocked(
-            refused,
-            blocking
-                .iter()
-                .filter_map(|check| check.reason.map(Reason::from))
-                .collect(),
-            lines.join("\n"),
-        ))
+        Err(Error::blocked(refused, plan.reasons(), lines.join("\n")))
     }
 
     /// How to accept the downtime, if that is what blocks `plan`.
@@ -188,11 +180,9 @@ impl Operate<'_> {
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.
     async fn delete(&self, operation: &TalosOperation) -> Result<(), Error> {
-        let params = DeleteParams::default().preconditions(Preconditions {
-            uid: operation.metadata.uid.clone(),
-            resource_version: operation.metadata.resource_version.clone(),
-        });
-        self.session.delete(operation, &params).await
+        let (meta, api) = (&operation.metadata, self.session.api::<TalosOperation>());
+        let (uid, version) = (meta.uid.clone(), meta.resource_version.clone());
+        self.session.delete(&api, name_of(meta), uid, version).await
     }
 
     fn mode_flag(&self) -> &'static str {

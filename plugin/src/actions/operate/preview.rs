@@ -6,7 +6,6 @@ use ichor_text::{count, printable};
 
 use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
-use crate::client::session::DryRun;
 use crate::plan::{rollout, storage};
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
@@ -55,14 +54,10 @@ impl Operate<'_> {
         if self.args.watch || self.args.queue {
             io.out_lines(self.warnings().await);
         }
-        let kind = if self.args.dry_run == DryRun::Server {
-            self.create().await?;
-            "server dry run"
-        } else {
-            "dry run"
-        };
+        self.create().await?;
+        let dry = self.session.dry_run.suffix();
         let notice = format!(
-            "The {} of {} would be requested ({kind}).",
+            "The {} of {} would be requested{dry}.",
             verb(self.action),
             self.scope()
         );

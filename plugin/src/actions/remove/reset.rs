@@ -6,7 +6,7 @@ use ichor_api::{TalosMachine, TalosOperationSpec};
 use super::{RemovalRequest, Remove, replaced, require_confirmation};
 use crate::actions::submit::Submission;
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -15,11 +15,7 @@ use crate::ui::output;
 /// Wipes a machine and leaves its TalosMachine unapproved. Repeating the command resumes a reset.
 pub async fn run(session: &Session, args: &RemovalRequest, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "reset")?;
-    require_confirmation(
-        args.yes || args.dry_run != DryRun::None,
-        &args.machines[0],
-        io,
-    )?;
+    require_confirmation(args.yes || session.is_dry(), &args.machines[0], io)?;
     // Without a prompt, do not accept a Node name, because names are reused.
     let machine = if args.yes {
         resources::machine(session, &args.machines[0]).await?
@@ -71,14 +67,13 @@ async fn request(
         },
         machines: std::slice::from_ref(&machine),
         watch: args.watch,
-        dry_run: args.dry_run,
     };
     if let Some(existing) = submission.existing().await? {
         return Box::pin(submission.attach(existing, io)).await;
     }
     remove.plan(&machine, io).await?;
     submission.check_admission(io).await?;
-    if args.dry_run == DryRun::None {
+    if !session.is_dry() {
         let question = format!(
             "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
             machine.spec.role, machine.spec.cluster_ref.name, session.place

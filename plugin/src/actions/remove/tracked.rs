@@ -20,7 +20,6 @@ impl Remove<'_> {
     fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
         Call {
             override_asked: overridden,
-            dry_run: self.dry(),
             silent: self.args.yes,
             interactive: io.is_interactive(),
             ..Call::new(self.session, ACTION, &self.name)
@@ -134,12 +133,12 @@ impl Remove<'_> {
         if io.document_format().is_some() {
             let finished = Ok(run.written(Written::Direct));
             self.call(false, io).show(&finished, io)?;
-        } else if self.dry() {
+        } else if self.session.is_dry() {
             self.done(io, "would be removed");
         } else {
             self.done(io, "is being removed");
         }
-        if self.dry() {
+        if self.session.is_dry() {
             return Ok(exit::DONE);
         }
         self.follow(&machine, io).await
@@ -163,7 +162,7 @@ impl Remove<'_> {
             return Ok(code);
         }
         let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
-        if begun && !self.dry() {
+        if begun && !self.session.is_dry() {
             let followed = self.follow(&machine, io).await?;
             return Ok(if followed == exit::DONE {
                 code

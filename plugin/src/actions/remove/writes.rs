@@ -43,14 +43,14 @@ impl Remove<'_> {
         };
         let machine = admitted(io, async || self.annotate(machine.clone(), &wanted).await).await?;
         self.session.tell(io);
-        if self.dry() && !marked_before {
+        if self.session.is_dry() && !marked_before {
             // Admission would check the deletion against the stored, unannotated object.
             io.note("The server dry run covered only the allow-delete annotation. The deletion requires that annotation to be stored, so only the plan checked it.");
             return Ok(machine);
         }
         if let Err(error) = admitted(io, async || self.delete(&machine).await).await {
             self.session.tell(io);
-            if !marked_before && !self.dry() {
+            if !marked_before && !self.session.is_dry() {
                 self.unmark(&machine, io).await;
             }
             return Err(error);
@@ -105,20 +105,19 @@ impl Remove<'_> {
                 "annotations": annotations,
             }
         });
-        resources::try_patch(self.session, machine, patch, self.dry()).await
+        resources::patch(self.session, machine, patch).await
     }
 
     /// Deletes the TalosMachine with this UID. If the response is lost, reads the object again: the
     /// deletion failed only if the object still exists without a deletion timestamp.
     async fn delete(&self, machine: &TalosMachine) -> Result<(), Error> {
         let uid = machine.metadata.uid.clone();
-        let params = resources::delete_params(uid.clone(), self.dry());
-        let error = match self.session.delete(machine, &params).await {
+        let error = match resources::delete(self.session, machine).await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_conflict() => return Err(replaced(&self.name)),
             Err(error) => error,
         };
-        if !error.is_unknown_outcome() || self.dry() {
+        if !error.is_unknown_outcome() || self.session.is_dry() {
             return Err(error);
         }
         match resources::machine(self.session, &self.name).await {

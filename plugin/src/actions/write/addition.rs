@@ -25,8 +25,6 @@ pub struct Addition<'a> {
     pub manifest: &'a Value,
     /// Whether the TalosMachine has already been created.
     pub overridden: bool,
-    /// Whether to only prepare the change.
-    pub dry_run: bool,
     /// Whether Git's credential helper may prompt the user.
     pub interactive: bool,
 }
@@ -82,7 +80,7 @@ impl Addition<'_> {
             }
         }
         let mut notes = prepared.notes.clone();
-        let outcome = if self.dry_run {
+        let outcome = if session.is_dry() {
             prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
         } else {
             let proposal = Proposal {

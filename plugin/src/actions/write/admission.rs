@@ -2,7 +2,6 @@
 //! Argo CD and Flux objects themselves.
 
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
-use kube::api::Patch;
 use serde_json::{Value, json};
 
 use super::failure;
@@ -37,14 +36,12 @@ pub async fn asked(
         }
         return Ok(TrackingDecision::CannotTell(why));
     }
-    let (api, request) = super::flow::Call::new(session, action, name).api("patch");
-    let params = crate::client::resources::patch_params(true);
-    let patch = Patch::Merge(json!({"metadata": {
+    let api = super::flow::Call::new(session, action, name).api();
+    let patch = json!({"metadata": {
         "uid": object["metadata"]["uid"],
         "annotations": {ASKED: "true"},
-    }}));
-    let answer = session.bounded(request, api.patch(name, &params, &patch));
-    let Err(error) = answer.await else {
+    }});
+    let Err(error) = session.probing().patch(&api, name, &patch).await else {
         return Ok(TrackingDecision::Known(Tracking::NotTracked));
     };
     let cause = match failure::gate_said(&error) {

@@ -53,8 +53,6 @@ pub struct Call<'a> {
     pub start: Option<&'a crate::actions::start::WithPatch>,
     /// The change in the user's terms, for the pull request. Empty if the fields say it all.
     pub summary: &'a str,
-    /// Whether the API server validates the write without persisting it. Nothing is proposed.
-    pub dry_run: bool,
     /// Whether Git's credential helper may prompt the user.
     pub interactive: bool,
     /// Whether to skip prompts.
@@ -78,7 +76,6 @@ impl<'a> Call<'a> {
             now: false,
             start: None,
             summary: "",
-            dry_run: false,
             interactive: false,
             silent: false,
             fingerprint_only: false,
@@ -473,7 +470,7 @@ impl<'a> Run<'a> {
             GitError::NotInGit(_) if edit == Edit::AddAllowDelete => {
                 "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
             }
-            GitError::CannotTell(_) if !self.call.dry_run => {
+            GitError::CannotTell(_) if !self.call.session.is_dry() => {
                 next = format!(
                     "{next}\n{}",
                     self.save(patch.as_deref(), Some(edit)).message

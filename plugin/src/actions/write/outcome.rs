@@ -106,7 +106,7 @@ impl Call<'_> {
             && io.out_is_terminal
             && io.output.is_none()
             && !self.silent
-            && !self.dry_run
+            && !self.session.is_dry()
     }
 
     /// Offers an override if the caller has the verb `override`.
@@ -181,11 +181,7 @@ impl Call<'_> {
             }
             Some(Output::Name) => io.out_lines([format!("{object}/{name}")]),
             Some(Output::Wide) | None => {
-                let dry = if self.dry_run {
-                    " (server dry run)"
-                } else {
-                    ""
-                };
+                let dry = self.session.dry_run.suffix();
                 let said = match finished.written {
                     Written::No => format!(
                         "not {} yet: the change must be synced from Git",

@@ -7,7 +7,7 @@ use ichor_api::machine::ADDRESS_PATTERN;
 use ichor_rules::drain::check_label;
 use regex::Regex;
 
-use crate::client::resources::{name_of, post_params};
+use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 
@@ -39,8 +39,7 @@ pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {
 
 /// Fails if the API server would refuse the machine from anybody. A sync has other permissions than the user.
 pub(super) async fn remotely(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
-    let (namespace, params) = (Some(session.namespace.as_str()), post_params(true));
-    match session.create(namespace, machine, &params).await {
+    match session.probing().create(machine, None).await {
         Err(error)
             if error.status().is_some_and(|status| status.code == 422)
                 || matches!(error.rule(), Some("unique" | "single-control-plane")) =>

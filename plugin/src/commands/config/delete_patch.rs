@@ -2,60 +2,63 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use serde_json::Value;
 
 use crate::actions::gated::{self, Batch};
+use crate::actions::patch;
 use crate::args::complete::complete_config_patch;
-use crate::args::parse::{parse_config_patch, parse_server_dry_run};
-use crate::client::session::{DryRun, Session};
+use crate::args::parse::parse_config_patch;
+use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
+use crate::client::session::Session;
 use crate::plan::write::Action;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
+use crate::watch::wait;
+use crate::watch::work::Released;
 
 /// Delete configuration patches
 ///
 /// Opens a pull request if the patches are managed from Git. Also available as kubectl ichor delete-patch.
 #[derive(Args, Clone, Debug)]
 #[command(name = "delete-patch")]
+#[command(mut_arg("dry_run", on_server))]
 pub struct DeletePatchArgs {
-    #[command(flatten)]
-    pub write: DeletePatchWriteArgs,
-    /// Delete a Git-managed patch immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-}
-
-/// Configuration patches that are deleted, and how.
-#[derive(Args, Clone, Debug)]
-pub struct DeletePatchWriteArgs {
     /// Names of TalosConfigPatches
     #[arg(value_name = "PATCH", required = true, value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
     pub names: Vec<String>,
-    /// With an override, start on the machines without waiting for spec.configuration.settle
-    #[arg(long)]
-    pub now: bool,
-    /// With an override, also pass the maintenance windows and spec.rollout.paused, as the command start does
-    #[arg(long)]
-    pub start: bool,
-    /// Skip prompts. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub urgency: UrgencyFlags,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
-pub async fn run(
-    session: &Session,
-    args: &DeletePatchWriteArgs,
-    overridden: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let batch = Batch {
-        dry_run: args.dry_run,
-        overridden,
-        now: args.now,
-        start: args.start,
-        ..Batch::new(Action::DeletePatch, &args.names, args.yes)
+        overridden: args.git.override_,
+        now: args.urgency.now,
+        start: args.urgency.start,
+        ..Batch::new(Action::DeletePatch, &args.names, args.write.yes)
     };
-    gated::run(session, batch, io).await
+    let mut followed = Vec::new();
+    for name in args
+        .names
+        .iter()
+        .filter(|_| args.follow.watch && !session.is_dry())
+    {
+        followed.push((patch::get(session, name).await?.spec.cluster_ref.name, name));
+    }
+    let mut code = gated::run(session, batch, io).await?;
+    while code == exit::DONE
+        && let Some((cluster, name)) = followed.pop()
+    {
+        wait::for_sync(session, Action::DeletePatch, name, Value::is_null, io).await?;
+        code = Released::Patch(cluster, name.clone())
+            .follow(session, true, io)
+            .await?;
+    }
+    Ok(code)
 }

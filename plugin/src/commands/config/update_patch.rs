@@ -11,18 +11,22 @@ use ichor_machine_config::{ParsedPatch, wait_for_boot};
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
+use crate::actions::patch;
 use crate::actions::start::WithPatch;
 use crate::actions::write::content::{self, Content};
 use crate::actions::write::flow::Call;
 use crate::actions::write::outcome::Ended;
 use crate::args::complete::complete_config_patch;
-use crate::args::parse::{parse_config_patch, parse_server_dry_run};
+use crate::args::parse::parse_config_patch;
+use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::{interrupt, output};
+use crate::watch::wait;
+use crate::watch::work::Released;
 
 /// Edit a configuration patch
 ///
@@ -32,35 +36,22 @@ use crate::ui::{interrupt, output};
     name = "update-patch",
     after_help = "Examples:\n  kubectl ichor config update-patch inotify\n  kubectl ichor config update-patch inotify -f inotify.yaml"
 )]
+#[command(mut_arg("dry_run", on_server))]
 pub struct UpdatePatchArgs {
-    #[command(flatten)]
-    pub write: UpdatePatchWriteArgs,
-    /// Change a Git-managed object immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-}
-
-/// A configuration patch and its new content.
-#[derive(Args, Clone, Debug)]
-pub struct UpdatePatchWriteArgs {
     /// Name of a TalosConfigPatch
     #[arg(value_name = "PATCH", value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
     pub name: String,
     /// File containing a Talos patch or the TalosConfigPatch, or - for stdin. If omitted, opens KUBE_EDITOR or EDITOR
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub filename: Option<PathBuf>,
-    /// With an override, start on the machines without waiting for spec.configuration.settle
-    #[arg(long)]
-    pub now: bool,
-    /// With an override, also pass the maintenance windows and spec.rollout.paused, as the command start does
-    #[arg(long)]
-    pub start: bool,
-    /// Skip prompts. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
-    /// Run admission and show the Git change without persisting anything. MODE is "server" or "none"
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, default_value = "none", default_missing_value = "server")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub urgency: UrgencyFlags,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 const ACTION: Action = Action::UpdatePatch;
@@ -68,33 +59,50 @@ const ACTION: Action = Action::UpdatePatch;
 /// The input limit in bytes. It fits the longest patch, indented and in multibyte characters.
 const READ_AT_MOST: u64 = 4 * 1024 * 1024;
 
-pub async fn run(
-    session: &Session,
-    args: &UpdatePatchWriteArgs,
-    overridden: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "update-patch")?;
-    crate::actions::write::flow::check_now(args.now, args.start, overridden)?;
+    crate::actions::write::flow::check_now(
+        args.urgency.now,
+        args.urgency.start,
+        args.git.override_,
+    )?;
     let update = Update {
         session,
         args,
-        overridden,
+        accepted: std::cell::OnceCell::new(),
     };
-    match &args.filename {
+    let before = if args.follow.watch && !session.is_dry() {
+        Some(patch::get(session, &args.name).await?)
+    } else {
+        None
+    };
+    let code = match &args.filename {
         Some(file) => update.by_file(file, io).await,
         None if !(io.in_is_terminal && io.out_is_terminal) => Err(Error::usage(format!(
             "cannot edit TalosConfigPatch {} without a terminal; provide the new content with -f FILE, or -f - for standard input",
             args.name
         ))),
         None => update.in_editor(io).await,
-    }
+    }?;
+    let (Some(before), Some(text), exit::DONE) = (before, update.accepted.get(), code) else {
+        return Ok(code);
+    };
+    // A sync can substitute variables in the new text.
+    let has_change = |object: &Value| {
+        let live = content::text_of(object);
+        live == text || live != before.spec.patch
+    };
+    wait::for_sync(session, ACTION, &args.name, has_change, io).await?;
+    Released::Patch(before.spec.cluster_ref.name, args.name.clone())
+        .follow(session, true, io)
+        .await
 }
 
 struct Update<'a> {
     session: &'a Session,
-    args: &'a UpdatePatchWriteArgs,
-    overridden: bool,
+    args: &'a UpdatePatchArgs,
+    /// The text that was written or proposed.
+    accepted: std::cell::OnceCell<String>,
 }
 
 impl Update<'_> {
@@ -125,9 +133,9 @@ impl Update<'_> {
         silent: bool,
         io: &mut Io<'_>,
     ) -> Result<Ended, Error> {
-        let (silent, dry_run) = (silent || self.args.yes, self.args.dry_run != DryRun::None);
-        let (name, asks) = (&self.args.name, !self.args.yes && !dry_run);
-        let start = if self.args.start {
+        let (silent, dry_run) = (silent || self.args.write.yes, self.session.is_dry());
+        let (name, asks) = (&self.args.name, !self.args.write.yes && !dry_run);
+        let start = if self.args.urgency.start {
             Some(
                 Box::pin(WithPatch::prepare(
                     self.session,
@@ -143,10 +151,9 @@ impl Update<'_> {
         };
         let mut call = Call {
             start: start.as_ref(),
-            now: self.args.now,
+            now: self.args.urgency.now,
             content: Some(content),
-            override_asked: self.overridden,
-            dry_run,
+            override_asked: self.args.git.override_,
             silent,
             interactive: io.is_interactive(),
             ..Call::new(self.session, ACTION, &self.args.name)
@@ -155,7 +162,11 @@ impl Update<'_> {
             io.note(&reach);
         }
         let mut interrupt = std::pin::pin!(interrupt::pressed());
-        call.perform(io, interrupt.as_mut()).await
+        let ended = call.perform(io, interrupt.as_mut()).await?;
+        if ended.completed {
+            self.accepted.get_or_init(|| content.text.clone());
+        }
+        Ok(ended)
     }
 
     /// Describes the machines that the patch would target with this text, if they can be read.
@@ -267,7 +278,7 @@ impl Update<'_> {
             edit.comes_back(edited, said);
             return Ok(None);
         }
-        if ended.completed && self.args.dry_run == DryRun::None {
+        if ended.completed && !self.session.is_dry() {
             draft.remove();
         } else {
             edit.comes_back(edited, String::new());

@@ -9,7 +9,7 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, printable};
 use ichor_upgrade::FactoryRepository;
 use ichor_upgrade::extensions::contains;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
@@ -17,6 +17,7 @@ use super::{ExtensionsScope, Selection, from_factory};
 use crate::actions::upgrade;
 use crate::actions::write::flow::Call;
 use crate::actions::write::gather::Gathered;
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
 use crate::client::factory::{Factories, Factory, Schematic};
 use crate::client::resources::name_of;
@@ -28,6 +29,7 @@ use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;
 use crate::ui::output;
+use crate::watch::wait;
 
 /// Arguments of `extensions add` and `extensions remove`.
 #[derive(Args, Clone, Debug)]
@@ -37,18 +39,15 @@ pub struct ExtensionsArgs {
     pub names: Vec<String>,
     #[command(flatten)]
     pub scope: ExtensionsScope,
-    /// Skip confirmation prompts. Does not imply --override
-    #[arg(short, long)]
-    pub yes: bool,
     /// Make the change even if the installation is blocked. It starts once the cause is fixed
     #[arg(long)]
     pub queue: bool,
-    /// Change a Git-managed cluster immediately, then open the pull request. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-    /// Preview the change. "client" uploads nothing; "server" uploads the schematic, shows the Git change and runs admission
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
-    pub dry_run: DryRun,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +72,7 @@ pub(super) async fn run(
     args: &ExtensionsArgs,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    if args.dry_run == DryRun::Client {
+    if session.dry_run == DryRun::Client {
         output::only(io.output, &[], "extensions --dry-run=client")?;
     }
     output::only(io.output, &output::CHANGES, "extensions")?;
@@ -91,7 +90,7 @@ pub(super) async fn run(
         check_hold(session, &selection, verb)?;
         check_confirmable(args, io)?;
     }
-    if args.dry_run == DryRun::Client {
+    if session.dry_run == DryRun::Client {
         let mut lines = Vec::new();
         for group in groups.iter().filter(|group| group.is_changed()) {
             lines.extend(group.upload("Would upload"));
@@ -107,7 +106,7 @@ pub(super) async fn run(
     }
 
     if is_changed {
-        Box::pin(check_permission(session, &selection, args.override_)).await?;
+        Box::pin(check_permission(session, &selection, args.git.override_)).await?;
     }
     let mut assignments = Vec::new();
     for group in &groups {
@@ -136,7 +135,7 @@ pub(super) async fn run(
         Some(preview)
     };
     let name = name_of(&cluster.metadata);
-    let dry_run = args.dry_run == DryRun::Server;
+    let dry_run = session.dry_run == DryRun::Server;
     // Without a change, an override only opens the pull request that an earlier one could not.
     let mut overrides = cluster.status.iter().flat_map(|status| &status.overrides);
     let was_overridden = overrides.any(|record| record.kind == Action::Extensions.kind());
@@ -144,12 +143,17 @@ pub(super) async fn run(
         versions: &changes,
         base: Some(&base),
         summary: &summary(verb, args, &groups),
-        silent: args.yes,
-        override_asked: args.override_ && (preview.is_some() || was_overridden),
-        dry_run,
+        silent: args.write.yes,
+        override_asked: args.git.override_ && (preview.is_some() || was_overridden),
         ..Call::new(session, Action::Extensions, name)
     };
     let code = Box::pin(upgrade::submit(call, preview.as_ref(), args.queue, io)).await?;
+    if code == exit::DONE && !dry_run && args.follow.watch {
+        io.lines_to_stderr = io.output.is_some();
+        let has_change = |object: &Value| preview.is_none() || changes[0].is_made(object);
+        wait::for_sync(session, Action::Extensions, name, has_change, io).await?;
+        return Box::pin(crate::watch::upgrade::run(session, name, &[], io)).await;
+    }
     if code == exit::DONE && !dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
         io.hint(
             "To watch the installation, once the cluster has the change:",
@@ -161,7 +165,7 @@ pub(super) async fn run(
 
 /// Fails if the change needs a prompt that cannot be shown.
 fn check_confirmable(args: &ExtensionsArgs, io: &Io<'_>) -> Result<(), Error> {
-    if args.yes || args.dry_run != DryRun::None || io.is_interactive() {
+    if args.write.skips_prompts() || io.is_interactive() {
         return Ok(());
     }
     Err(Error::usage(
@@ -297,7 +301,10 @@ async fn edit(
 ) -> Result<(), Error> {
     let version = selection.version()?;
     let mut list = Command::new("kubectl ichor extensions list --available");
-    for (flag, value) in [("--of", &args.scope.of), ("--factory", &args.scope.factory)] {
+    for (flag, value) in [
+        ("--of", &args.scope.cluster.of),
+        ("--factory", &args.scope.factory),
+    ] {
         if let Some(value) = value {
             list = list.flag(flag, value);
         }

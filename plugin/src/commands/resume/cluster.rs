@@ -30,14 +30,21 @@ pub async fn run(
     let hold = objects::hold(&cluster);
     let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
     if let Some(token) = cluster.restore_hold() {
-        let code = Box::pin(release(session, &cluster, token, args.yes, io)).await?;
+        let code = Box::pin(release(
+            session,
+            &cluster,
+            token,
+            args.write.skips_prompts(),
+            io,
+        ))
+        .await?;
         if is_stopped {
             io.note("Automatic rollouts remain paused or canceled. To resume them too, run this command again after the agent has cleared the hold.");
         }
         return Ok(code);
     }
     // Releasing a hold alone changes nothing that Git defines.
-    let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
+    let overridden = args.git.override_ && (cluster.rollout().paused || !is_stopped);
     let route = route(session, &cluster, Action::Resume, overridden).await?;
     if !is_stopped && route == Route::Direct {
         return Err(Error::failed(format!(
@@ -60,7 +67,7 @@ pub async fn run(
             .upgrade_hold()
             .map(|hold| (names::RESUME_UPGRADE, &hold.token)),
     ];
-    if tokens.iter().any(Option::is_some) && !args.yes && io.is_interactive() {
+    if tokens.iter().any(Option::is_some) && !args.write.skips_prompts() && io.is_interactive() {
         for warning in findings::obstacles(&cluster, session.clock()) {
             io.note(&warning);
         }
@@ -106,7 +113,7 @@ async fn release(
         .note("Run the command again to review the new hold."));
     }
     let line = format!("TalosCluster {name} resumed.");
-    audit::changed(session, "resume", &cluster, &line, io).await?;
+    audit::done(session, "resume", &cluster, &line, io).await?;
     Ok(exit::DONE)
 }
 

@@ -10,8 +10,9 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit, ichor};
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
+use crate::watch::work::Released;
 
 /// Warns if one of `machines` is damaged, and asks on a terminal.
 pub async fn skip(
@@ -36,7 +37,7 @@ pub async fn accept_loss(
     name: &str,
     yes: bool,
     io: &mut Io<'_>,
-) -> Result<u8, Error> {
+) -> Result<Released, Error> {
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
     let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
@@ -47,8 +48,8 @@ pub async fn accept_loss(
     let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});
     resources::patch(session, &machine, patch).await?;
     let line = format!("The loss of {name} is accepted, and no longer blocks other machines.");
-    audit::changed(session, "accept-loss", &machine, &line, io).await?;
-    Ok(exit::DONE)
+    audit::done(session, "accept-loss", &machine, &line, io).await?;
+    Ok(Released::Cluster(machine.spec.cluster_ref.name.clone()))
 }
 
 async fn confirm(

@@ -11,8 +11,9 @@ use crate::actions::pause::require_rollout;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::{Error, exit, ichor};
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
+use crate::watch::work::Released;
 
 /// How often the patch is attempted while the agent keeps updating the status.
 const ATTEMPTS: usize = 10;
@@ -24,7 +25,7 @@ pub async fn run(
     skip: &[String],
     yes: bool,
     io: &mut Io<'_>,
-) -> Result<u8, Error> {
+) -> Result<Released, Error> {
     let mut machines = Vec::new();
     for name in skip {
         machines.push(find(session, name).await?);
@@ -81,8 +82,8 @@ pub async fn run(
         names::GROUP,
         skipped.join(", ")
     );
-    audit::changed(session, "skip", operation, &line, io).await?;
-    Ok(exit::DONE)
+    audit::done(session, "skip", operation, &line, io).await?;
+    Ok(Released::Operation(name.to_owned()))
 }
 
 /// A worker outside the rollout affects it too, because it counts towards `maxUnavailable`.

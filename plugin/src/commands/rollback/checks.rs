@@ -7,9 +7,8 @@ use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation};
 
 use crate::actions::start;
-use crate::client::access;
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::commands::rollback::RollbackArgs;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -55,14 +54,7 @@ pub async fn ignored_checks(
     if !args.ignore_checks || cluster.rollout().health_checks.is_empty() {
         return Ok(Ignored::None);
     }
-    if args.dry_run != DryRun::Client {
-        access::require(
-            session,
-            &access::override_of(session, "talosoperations", ""),
-            &["override", "patch"],
-        )
-        .await?;
-    }
+    start::require(session, cluster, "talosoperations", "").await?;
     let (digests, lines) = start::failing_checks(cluster);
     if digests.is_empty() {
         io.out_lines(["The health checks that fail when the rollback begins are ignored."]);

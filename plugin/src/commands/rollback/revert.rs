@@ -9,7 +9,7 @@ use ichor_upgrade::revert::{self, Refusal, Revert};
 use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
 use crate::client::resources::{self, is_active_rollout, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::commands::rollback::RollbackArgs;
 use crate::plan::selection::Selection;
 use crate::plan::write::Action;
@@ -20,6 +20,7 @@ const ALL: Selection<'static> = Selection::Matching {
     role: None,
     labels: None,
     pending: false,
+    cluster: None,
 };
 
 /// `selected` are the machines that the user has named, or else all, in the order of a rollback.
@@ -30,7 +31,7 @@ pub(super) async fn run(
     args: &RollbackArgs,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, is_dry) = (name_of(&cluster.metadata), args.dry_run != DryRun::None);
+    let (name, is_dry) = (name_of(&cluster.metadata), session.is_dry());
     let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
     let plan = checked_plan(session, cluster, &all, selected)?;
     let machines: Vec<_> = selected
@@ -82,7 +83,7 @@ pub(super) async fn run(
         ))
         .await;
     }
-    if !args.yes && !is_dry {
+    if !args.write.yes && !is_dry {
         crate::commands::rollback::confirm(session, cluster, &machines, io)?;
         // The upgrade may have reached another machine during the prompt.
         let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
@@ -216,7 +217,7 @@ async fn withdraw(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     for upgrade in upgrades {
-        resources::delete(session, upgrade, false).await?;
+        resources::delete(session, upgrade).await?;
     }
     let changes: Vec<_> = plan
         .targets

@@ -60,7 +60,7 @@ impl Run<'_> {
             _ => InGit::Unknown,
         };
         let forecast = self.forecast(in_git);
-        (self.overrides() && !self.call.dry_run && forecast.is_imminent())
+        (self.overrides() && !self.call.session.is_dry() && forecast.is_imminent())
             .then(|| crate::ui::format::notice(&self.call.session.given, &forecast))
     }
 
@@ -107,7 +107,10 @@ impl Run<'_> {
                 finished.report.git = Some(GitResult::from(&why));
                 finished.note(&format!("No pull request was opened: {why}."));
                 finished.note(why.next());
-                if !why.is_permanent() && is_deletion(self.call.action) && !self.call.dry_run {
+                if !why.is_permanent()
+                    && is_deletion(self.call.action)
+                    && !self.call.session.is_dry()
+                {
                     finished.note(&format!(
                         "You can run the command again while {} still exists in the cluster. Once it is gone, open the pull request manually.",
                         self.object()
@@ -115,7 +118,9 @@ impl Run<'_> {
                 }
                 self.hand_over(&mut finished, patch, Some(request.edit));
             }
-            None if self.call.dry_run => return Err(Box::new(Error::interrupted().into())),
+            None if self.call.session.is_dry() => {
+                return Err(Box::new(Error::interrupted().into()));
+            }
             None => {
                 self.hand_over(&mut finished, None, Some(request.edit));
                 return Err(interrupted(format!(
@@ -154,7 +159,7 @@ impl Run<'_> {
     /// Warns unless the webhook has confirmed an override since the session had `receipts`.
     pub(super) fn check_receipt(&self, finished: &mut Finished, receipts: usize) {
         let (call, session) = (self.call, self.call.session);
-        if !call.dry_run {
+        if !call.session.is_dry() {
             // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
             let confirmed =
                 call.action == Action::DeleteMachine || session.override_receipts() > receipts;
@@ -171,7 +176,7 @@ impl Run<'_> {
 
     /// Gives the user the change that did not reach Git, and the revert warning.
     fn hand_over(&self, finished: &mut Finished, patch: Option<String>, edit: Option<Edit>) {
-        if self.call.dry_run {
+        if self.call.session.is_dry() {
             finished.patch = patch.or_else(|| Some(self.by_hand(edit)));
         } else {
             let saved = self.save(patch.as_deref(), edit);

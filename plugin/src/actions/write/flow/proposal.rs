@@ -103,7 +103,7 @@ impl Run<'_> {
             (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
         let mut notes = prepared.notes.clone();
         notes.extend(self.drifted(&prepared, &work));
-        let outcome = if call.dry_run {
+        let outcome = if call.session.is_dry() {
             prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
         } else {
             let facts = Facts {

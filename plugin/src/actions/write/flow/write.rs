@@ -2,13 +2,12 @@
 
 use ichor_api::names;
 use ichor_api::overrides::Urgent;
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
 use serde_json::{Value, json};
 
 use super::{Call, Finished, Run, Written};
 use crate::actions::write::{Write, failure, merge_patch};
-use crate::client::resources;
-use crate::ui::error::{Error, Request};
+use crate::ui::error::Error;
 
 impl Run<'_> {
     /// Writes once. An update is conditional on the version that was read, a deletion on the UID.
@@ -63,12 +62,7 @@ impl Run<'_> {
             let generation = self.version()[1]
                 .as_i64()
                 .filter(|_| self.wanted.write != Write::Deletion);
-            Box::pin(start.store(
-                self.call.session,
-                generation.map(|read| read + ahead),
-                self.call.dry_run,
-            ))
-            .await;
+            Box::pin(start.store(self.call.session, generation.map(|read| read + ahead))).await;
         }
     }
 
@@ -98,40 +92,21 @@ impl Run<'_> {
     }
 
     async fn patch(&self, patch: &Value) -> Result<(), Error> {
-        let params = resources::patch_params(self.call.dry_run);
-        let ((api, request), patch) = (self.call.api("patch"), Patch::Merge(patch));
-        self.call
-            .session
-            .bounded(request, api.patch(self.call.name, &params, &patch))
-            .await
-            .map(drop)
+        let call = self.call;
+        call.session.patch(&call.api(), call.name, patch).await?;
+        Ok(())
     }
 
     async fn delete(&self) -> Result<(), Error> {
-        let params = resources::delete_params(
-            self.version()[0].as_str().map(str::to_owned),
-            self.call.dry_run,
-        );
-        let (api, request) = self.call.api("delete");
-        self.call
-            .session
-            .bounded(request, api.delete(self.call.name, &params))
-            .await
-            .map(drop)
+        let (call, uid) = (self.call, self.version()[0].as_str().map(str::to_owned));
+        call.session.delete(&call.api(), call.name, uid, None).await
     }
 }
 
 impl Call<'_> {
-    /// The API of the object, and the description of a request with `verb`.
-    pub(crate) fn api(&self, verb: &'static str) -> (Api<DynamicObject>, Request) {
+    pub(crate) fn api(&self) -> Api<DynamicObject> {
         let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, self.action.kind());
         let resource = ApiResource::from_gvk_with_plural(&kind, self.action.resource());
-        let api = Api::<DynamicObject>::namespaced_with(
-            self.session.client(),
-            &self.session.namespace,
-            &resource,
-        );
-        let request = Request::of_path(verb, &format!("{}/{}", api.resource_url(), self.name));
-        (api, request)
+        Api::namespaced_with(self.session.client(), &self.session.namespace, &resource)
     }
 }

@@ -1,0 +1,51 @@
+//! The arguments that name a TalosCluster. `--cluster` is taken: it selects a kubeconfig cluster.
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use ichor_api::TalosCluster;
+
+use crate::args::complete::complete_cluster;
+use crate::args::parse::parse_cluster;
+use crate::client::resources;
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit};
+
+/// The cluster that a command is about.
+#[derive(Args, Clone, Debug)]
+pub struct ClusterArg {
+    /// A TalosCluster. Optional if the namespace has only one
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", conflicts_with = "of", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    name: Option<String>,
+    /// The same as CLUSTER
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    of: Option<String>,
+}
+
+impl ClusterArg {
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref().or(self.of.as_deref())
+    }
+}
+
+/// The cluster of the machines that a command is about.
+#[derive(Args, Clone, Debug)]
+pub struct OfFlag {
+    /// The TalosCluster. Optional if the namespace has only one
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    pub of: Option<String>,
+}
+
+impl OfFlag {
+    /// The named or the only cluster. `command` is for the hint.
+    pub async fn read(
+        &self,
+        session: &Session,
+        command: &'static str,
+    ) -> Result<TalosCluster, Error> {
+        let found = resources::named_or_only_cluster(session, self.of.as_deref(), command).await;
+        found.map_err(|error| match error.exit_code() {
+            exit::USAGE => error.note("Use --of CLUSTER."),
+            _ => error,
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! The flags of every command that writes.
+
+use clap::Args;
+
+use crate::client::session::DryRun;
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct WriteFlags {
+    /// Skip confirmation prompts
+    #[arg(short, long, display_order = 92)]
+    pub yes: bool,
+    /// Change nothing. MODE is client (if omitted), server or none
+    // `cli::parsed` passes the mode to the session, so that no command can ignore it.
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    #[arg(
+        hide_default_value = true,
+        hide_possible_values = true,
+        display_order = 93
+    )]
+    pub dry_run: DryRun,
+}
+
+impl WriteFlags {
+    pub fn skips_prompts(self) -> bool {
+        self.yes || self.dry_run != DryRun::None
+    }
+}
+
+/// For the commands whose bare `--dry-run` was released as a server dry run.
+pub fn on_server(flag: clap::Arg) -> clap::Arg {
+    flag.default_missing_value("server")
+        .help("Change nothing. MODE is server (if omitted), client or none")
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct WatchFlag {
+    /// Follow the work until it ends or needs action
+    #[arg(short, long, display_order = 90)]
+    pub watch: bool,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct OverrideFlag {
+    /// Change a Git-managed object now, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override", display_order = 91)]
+    pub override_: bool,
+}
+
+/// How soon an overridden patch reaches the machines.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct UrgencyFlags {
+    /// With --override, skip the settle time
+    #[arg(long, hide = true)]
+    pub now: bool,
+    /// With --override, pass the settle time, the maintenance windows and spec.rollout.paused
+    #[arg(long)]
+    pub start: bool,
+}

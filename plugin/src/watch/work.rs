@@ -1,0 +1,152 @@
+//! Follows the work that a command has just requested or released.
+
+use std::time::Duration;
+
+use ichor_api::cluster::Reboots;
+use ichor_api::conditions::PatchReason;
+use ichor_api::history::TalosHistoryStatus;
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_diagnosis::advice::Advice;
+use ichor_diagnosis::findings::patch::readiness;
+use ichor_diagnosis::{State, findings};
+use tokio::time::Instant;
+
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::{Error, exit, ichor};
+use crate::ui::io::Io;
+use crate::view::history::Timeline;
+use crate::view::progress;
+use crate::watch::explain::Topic;
+use crate::watch::store::Select;
+use crate::watch::{Frame, Watch, operation, upgrade, wait};
+
+/// How long a status may still describe the time before the command.
+const REACTION: Duration = Duration::from_secs(30);
+
+/// Work that can be followed.
+#[derive(Debug)]
+pub enum Released {
+    Operation(String),
+    /// A cluster, and one of its patches.
+    Patch(String, String),
+    /// The unfinished patches of a cluster.
+    Patches(String),
+    /// The patches and the automatic rollouts of a cluster.
+    Cluster(String),
+}
+
+impl Released {
+    /// If the user `asked`, follows the work until it ends or needs action.
+    pub async fn follow(
+        &self,
+        session: &Session,
+        asked: bool,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
+        if !asked || session.is_dry() {
+            return Ok(exit::DONE);
+        }
+        io.lines_to_stderr |= io.output.is_some();
+        let cluster = match self {
+            Self::Operation(name) => return Box::pin(resumed(session, name, io)).await,
+            Self::Patch(cluster, name) => return Box::pin(patch(session, cluster, name, io)).await,
+            Self::Patches(cluster) | Self::Cluster(cluster) => cluster,
+        };
+        let (reader, namespace) = (&wait::through_outages(session), Some(&*session.namespace));
+        let objects = Objects::read(reader, namespace, Some(cluster)).await?;
+        let group = objects.groups(Some(cluster)).pop().unwrap_or_default();
+        let mut patches = findings::patch::pending(group.patches, &group.machines);
+        let unapplied = group.patches.iter().filter(|p| {
+            p.spec.cluster_ref.name == *cluster && !has_reason(p, PatchReason::Applied)
+        });
+        patches.extend(unapplied.map(|p| name_of(&p.metadata)));
+        let mut code = exit::DONE;
+        if let Self::Cluster(_) = self {
+            for rollout in group.rollouts() {
+                code = code.max(Box::pin(resumed(session, name_of(&rollout.metadata), io)).await?);
+            }
+            if code == exit::DONE && group.cluster.is_some_and(TalosCluster::manages_versions) {
+                code = Box::pin(upgrade::run(session, cluster, &[], io)).await?;
+            }
+        }
+        while code == exit::DONE
+            && let Some(name) = patches.pop_first()
+        {
+            code = Box::pin(patch(session, cluster, name, io)).await?;
+        }
+        Ok(code)
+    }
+}
+
+fn has_reason(patch: &TalosConfigPatch, reason: PatchReason) -> bool {
+    readiness(patch).is_some_and(|ready| ready.reason == reason.as_str())
+}
+
+/// Follows an operation whose status may still show the pause that the command has ended.
+async fn resumed(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+    let reader = &wait::through_outages(session);
+    let read = || resources::operation(reader, name);
+    let has_reacted = async || Ok((read().await?.phase() != OperationPhase::Paused).then_some(()));
+    wait::until(Duration::from_millis(500), REACTION * 2, has_reacted).await?;
+    let current = read().await?;
+    let cluster = Some(current.spec.cluster_ref.name.as_str());
+    let machines = resources::machines(reader, Some(&session.namespace), cluster).await;
+    operation::follow(session, current, &machines.unwrap_or_default(), None, io).await
+}
+
+async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+    // With an unknown earlier revision, the patch's present state counts as an edit or a deletion.
+    let mut seen = TalosHistoryStatus::default();
+    seen.patches.insert(name.to_owned(), String::new());
+    // A fix for a failed patch takes effect only after the settle time.
+    let mut deadline = Instant::now() + REACTION * 6;
+    let watch = Watch::new(session, Objects::default())
+        .required::<TalosCluster>(Select::Name(cluster))
+        .required::<TalosMachine>(Select::Cluster(cluster))
+        .required::<TalosConfigPatch>(Select::All)
+        .optional::<TalosOperation>(Select::Cluster(cluster));
+    let followed = watch.follow(io, |store, format| {
+        let group = store
+            .objects
+            .groups(Some(cluster))
+            .pop()
+            .unwrap_or_default();
+        let Some((change, present)) = Timeline::of_patch(name, &group, &mut seen, format.clock)
+        else {
+            return Frame::lines([format!("The agent does not apply patch {name}.")])
+                .ending(exit::WAIT);
+        };
+        let state = present.map_or(State::Done, |present| present.state);
+        let settings = group.cluster.and_then(|c| c.spec.configuration.as_ref());
+        let needs_reboot = group.patch(name).filter(|patch| {
+            has_reason(patch, PatchReason::RebootPending)
+                && settings.is_none_or(|s| s.reboots != Reboots::Automatic)
+        });
+        let mut lines = progress::patch::lines(&change, state, &group, format);
+        let reboot = needs_reboot.and_then(|p| {
+            ichor_diagnosis::advice::for_patch(p, &store.objects.machines, &session.here())
+        });
+        lines.extend(reboot.into_iter().flat_map(Advice::lines));
+        let is_stopped =
+            matches!(state, State::NeedsAction | State::Paused) || needs_reboot.is_some();
+        if !is_stopped && change.total > 0 {
+            deadline = Instant::now() + REACTION;
+        }
+        let code = match state {
+            State::Done => Some(exit::DONE),
+            _ => (is_stopped && Instant::now() >= deadline).then_some(exit::WAIT),
+        };
+        Frame::lines(lines)
+            .explaining(is_stopped.then(|| Topic::cluster(cluster)))
+            .ending(code)
+    });
+    followed.await.inspect_err(|_| {
+        io.hint(
+            "\nStopped watching. The patch continues. To see its state:",
+            ichor("history", format!("tcp/{name}")),
+        );
+    })
+}
