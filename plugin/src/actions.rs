@@ -11,6 +11,7 @@ pub mod pause;
 pub mod remove;
 pub mod start;
 pub mod submit;
+pub mod update;
 pub mod upgrade;
 pub mod version;
 pub mod why;

@@ -7,6 +7,7 @@ use crate::actions::start::WithPatch;
 use crate::actions::write::Joining;
 use crate::actions::write::flow::{Call, Interrupt};
 use crate::actions::write::words::words;
+use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target;
 use crate::plan::write::Action;
@@ -69,6 +70,9 @@ pub async fn run_until(
     output::only(io.output, &output::CHANGES, words(action).command)?;
     let (mut code, mut approved) = (exit::DONE, Vec::new());
     crate::actions::write::flow::check_now(batch.now, batch.start, batch.overridden)?;
+    if batch.names.len() > 1 {
+        preflight(session, batch).await?;
+    }
     for (index, name) in batch.names.iter().enumerate() {
         let name = &match action {
             Action::DeletePatch => name.clone(),
@@ -158,4 +162,33 @@ pub async fn run_until(
         code = code.max(crate::watch::join::follow(session, &name, None, io).await?);
     }
     Ok(code)
+}
+
+/// Checks the permissions for every object of `batch`.
+pub async fn preflight(session: &Session, batch: Batch<'_>) -> Result<(), Error> {
+    for name in batch.names {
+        let machine = match batch.action {
+            Action::DeletePatch => None,
+            _ => resources::find_machine(session, name).await.ok(),
+        };
+        let name = machine
+            .as_ref()
+            .map_or(name.as_str(), |m| name_of(&m.metadata));
+        let mut call = Call {
+            override_asked: batch.overridden,
+            now: batch.now,
+            ..Call::new(session, batch.action, name)
+        };
+        if let (Action::Approve, Some(machine)) = (batch.action, &machine)
+            && let Some(seen) = machine.maintenance()
+            && join::configuring_cluster(session, machine).await.is_some()
+        {
+            call.joining = Some(Joining {
+                fingerprint: &seen.fingerprint,
+                member: None,
+            });
+        }
+        call.preflight().await?;
+    }
+    Ok(())
 }

@@ -43,12 +43,7 @@ pub async fn confirmed(
     let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
         return Ok(None);
     };
-    let (reader, cluster) = (session.reader(), &machine.spec.cluster_ref.name);
-    let cluster = reader
-        .get::<TalosCluster>(&session.namespace, cluster)
-        .await;
-    let has_configurations = |c: &TalosCluster| c.spec.talos.config_secret_ref.is_some();
-    let Some(cluster) = cluster.ok().flatten().filter(has_configurations) else {
+    let Some(cluster) = configuring_cluster(session, &machine).await else {
         let command = Command::new("talosctl")
             .flag("-n", &machine.spec.address)
             .words("apply-config --insecure")
@@ -162,15 +157,7 @@ pub async fn needs_fingerprint(
     {
         return Ok(false);
     }
-    let (reader, cluster) = (session.reader(), &machine.spec.cluster_ref.name);
-    let cluster = reader
-        .get::<TalosCluster>(&session.namespace, cluster)
-        .await;
-    if !cluster
-        .iter()
-        .flatten()
-        .any(|c| c.spec.talos.config_secret_ref.is_some())
-    {
+    if configuring_cluster(session, &machine).await.is_none() {
         return Ok(false);
     }
     let address = printable(&machine.spec.address).into_owned();
@@ -216,4 +203,15 @@ fn without_own_fault(mut cluster: TalosCluster, name: &str) -> TalosCluster {
             .retain(|condition| condition.reason != ClusterReason::EtcdUnhealthy.as_str());
     }
     cluster
+}
+
+/// The cluster of `machine`, if Ichor sends new machines their configuration there.
+pub async fn configuring_cluster(
+    session: &Session,
+    machine: &TalosMachine,
+) -> Option<TalosCluster> {
+    let cluster = resources::cluster(session, &machine.spec.cluster_ref.name).await;
+    cluster
+        .ok()
+        .filter(|cluster| cluster.spec.talos.config_secret_ref.is_some())
 }

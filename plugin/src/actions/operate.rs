@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::submit;
+use crate::client::agent::Feature;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::plan::selection::Selection;
@@ -73,6 +74,13 @@ pub async fn run(
     io.lines_to_stderr = io.output.is_some();
     let machines = selection.machines(session, selection.reboot()).await?;
     let request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
+    let is_pending = matches!(selection, Selection::Matching { pending: true, .. });
+    let storage = args.wait_for_storage.then_some(Feature::WaitForStorage);
+    if let Some(feature) = storage.or(is_pending.then_some(Feature::PendingReboot)) {
+        feature
+            .require_in(session, &request.spec.cluster_ref.name)
+            .await?;
+    }
     let this = Operate {
         session,
         selection,

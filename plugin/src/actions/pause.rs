@@ -60,6 +60,12 @@ pub async fn route(
         return Ok(Route::Direct);
     }
     if overridden {
+        Call {
+            override_asked: true,
+            ..Call::new(session, action, name)
+        }
+        .preflight()
+        .await?;
         return Ok(Route::Override);
     }
     let verb = words(action).command;

@@ -15,6 +15,8 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 
 use crate::actions::audit;
+use crate::actions::gated::{self, Batch};
+use crate::client::access;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -89,6 +91,10 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     require_confirmation(args.yes || session.is_dry(), &args.machines.join(", "), io)?;
+    if args.machines.len() > 1 {
+        let all = Batch::new(Action::DeleteMachine, &args.machines, args.yes);
+        gated::preflight(session, Batch { overridden, ..all }).await?;
+    }
     for name in &args.machines {
         // Without a prompt, do not accept a Node name, because names are reused.
         let read = if args.yes {
@@ -119,6 +125,16 @@ pub async fn cancel(
     args: &RemovalRequest,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
+    access::preflight_each(
+        session,
+        "talosmachines",
+        "patch",
+        args.machines
+            .iter()
+            .skip(1)
+            .map(std::string::String::as_str),
+    )
+    .await?;
     for name in &args.machines {
         let remove = Remove {
             session,
@@ -493,13 +509,6 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
         answers.push((names::CONTINUE_REMOVAL, token));
     }
     answers
-}
-
-fn replaced(name: &str) -> Error {
-    Error::failed(format!(
-        "TalosMachine {name} was modified or recreated after the plan was computed"
-    ))
-    .note("Run the command again.")
 }
 
 /// The removal's current step.

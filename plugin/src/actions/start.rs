@@ -12,6 +12,7 @@ use ichor_text::printable;
 use kube::api::ObjectMeta;
 
 use crate::client::access;
+use crate::client::agent::Feature;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -194,13 +195,14 @@ pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(
     )))
 }
 
-/// Fails unless the caller may store a marker on this object.
+/// Fails unless the caller may store a marker on this object, and the agent would act on it.
 pub async fn require(
     session: &Session,
-    _cluster: &TalosCluster,
+    cluster: &TalosCluster,
     resource: &'static str,
     name: &str,
 ) -> Result<(), Error> {
+    Feature::Start.require(session, cluster).await?;
     let review = access::override_of(session, resource, name);
     access::require(session, &review, &["override", "patch"]).await
 }

@@ -13,7 +13,7 @@ use k8s_openapi::api::rbac::v1::ClusterRole;
 use serde::Serialize;
 
 use crate::client::session::{DryRun, Session};
-use crate::ui::error::Error;
+use crate::ui::error::{Error, Request};
 
 /// The permission that the caller needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -194,17 +194,7 @@ pub async fn explained(session: &Session, error: Error) -> Error {
     let Some(request) = error.request() else {
         return error;
     };
-    let (resource, group) = request
-        .resource
-        .split_once('.')
-        .unwrap_or((&request.resource, ""));
-    let review = AccessReview {
-        verb: request.verb,
-        group: group.to_owned(),
-        resource: resource.to_owned(),
-        namespace: request.namespace.clone().unwrap_or_default(),
-        name: request.name.clone().unwrap_or_default(),
-    };
+    let review = AccessReview::from(request);
     let by_a_rule = error.rule().is_some();
     if !error.is_forbidden() || by_a_rule || !matches!(may(session, &review).await, Ok(false)) {
         return error;
@@ -301,6 +291,60 @@ pub fn grant_verbs(
         "A cluster administrator can grant this permission:\n  {command}{}",
         given.by_others(&review.namespace)
     )
+}
+
+/// The reviews of `verbs` on one Ichor object. An empty `name` stands for a new object.
+pub fn needs(
+    session: &Session,
+    resource: &'static str,
+    name: &str,
+    verbs: &[&'static str],
+) -> Vec<AccessReview> {
+    let review = |&verb| AccessReview {
+        verb,
+        ..override_of(session, resource, name)
+    };
+    verbs.iter().map(review).collect()
+}
+
+/// Checks the permissions of several writes before the first one. If a review fails, the write decides.
+pub async fn preflight(session: &Session, reviews: &[AccessReview]) -> Result<(), Error> {
+    for object in reviews.chunk_by(|a, b| (&a.resource, &a.name) == (&b.resource, &b.name)) {
+        let verbs: Vec<_> = object.iter().map(|review| review.verb).collect();
+        if let Err(denied) = require(session, &object[0], &verbs).await
+            && denied.is_refused()
+        {
+            return Err(denied);
+        }
+    }
+    Ok(())
+}
+
+impl From<&Request> for AccessReview {
+    fn from(request: &Request) -> Self {
+        let (resource, group) = request
+            .resource
+            .split_once('.')
+            .unwrap_or((&request.resource, ""));
+        Self {
+            verb: request.verb,
+            group: group.to_owned(),
+            resource: resource.to_owned(),
+            namespace: request.namespace.clone().unwrap_or_default(),
+            name: request.name.clone().unwrap_or_default(),
+        }
+    }
+}
+
+/// Checks `verb` on each of the objects `names`.
+pub async fn preflight_each<'a>(
+    session: &Session,
+    resource: &'static str,
+    verb: &'static str,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), Error> {
+    let reviews = names.flat_map(|name| needs(session, resource, name, &[verb]));
+    preflight(session, &reviews.collect::<Vec<_>>()).await
 }
 
 #[cfg(test)]

@@ -282,7 +282,7 @@ impl Add<'_> {
         let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
         // With --override, an earlier run may have failed to open the pull request.
         if exists && !self.args.git.override_ {
-            return self.create(exists).await;
+            return self.create(exists, io).await;
         }
         let read = Gathered::read(session, Action::Upgrade, name, self.args.git.override_).await;
         let cluster = if let Ok(cluster) = read {
@@ -301,12 +301,12 @@ impl Add<'_> {
                     )));
                 }
                 io.note(&format!("Warning: you lack permission to see whether Git manages TalosCluster {name}. If it does, also add the machine there. To print the manifest, add --dry-run."));
-                return self.create(exists).await;
+                return self.create(exists, io).await;
             }
             cluster
         };
         match plan_write(&cluster.snapshot(Action::Upgrade, None, self.args.git.override_)) {
-            WritePlan::Direct => self.create(exists).await,
+            WritePlan::Direct => self.create(exists, io).await,
             WritePlan::Refused { message, .. } => {
                 self.print_manifest(io);
                 Err(Error::refused(message))
@@ -325,18 +325,8 @@ impl Add<'_> {
             }
             WritePlan::Override { review, then, .. } => {
                 access::require(session, &review, &[review.verb]).await?;
-                let machine = access::override_of(session, "talosmachines", &self.args.name);
-                // Only the agent's first probe shows whether the machine needs its configuration, and so this verb.
-                if !self.args.no_approve
-                    && let Err(denied) = access::require(session, &machine, &["approve"]).await
-                    && denied.is_refused()
-                {
-                    io.note(&format!(
-                        "Warning: a machine in maintenance mode will not join: {denied}"
-                    ));
-                }
                 let mut added = self
-                    .create_as(names::OVERRIDE_FIELD_MANAGER, exists)
+                    .create_as(names::OVERRIDE_FIELD_MANAGER, exists, io)
                     .await?;
                 added.overridden = true;
                 if !exists {
@@ -369,15 +359,30 @@ impl Add<'_> {
         }
     }
 
-    async fn create(&self, exists: bool) -> Result<Added, Error> {
-        self.create_as(names::FIELD_MANAGER, exists).await
+    async fn create(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
+        self.create_as(names::FIELD_MANAGER, exists, io).await
     }
 
-    async fn create_as(&self, field_manager: &str, exists: bool) -> Result<Added, Error> {
+    async fn create_as(
+        &self,
+        field_manager: &str,
+        exists: bool,
+        io: &mut Io<'_>,
+    ) -> Result<Added, Error> {
         if exists {
             return Ok(Added::live("already exists"));
         }
         let session = self.session;
+        if !self.args.no_approve {
+            let needs = |verbs| access::needs(session, "talosmachines", &self.args.name, verbs);
+            access::preflight(session, &needs(&["patch"])).await?;
+            // Only the agent's first probe shows whether the machine needs its configuration, and so this verb.
+            if let Err(denied) = access::preflight(session, &needs(&["approve"])).await {
+                io.note(&format!(
+                    "Warning: a machine in maintenance mode will not join: {denied}"
+                ));
+            }
+        }
         match session.create(&self.machine, Some(field_manager)).await {
             Err(error) if error.is_unknown_outcome() && !session.is_dry() => {
                 if !matches!(self.exists().await, Ok(true)) {

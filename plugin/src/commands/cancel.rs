@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::actions::changes::{self, Change, Filter, Work};
 use crate::actions::remove::{self, RemovalRequest};
+use crate::actions::update::update;
 use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
 use crate::args::complete::complete_change;
@@ -16,7 +17,7 @@ use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
 use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
-use crate::client::session::{DryRun, Session};
+use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::git;
 use crate::plan::write::Action;
@@ -146,15 +147,19 @@ async fn join(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
-    if machine.is(JOINING)
-        || machine.intent().is_some()
-        || (machine.condition(JOINING).is_some() && machine.maintenance().is_none())
-    {
-        return Err(Error::refused(format!(
-            "cannot cancel the join of {name}, because the machine may already have its configuration. To remove and wipe it:\n  {}",
-            session.suggest("kubectl ichor remove", name, "")
-        )));
-    }
+    let check = |machine: &TalosMachine| {
+        if machine.is(JOINING)
+            || machine.intent().is_some()
+            || (machine.condition(JOINING).is_some() && machine.maintenance().is_none())
+        {
+            return Err(Error::refused(format!(
+                "cannot cancel the join of {name}, because the machine may already have its configuration. To remove and wipe it:\n  {}",
+                session.suggest("kubectl ichor remove", name, "")
+            )));
+        }
+        Ok(Some(json!({"spec": {"join": null, "replaceMember": null}})))
+    };
+    check(machine)?;
     if ichor_diagnosis::advice::is_from_git(machine) {
         let changes = [
             git::Change {
@@ -174,12 +179,8 @@ async fn join(
         };
         return Box::pin(upgrade::submit(call, None, false, io)).await;
     }
-    if session.dry_run != DryRun::Client {
-        // The agent records its request in the status before it sends the configuration.
-        let version = &machine.metadata.resource_version;
-        let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"join": null, "replaceMember": null}});
-        resources::patch(session, machine, patch).await?;
-    }
+    // The agent records its request in the status before it sends the configuration.
+    update(session, machine.clone(), check).await?;
     let line =
         format!("The join of {name} is canceled.\nThe machine joins only after a new approval.");
     audit::done(session, "cancel", machine, &line, io).await?;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::manifests::{Declared, Found};
 use crate::args::cluster::ClusterArg;
+use crate::client::access::{self, AccessReview};
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, Request, exit};
@@ -75,6 +76,9 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         let there = declared.there.join(", ");
         io.note(&format!("Existing objects, left unchanged: {there}."));
     }
+    let creations = missing.iter().filter(|_| args.apply);
+    let needs = creations.map(|(place, _)| AccessReview::from(&place.request("create")));
+    access::preflight(session, &needs.collect::<Vec<_>>()).await?;
     let mut account = None;
     let mut items = Vec::new();
     // Also start the first YAML document with a separator, so that it can be appended to a file.

@@ -13,6 +13,7 @@ use crate::actions::pause::{require_rollout, route, set_paused};
 use crate::args::complete::complete_pause_target;
 use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
+use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -109,13 +110,21 @@ async fn end_starts(
     cluster: &TalosCluster,
     operations: &[TalosOperation],
 ) -> Result<(), Error> {
+    let started = operations
+        .iter()
+        .filter(|o| o.is_automatic() && o.annotation(names::START).is_some());
+    access::preflight_each(
+        session,
+        "talosoperations",
+        "patch",
+        started.clone().map(|o| name_of(&o.metadata)),
+    )
+    .await?;
     if cluster.annotation(names::START).is_some() {
         resources::patch(session, cluster, Start::patch(None)).await?;
     }
-    for operation in operations {
-        if operation.is_automatic() && operation.annotation(names::START).is_some() {
-            resources::patch(session, operation, Start::patch(None)).await?;
-        }
+    for operation in started {
+        resources::patch(session, operation, Start::patch(None)).await?;
     }
     Ok(())
 }

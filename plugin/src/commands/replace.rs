@@ -122,6 +122,7 @@ async fn exchange(
     let new = replace::replacement(session, with, &old).await?;
     let (name, yes) = (name_of(&old.metadata), args.wipe.write.yes);
     check_pair(session, &old, &new).await?;
+    preflight::permissions(session, name, Some(with)).await?;
     let has_joined = new.identity().node_id.is_some();
     let dead = is_dead(&old, session.clock().now);
     if !old.is_being_deleted() {
@@ -275,6 +276,7 @@ async fn wipe(
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
     require_unmanaged(session, machine).await?;
+    preflight::permissions(session, name, None).await?;
     // The agent checks a removal that has already started.
     if !machine.is_being_deleted() {
         preflight::can_join(session, machine, name, io).await?;
@@ -376,6 +378,7 @@ async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
             message,
         ));
     }
+    preflight::permissions(session, name, with).await?;
     if let Some(with) = with
         .filter(|_| session.dry_run == DryRun::Server && report.steps.first() == Some(&Step::Join))
         && let failed @ 1.. = join(session, with, true, io).await?

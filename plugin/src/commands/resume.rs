@@ -20,6 +20,7 @@ use crate::actions::changes::{self, Change, Filter};
 use crate::args::complete::{complete_machine_or_node, complete_resume_target};
 use crate::args::parse::{parse_machine_or_node, parse_named};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::client::access;
 use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -153,6 +154,13 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<Release
         ))
         .hint("To see its state:", ichor("why", format!("tcp/{name}"))));
     };
+    access::preflight_each(
+        session,
+        "talosmachines",
+        "patch",
+        machines.iter().skip(1).map(|m| name_of(&m.metadata)),
+    )
+    .await?;
     for machine in &machines {
         let patch = json!({"metadata": {"annotations": {names::RESUME: machine.failed_trial()}}});
         resources::patch(session, machine, patch).await?;

@@ -163,3 +163,16 @@ pub async fn for_sync(
         .await
         .map(drop)
 }
+
+/// Paces the attempts of a conditional write. Each status update by the agent makes one fail.
+#[derive(Default)]
+pub struct Attempts(u32);
+
+impl Attempts {
+    /// Waits a moment, and returns whether to try again.
+    pub async fn again(&mut self) -> bool {
+        self.0 += 1;
+        sleep(Duration::from_millis(self.0.into())).await;
+        self.0 < 100
+    }
+}

@@ -117,11 +117,12 @@ impl Server {
         self.state.lock().unwrap().asked.clone()
     }
 
-    /// The write requests, excluding evictions.
+    /// The write requests, excluding evictions and access reviews.
     pub fn writes(&self) -> Vec<String> {
         self.asked()
             .iter()
             .filter(|a| a.method != "GET" && !a.uri.contains("/eviction"))
+            .filter(|a| !a.uri.contains("/selfsubjectaccessreviews"))
             .map(|a| format!("{} {}", a.method, a.uri.split('?').next().unwrap()))
             .collect()
     }

@@ -3,8 +3,10 @@
 use ichor_api::operation::{NodeAction, NodeOperation};
 use ichor_api::{TalosMachine, TalosOperationSpec};
 
-use super::{RemovalRequest, Remove, replaced, require_confirmation};
+use super::{RemovalRequest, Remove, require_confirmation};
 use crate::actions::submit::Submission;
+use crate::actions::update::replaced;
+use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -73,6 +75,13 @@ async fn request(
     }
     remove.plan(&machine, io).await?;
     submission.check_admission(io).await?;
+    if !remove.accepted.is_empty() {
+        access::preflight(
+            session,
+            &access::needs(session, "talosmachines", &name, &["patch"]),
+        )
+        .await?;
+    }
     if !session.is_dry() {
         let question = format!(
             "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
@@ -82,7 +91,7 @@ async fn request(
         // The operation names its machine, which may have been recreated during the prompt.
         let current = resources::machine(session, &name).await?;
         if current.metadata.uid != machine.metadata.uid {
-            return Err(replaced(&name));
+            return Err(replaced("TalosMachine", &name));
         }
     }
     // Consent that was stored first would stay after a failure, and apply to a later removal.

@@ -4,7 +4,8 @@
 use ichor_api::TalosMachine;
 use ichor_api::machine::MachineRole;
 
-use super::{Afterward, Remove, replaced};
+use super::{Afterward, Remove};
+use crate::actions::update::replaced;
 use crate::actions::write::failure;
 use crate::actions::write::flow::{Call, Failed, Finished, Run, Written};
 use crate::actions::write::outcome::offer_of;
@@ -41,7 +42,7 @@ impl Remove<'_> {
         let mut run = begun.map_err(|failed| failed.error)?;
         let uid = run.gathered.object["metadata"]["uid"].as_str();
         if uid != machine.metadata.uid.as_deref() {
-            return Err(replaced(&self.name));
+            return Err(replaced("TalosMachine", &self.name));
         }
         let plan = Box::pin(run.plan()).await;
         if !matches!(plan, WritePlan::Direct) || io.document_format().is_some() {
@@ -62,6 +63,7 @@ impl Remove<'_> {
         };
         match plan {
             WritePlan::Direct => {
+                run.check_direct().await?;
                 let then = if self.args.afterward == Afterward::JoinsAgain {
                     " Ichor then reinstalls the machine into the same cluster."
                 } else {

@@ -3,16 +3,14 @@
 
 use ichor_api::{TalosMachine, names};
 use ichor_text::shell::Command;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Afterward, Annotations, Remove, replaced};
+use super::{Afterward, Annotations, Remove};
+use crate::actions::update::{replaced, update};
 use crate::client::resources::{self, name_of};
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::admitted;
-
-/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
-const TRIES: usize = 5;
 
 /// The annotation that makes the agent recreate the TalosMachine after the wipe.
 pub(super) fn join_again() -> (&'static str, String) {
@@ -66,46 +64,13 @@ impl Remove<'_> {
         machine: TalosMachine,
         wanted: &dyn Fn(&TalosMachine) -> Result<Annotations, Error>,
     ) -> Result<TalosMachine, Error> {
-        let uid = machine.metadata.uid.clone();
-        let mut machine = machine;
-        let mut last = None;
-        for _ in 0..TRIES {
-            let annotations: serde_json::Map<String, serde_json::Value> = wanted(&machine)?
-                .into_iter()
-                .filter(|(key, value)| machine.annotation(key) != Some(value))
-                .map(|(key, value)| (key.to_owned(), value.into()))
-                .collect();
-            if annotations.is_empty() {
-                return Ok(machine);
-            }
-            match self.patch(&machine, annotations).await {
-                Ok(patched) => return Ok(patched),
-                // The agent wrote concurrently, or the response was lost. Read the machine again.
-                Err(error) if error.is_conflict() || error.is_unknown_outcome() => {
-                    last = Some(error);
-                }
-                Err(error) => return Err(error),
-            }
-            machine = resources::machine(self.session, &self.name).await?;
-            if machine.metadata.uid != uid {
-                return Err(replaced(&self.name));
-            }
-        }
-        Err(last.unwrap_or_else(|| replaced(&self.name)))
-    }
-
-    async fn patch(
-        &self,
-        machine: &TalosMachine,
-        annotations: serde_json::Map<String, serde_json::Value>,
-    ) -> Result<TalosMachine, Error> {
-        let patch = json!({
-            "metadata": {
-                "resourceVersion": machine.metadata.resource_version,
-                "annotations": annotations,
-            }
-        });
-        resources::patch(self.session, machine, patch).await
+        let patch = |machine: &TalosMachine| {
+            let mut new = wanted(machine)?;
+            new.retain(|(key, value)| machine.annotation(key) != Some(value));
+            let annotations = (!new.is_empty()).then(|| new.into_iter().collect::<Value>());
+            Ok(annotations.map(|new| json!({"metadata": {"annotations": new}})))
+        };
+        update(self.session, machine, patch).await
     }
 
     /// Deletes the TalosMachine with this UID. If the response is lost, reads the object again: the
@@ -114,7 +79,7 @@ impl Remove<'_> {
         let uid = machine.metadata.uid.clone();
         let error = match resources::delete(self.session, machine).await {
             Ok(()) => return Ok(()),
-            Err(error) if error.is_conflict() => return Err(replaced(&self.name)),
+            Err(error) if error.is_conflict() => return Err(replaced("TalosMachine", &self.name)),
             Err(error) => error,
         };
         if !error.is_unknown_outcome() || self.session.is_dry() {
@@ -130,23 +95,18 @@ impl Remove<'_> {
     /// Removes the annotation that this run set, so that a rejected removal does not leave the
     /// machine unprotected.
     async fn unmark(&self, machine: &TalosMachine, io: &mut Io<'_>) {
-        let uid = &machine.metadata.uid;
-        for _ in 0..TRIES {
-            let Ok(now) = resources::machine(self.session, &self.name).await else {
-                break;
-            };
-            if now.metadata.uid != *uid
-                || now.is_being_deleted()
-                || now.annotation(names::ALLOW_DELETE).is_none()
-            {
-                return;
-            }
-            let none = std::iter::once((names::ALLOW_DELETE.to_owned(), serde_json::Value::Null));
-            if self.patch(&now, none.collect()).await.is_ok() {
-                return;
-            }
-        }
         let (name, key) = (&self.name, names::ALLOW_DELETE);
+        let patch = |now: &TalosMachine| {
+            let is_marked = now.metadata.uid == machine.metadata.uid
+                && !now.is_being_deleted()
+                && now.annotation(key).is_some();
+            Ok(is_marked.then(|| json!({"metadata": {"annotations": {key: null}}})))
+        };
+        if let Ok(now) = resources::machine(self.session, name).await
+            && update(self.session, now, patch).await.is_ok()
+        {
+            return;
+        }
         let command = Command::new("kubectl annotate tm")
             .arg(name)
             .arg(format_args!("{key}-"));

@@ -2,6 +2,7 @@
 
 mod description;
 mod overriding;
+mod permissions;
 mod proposal;
 mod timing;
 mod upgrade_effect;
@@ -22,6 +23,7 @@ use crate::client::session::Session;
 use crate::git::{Change, Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
 use crate::ui::error::{Error, exit};
+use crate::watch::wait::Attempts;
 
 /// Completes when the user interrupts. It is polled only once an override starts writing. Before
 /// that there is no partial state to report, and Ctrl-C exits the program as usual.
@@ -209,9 +211,6 @@ pub fn check_now(now: bool, start: bool, overridden: bool) -> Result<(), Error> 
     Ok(())
 }
 
-/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
-const TRIES: usize = 5;
-
 /// Performs a gated write. After a conflict, reads the object and plans the write again, provided
 /// that only its status and metadata changed. A changed spec could change the meaning of the
 /// request. `warn` shows the forecast of an imminent revert before the write.
@@ -231,14 +230,17 @@ pub async fn run(
         Some(Response::None) | None => {}
     }
     run.identify().await;
-    for _ in 1..TRIES {
+    let mut attempts = Attempts::default();
+    loop {
         match run.carry_out(interrupt.as_mut()).await {
-            Err(failed) if failed.error.is_conflict() => {
+            Err(failed) if failed.error.is_conflict() && attempts.again().await => {
                 let again = Run {
                     actor: run.actor.clone(),
                     ..Run::begin(call).await?
                 };
-                if again.version() != run.version() {
+                // A repeated request conflicts with itself if the first response was lost.
+                let is_done = again.wanted.is_live && again.version()[0] == run.version()[0];
+                if again.version() != run.version() && !is_done {
                     return Err(failed);
                 }
                 run = again;
@@ -246,7 +248,6 @@ pub async fn run(
             ended => return ended,
         }
     }
-    run.carry_out(interrupt).await
 }
 
 /// A gated write with all the inputs for its plan. [`run`] performs it in full. Commands that write

@@ -41,8 +41,8 @@ pub async fn run(session: &Session, args: &ApplyArgs, io: &mut Io<'_>) -> Result
         audit::done(session, "config-apply", &machine, &message, io).await?;
         return Ok(exit::DONE);
     };
+    // The token names the reported drift, so the request cannot overwrite a later one.
     let patch = json!({"metadata": {
-        "resourceVersion": machine.metadata.resource_version,
         "annotations": {names::OVERWRITE_CONFIGURATION: conflict},
     }});
     resources::patch(session, &machine, patch).await?;

@@ -11,10 +11,14 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
+use crate::actions::gated::{self, Batch};
+use crate::actions::write::flow::Call;
+use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::tracking::is_in_git;
 use crate::plan::replace::in_maintenance;
+use crate::plan::write::Action;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::{self, admitted};
@@ -104,4 +108,24 @@ async fn annotate(
 ) -> Result<(), Error> {
     let patch = json!({"metadata": {"annotations": {names::CHECK_REJOIN: token}}});
     resources::patch(session, machine, patch).await.map(drop)
+}
+
+/// Checks the permissions of the removal and of the join, which can be an hour apart.
+pub(super) async fn permissions(
+    session: &Session,
+    old: &str,
+    with: Option<&str>,
+) -> Result<(), Error> {
+    Call::new(session, Action::DeleteMachine, old)
+        .preflight()
+        .await?;
+    if let Some(with) = with {
+        return gated::preflight(
+            session,
+            Batch::new(Action::Approve, &[with.to_owned()], true),
+        )
+        .await;
+    }
+    let join = access::needs(session, "talosmachines", old, &["patch", "approve"]);
+    access::preflight(session, &join).await
 }

@@ -1,6 +1,8 @@
 //! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore, or
 //! resumes automatic rollouts that were paused or canceled.
 
+use std::collections::BTreeMap;
+
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, names};
@@ -73,9 +75,14 @@ pub async fn run(
         }
         io.require("Continue?")?;
     }
-    for (key, token) in tokens.into_iter().flatten() {
-        let patch = json!({"metadata": {"annotations": {key: token}}});
-        resources::patch(session, &cluster, patch).await?;
+    if tokens.iter().any(Option::is_some) {
+        let annotations: BTreeMap<_, _> = tokens.into_iter().flatten().collect();
+        resources::patch(
+            session,
+            &cluster,
+            json!({"metadata": {"annotations": annotations}}),
+        )
+        .await?;
     }
     set_paused(session, &cluster, Action::Resume, route, io).await
 }

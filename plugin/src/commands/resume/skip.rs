@@ -8,15 +8,13 @@ use ichor_text::shell::Command;
 use super::resume_patch;
 use crate::actions::audit;
 use crate::actions::pause::require_rollout;
+use crate::actions::update::update;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::work::Released;
-
-/// How often the patch is attempted while the agent keeps updating the status.
-const ATTEMPTS: usize = 10;
 
 /// Skips machines in the operation `target`, or in the only rollout that they affect.
 pub async fn run(
@@ -104,8 +102,7 @@ async fn add_to_list(
     operation: &TalosOperation,
     skipped: &[&str],
 ) -> Result<TalosOperation, Error> {
-    let (mut current, mut attempt) = (operation.clone(), 1);
-    loop {
+    let patch = |current: &TalosOperation| {
         let earlier = current
             .annotation(names::SKIP)
             .unwrap_or_default()
@@ -117,11 +114,7 @@ async fn add_to_list(
         all.extend(skipped);
         let mut patch = resume_patch(operation);
         patch["metadata"]["annotations"][names::SKIP] = Vec::from_iter(all).join(",").into();
-        patch["metadata"]["resourceVersion"] = current.metadata.resource_version.clone().into();
-        match resources::patch(session, operation, patch).await {
-            Err(error) if error.is_conflict() && attempt < ATTEMPTS => attempt += 1,
-            result => return result,
-        }
-        current = resources::operation(session, name_of(&operation.metadata)).await?;
-    }
+        Ok(Some(patch))
+    };
+    update(session, operation.clone(), patch).await
 }

@@ -8,8 +8,9 @@ use ichor_upgrade::revert::{self, Refusal, Revert};
 
 use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
+use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
-use crate::client::session::Session;
+use crate::client::session::{DryRun, Session};
 use crate::commands::rollback::RollbackArgs;
 use crate::plan::selection::Selection;
 use crate::plan::write::Action;
@@ -52,7 +53,29 @@ pub(super) async fn run(
         audit::changed(session, "rollback", cluster, &line, io).await?;
         return Ok(exit::DONE);
     }
-    let submission = crate::commands::rollback::submission(session, cluster, &machines, ALL, args);
+    let changes: Vec<_> = plan
+        .targets
+        .iter()
+        .map(|(component, version)| upgrade::change((*component, version.to_string())))
+        .collect();
+    let call = Call {
+        versions: &changes,
+        summary: &format!("Revert Talos to {}", plan.version),
+        silent: true,
+        ..Call::new(session, Action::Upgrade, name)
+    };
+    let canceled = upgrades.iter().map(|o| name_of(&o.metadata));
+    access::preflight_each(session, "talosoperations", "delete", canceled).await?;
+    call.preflight()
+        .await
+        .map_err(|denied| match machines[..] {
+            [] => denied,
+            _ => denied.hint(
+                "To roll back the machines without changing the spec:",
+                ichor("rollback --all --of", name),
+            ),
+        })?;
+    let submission = super::submission(session, cluster, &machines, ALL, args);
     let mut rollback = submission
         .existing()
         .await?
@@ -61,7 +84,7 @@ pub(super) async fn run(
     if is_needed {
         submission.check_admission(io).await?;
     }
-    io.out_lines(crate::commands::rollback::preview(&machines));
+    io.out_lines(super::preview(&machines));
     io.out_lines(
         upgrades
             .iter()
@@ -73,21 +96,20 @@ pub(super) async fn run(
             component.key()
         )
     }));
-    let ignored = crate::commands::rollback::ignored_checks(session, cluster, args, io).await?;
+    let ignored = super::ignored_checks(session, cluster, args, io).await?;
     if is_needed {
-        Box::pin(crate::commands::rollback::warn_of_waits(
-            &submission,
-            cluster,
-            &ignored,
-            io,
-        ))
-        .await;
+        Box::pin(super::warn_of_waits(&submission, cluster, &ignored, io)).await;
     }
     if !args.write.yes && !is_dry {
-        crate::commands::rollback::confirm(session, cluster, &machines, io)?;
+        super::confirm(session, cluster, &machines, io)?;
         // The upgrade may have reached another machine during the prompt.
         let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
         checked_plan(session, cluster, &all, &machines)?;
+    }
+    if session.dry_run == DryRun::Server
+        && let failed @ 1.. = Box::pin(withdraw(call, &upgrades, io)).await?
+    {
+        return Ok(failed);
     }
     if is_dry {
         audit::changed(
@@ -104,12 +126,9 @@ pub(super) async fn run(
         rollback = Some((submission.request(io).await?, "created"));
     }
     if let Some((operation, _)) = &rollback {
-        Box::pin(crate::commands::rollback::ignore(
-            session, cluster, operation, ignored, io,
-        ))
-        .await?;
+        Box::pin(super::ignore(session, cluster, operation, ignored, io)).await?;
     }
-    let code = Box::pin(withdraw(session, name, &upgrades, &plan, io))
+    let code = Box::pin(withdraw(call, &upgrades, io))
         .await
         .unwrap_or_else(|error| io.fail(&error));
     if code != exit::DONE {
@@ -138,7 +157,7 @@ async fn check_others(
             .all(|own| own.metadata.name != m.metadata.name)
     });
     others
-        .find_map(|m| crate::commands::rollback::unbooted(session, m))
+        .find_map(|m| super::unbooted(session, m))
         .map_or(exit::DONE, |advice| {
             io.note(&format!(
                 "Warning: the upgrade reached another machine: {advice}"
@@ -158,9 +177,7 @@ fn checked_plan<'m>(
     let plan = revert::plan(cluster, all).map_err(|refusal| {
         let next = match &refusal {
             Refusal::Unbooted(_)
-                if let Some(advice) = all
-                    .iter()
-                    .find_map(|m| crate::commands::rollback::unbooted(session, m)) =>
+                if let Some(advice) = all.iter().find_map(|m| super::unbooted(session, m)) =>
             {
                 return Error::refused(format!("nothing was changed: {advice}"));
             }
@@ -210,28 +227,15 @@ fn is_undone(operation: &TalosOperation, plan: &Revert<'_>) -> bool {
 
 /// Cancels the upgrades, and sets the target versions directly or in a pull request.
 async fn withdraw(
-    session: &Session,
-    name: &str,
+    call: Call<'_>,
     upgrades: &[TalosOperation],
-    plan: &Revert<'_>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     for upgrade in upgrades {
-        resources::delete(session, upgrade).await?;
+        resources::delete(call.session, upgrade).await?;
     }
-    let changes: Vec<_> = plan
-        .targets
-        .iter()
-        .map(|(component, version)| upgrade::change((*component, version.to_string())))
-        .collect();
-    if changes.is_empty() {
+    if call.versions.is_empty() {
         return Ok(exit::DONE);
     }
-    let call = Call {
-        versions: &changes,
-        summary: &format!("Revert Talos to {}", plan.version),
-        silent: true,
-        ..Call::new(session, Action::Upgrade, name)
-    };
-    Box::pin(crate::actions::upgrade::submit(call, None, false, io)).await
+    Box::pin(upgrade::submit(call, None, false, io)).await
 }

@@ -2,46 +2,18 @@
 //!
 //! The command reports whether a sync will revert the write, even if the pull request fails.
 
-use ichor_api::names;
 use ichor_gitops::forecast::{Forecast, InGit};
 
 use super::{Failed, Finished, Interrupt, Run, Written};
 use crate::actions::audit::GitResult;
 use crate::actions::write::failure;
 use crate::actions::write::words::is_deletion;
-use crate::client::access;
 use crate::plan::write::{Action, AfterWrite, Edit, WritePlan};
 use crate::ui::error::Error;
 use crate::ui::interrupt::Listening;
 
 impl Run<'_> {
-    /// Checks every permission that an override needs, so that one message names all missing ones.
-    ///
-    /// # Errors
-    /// If the user lacks one.
-    pub async fn check_permissions(&self) -> Result<(), Error> {
-        let call = self.call;
-        if !self.overrides() && !call.now {
-            return Ok(());
-        }
-        let mut verbs = [&[names::OVERRIDE_VERB], call.action.write_verbs()].concat();
-        if (call.action == Action::DeleteMachine && !self.gathered.consents())
-            || (call.action == Action::DeletePatch && call.now)
-        {
-            verbs.push("patch");
-        }
-        let mut changes = self.wanted.write.changes().iter();
-        if changes.any(|change| {
-            matches!(change.path, [_, "join" | "replaceMember"])
-                && !change.is_made(&self.gathered.object)
-        }) {
-            verbs.push("approve");
-        }
-        let review = access::override_of(call.session, call.action.resource(), call.name);
-        access::require(call.session, &review, &verbs).await
-    }
-
-    fn overrides(&self) -> bool {
+    pub(super) fn overrides(&self) -> bool {
         !self.wanted.is_live && matches!(self.decide(), WritePlan::Override { .. })
     }
 

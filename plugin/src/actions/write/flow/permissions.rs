@@ -1,0 +1,78 @@
+//! Checks the permissions and the agent that a change needs, before anything is written.
+
+use super::{Call, Run};
+use crate::actions::write::gather::Cluster;
+use crate::client::access;
+use crate::client::agent::Feature;
+use crate::plan::write::{Action, WritePlan};
+use crate::ui::error::Error;
+
+impl Call<'_> {
+    /// For a command that makes other writes before this one. The write itself reports other errors.
+    pub async fn preflight(&self) -> Result<(), Error> {
+        match Box::pin(Run::begin(self)).await {
+            Ok(run) => {
+                run.check_permissions().await?;
+                run.check_direct().await
+            }
+            Err(failed) if failed.error.is_forbidden() => Err(failed.error),
+            Err(_) => Ok(()),
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Checks the agent, and every permission of an override, so that one message names all missing ones.
+    pub async fn check_permissions(&self) -> Result<(), Error> {
+        let call = self.call;
+        let replaces = call
+            .joining
+            .and_then(|joining| joining.member)
+            .map(|_| Feature::ReplaceMember);
+        if let Cluster::Found(cluster) = &self.gathered.cluster
+            && let Some(feature) = replaces.or(call.now.then_some(Feature::ApplyNow))
+        {
+            feature.require(call.session, cluster).await?;
+        }
+        if !self.overrides() && !call.now {
+            return Ok(());
+        }
+        let review = access::override_of(call.session, call.action.resource(), call.name);
+        access::require(
+            call.session,
+            &review,
+            &[vec![review.verb], self.verbs()].concat(),
+        )
+        .await
+    }
+
+    /// Checks the permissions of a direct write. A pull request needs none.
+    pub async fn check_direct(&self) -> Result<(), Error> {
+        let call = self.call;
+        if self.wanted.is_live || self.decide() != WritePlan::Direct {
+            return Ok(());
+        }
+        let needs = access::needs(
+            call.session,
+            call.action.resource(),
+            call.name,
+            &self.verbs(),
+        );
+        access::preflight(call.session, &needs).await
+    }
+
+    fn verbs(&self) -> Vec<&'static str> {
+        let (call, object) = (self.call, &self.gathered.object);
+        let mut verbs = call.action.write_verbs().to_vec();
+        if (call.action == Action::DeleteMachine && !self.gathered.consents())
+            || (call.action == Action::DeletePatch && call.now)
+        {
+            verbs.push("patch");
+        }
+        let mut changes = self.wanted.write.changes().iter();
+        if changes.any(|c| matches!(c.path, [_, "join" | "replaceMember"]) && !c.is_made(object)) {
+            verbs.push("approve");
+        }
+        verbs
+    }
+}
