@@ -10,6 +10,9 @@ TEST_FLAGS ?=
 # The shards to run, instead of all: make proof SHARDS='backups manual'
 SHARDS ?=
 
+# The demo and the tests run the printed kubectl commands, even where the flux program is installed.
+export ICHOR_FLUX := none
+
 .PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended playground demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:

@@ -128,7 +128,7 @@ impl Judge {
         Some(
             forecast
                 .for_update(stored, request.object.as_ref().unwrap_or(stored))
-                .notice,
+                .notice(),
         )
     }
 }

@@ -182,20 +182,14 @@ pub struct Forecast {
     /// Conditions that could change the outcome.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<Caveat>,
-    /// The warning for the user. Each indented line is a kubectl command.
+    /// The objects with which a user can pause the sync.
     #[serde(skip)]
-    pub notice: String,
+    pub switches: Vec<Switch>,
+    #[serde(skip)]
+    summary: String,
 }
 
 impl Forecast {
-    /// The commands in the notice: those that pause the sync, then those that resume it.
-    pub fn commands(&self) -> Vec<&str> {
-        self.notice
-            .lines()
-            .filter_map(|line| line.strip_prefix("  "))
-            .collect()
-    }
-
     /// Whether a sync reverts the change without anybody committing or syncing anything.
     pub fn is_imminent(&self) -> bool {
         matches!(
@@ -224,7 +218,8 @@ impl Forecast {
         Self {
             outcome: Outcome::SyncFails { cause },
             caveats: Vec::new(),
-            notice: notice::sync_fails(cause),
+            switches: Vec::new(),
+            summary: notice::sync_fails(cause),
         }
     }
 }
@@ -271,11 +266,12 @@ pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestam
             }
         }
     };
-    let notice = notice::notice(change, owner, &verdict);
+    let (summary, switches) = notice::summary(change, owner, &verdict);
     Forecast {
         outcome: verdict.outcome,
         caveats: verdict.caveats,
-        notice,
+        switches,
+        summary,
     }
 }
 

@@ -19,7 +19,7 @@ use self::machines::Fleet;
 use super::write::gitops;
 use crate::client::resources::{name_of, namespace_of};
 use crate::client::session::Session;
-use crate::client::tracking::ARGOCD_VARIABLE;
+use crate::client::tracking::{self, ARGOCD_VARIABLE};
 use crate::git::{self, Error, Object};
 
 /// The state of a pull request that has not been looked up.
@@ -171,7 +171,8 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
     let rows = status.overrides.iter().enumerate().map(|(index, record)| {
         let live = objects[&(&record.kind, &record.name)].as_ref().ok();
         let state = live.map_or(record.state, |live| live.state(status, index, now));
-        let switches = live.map(|live| switches(&live.owner)).unwrap_or_default();
+        let mut switches = live.map(|live| switches(&live.owner)).unwrap_or_default();
+        tracking::shorten(session, &mut switches);
         let belongs_in_git = record.kind != "TalosOperation"
             && (record.verb != "create" || !record.digests.is_empty());
         // A deleted object or a strictly approved one may have no GitOps owner to report drift.

@@ -5,7 +5,6 @@ use anstyle::AnsiColor;
 use clap::ValueEnum;
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{Given, Reader};
-use ichor_gitops::forecast::Forecast;
 use ichor_text::printable;
 
 /// What `-o` takes.
@@ -31,23 +30,6 @@ impl Output {
             Self::Name => "name",
         }
     }
-}
-
-/// Formats a forecast's notice. If it ends with a command, appends the connection flags.
-pub fn notice(given: &Given, forecast: &Forecast) -> String {
-    let with_flags = |line: &str| {
-        if line.starts_with("  ") {
-            format!("{line}{}", given.flags())
-        } else {
-            line.to_owned()
-        }
-    };
-    forecast
-        .notice
-        .lines()
-        .map(with_flags)
-        .collect::<Vec<_>>()
-        .join("\n")
 }
 
 /// Escapes each line, so that text from an object cannot add lines or colors.

@@ -4,21 +4,22 @@
 //! a version range, which a commit alone does not change.
 
 use ichor_text::printable;
+use ichor_text::shell::Command;
 
 use super::flux::spoken;
-use super::pause::{generator, switches};
-use super::{Change, Followed, Hold, Outcome, Owner, StaysUntil, Verdict};
+use super::pause::{Switch, generator, switches};
+use super::{Change, Followed, Forecast, Hold, Outcome, Owner, StaysUntil, Verdict};
 
-pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> String {
+/// The sentences of the warning, and the switches whose commands follow them.
+pub(super) fn summary(change: &Change, owner: &Owner, verdict: &Verdict) -> (String, Vec<Switch>) {
     let (controller, kind, namespace, name) = match owner {
         Owner::Nobody => {
-            return "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.".to_owned();
+            let text = "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.";
+            return (text.to_owned(), Vec::new());
         }
         Owner::CannotTell(cause) => {
-            return format!(
-                "Cannot tell whether Argo CD or Flux will revert the change: {}.",
-                printable(cause)
-            );
+            let text = "Cannot tell whether Argo CD or Flux will revert the change";
+            return (format!("{text}: {}.", printable(cause)), Vec::new());
         }
         Owner::ArgoCd { owner, .. } => ("Argo CD", "Application", &owner.namespace, &owner.name),
         Owner::Flux { owner, .. } => ("Flux", owner.kind.as_str(), &owner.namespace, &owner.name),
@@ -53,30 +54,45 @@ pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> Strin
                 .chain(generator(owner))
                 .map(|parent| format!("Note: {parent} manages the {kind} and may undo its pause.")),
         );
-        lines.push("To pause syncing:".to_owned());
-        lines.extend(
-            running
-                .iter()
-                .rev()
-                .map(|switch| format!("  {}", switch.pause)),
-        );
-    }
-    if !switches.is_empty() {
-        let when = if switches.iter().all(|switch| switch.fetches) {
-            "after the merge"
-        } else {
-            "once Flux has fetched the updated source"
-        };
-        lines.push(format!("To resume syncing {when}:"));
-        lines.extend(
-            switches
-                .iter()
-                .flat_map(|switch| &switch.resume)
-                .map(|command| format!("  {command}")),
-        );
     }
     let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
-    lines.join("\n")
+    (lines.join("\n"), switches)
+}
+
+impl Forecast {
+    /// The warning for the user, and how to pause the sync. Each indented line is a command.
+    pub fn notice(&self) -> String {
+        let running = self
+            .switches
+            .iter()
+            .rev()
+            .filter(|switch| !switch.is_paused);
+        self.summary.clone() + &listing("To pause syncing:", running.map(|switch| &switch.pause))
+    }
+
+    /// The notice, and how to resume the sync.
+    pub fn instructions(&self) -> String {
+        let heading = if self.switches.iter().all(|switch| switch.fetches) {
+            "To resume syncing after the merge:"
+        } else {
+            "To resume syncing once Flux has fetched the updated source:"
+        };
+        self.notice()
+            + &listing(
+                heading,
+                self.switches.iter().flat_map(|switch| &switch.resume),
+            )
+    }
+}
+
+fn listing<'a>(heading: &str, commands: impl Iterator<Item = &'a Command>) -> String {
+    let lines: Vec<_> = commands
+        .map(|command| format!("\n  {}", printable(&command.to_string())))
+        .collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!("\n{heading}{}", lines.concat())
 }
 
 pub(super) fn sync_fails(cause: &str) -> String {

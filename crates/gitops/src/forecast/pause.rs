@@ -11,7 +11,7 @@ use crate::tracking::{Answer, ArgoCdOwner, FluxKind, FluxOwner};
 const SKIP_RECONCILE: &str = "argocd.argoproj.io/skip-reconcile";
 
 /// An object that syncs automatically unless it is paused.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Switch {
     /// The kind, namespace and name.
     pub object: String,
@@ -25,6 +25,17 @@ pub struct Switch {
     pub fetches: bool,
     /// The commands that resume the sync.
     pub resume: Vec<Command>,
+    /// The same for the `flux` program, if it supports the object.
+    shorter: Option<(Command, Vec<Command>)>,
+}
+
+impl Switch {
+    /// Selects the commands of the `flux` program where they exist.
+    pub fn prefer_flux(&mut self) {
+        if let Some(shorter) = self.shorter.take() {
+            (self.pause, self.resume) = shorter;
+        }
+    }
 }
 
 /// The owner and its parents, in the order in which to resume them.
@@ -103,6 +114,7 @@ fn argocd(owner: &ArgoCdOwner, application: &Value, is_parent: bool) -> Option<S
         object: format!("Application {}/{}", owner.namespace, owner.name),
         is_parent,
         fetches: true,
+        shorter: None,
         is_paused: is_skipped || automated["enabled"] == false,
         pause: patch(json!({"spec": spec(false)})),
         resume: vec![patch(
@@ -131,24 +143,39 @@ fn flux(owner: &FluxOwner, object: &Value) -> Switch {
             ))
             .words("--overwrite --field-manager flux"),
     };
-    let fetch = fetch(owner, object).map(Vec::from).unwrap_or_default();
+    let (fetch, reconcile) = fetch(owner, object).unzip();
+    let program = |verb| {
+        Command::new("flux")
+            .words(verb)
+            .arg(owner.kind.as_str().to_lowercase())
+            .arg(&owner.name)
+            .namespace(&owner.namespace)
+    };
+    let resume = reconcile.into_iter().chain([program("resume")]).collect();
     Switch {
         object: format!("{} {}/{}", owner.kind.as_str(), owner.namespace, owner.name),
         is_parent: false,
         is_paused: is_suspended(owner.kind, object),
         pause: suspend(true),
-        fetches: !fetch.is_empty(),
-        resume: fetch.into_iter().chain([suspend(false)]).collect(),
+        shorter: (owner.kind != FluxKind::ResourceSet).then(|| (program("suspend"), resume)),
+        fetches: fetch.is_some(),
+        resume: fetch
+            .into_iter()
+            .flatten()
+            .chain([suspend(false)])
+            .collect(),
     }
 }
 
-/// The equivalent of `flux reconcile source`. Other sources need a pipeline to publish the merge.
-fn fetch(owner: &FluxOwner, object: &Value) -> Option<[Command; 2]> {
+/// Fetches the source with kubectl, or with flux. Other sources need a pipeline to publish the merge.
+fn fetch(owner: &FluxOwner, object: &Value) -> Option<([Command; 2], Command)> {
     let source =
         Some(&object["spec"]["sourceRef"]).filter(|source| source["kind"] == "GitRepository")?;
+    let namespace = source["namespace"].as_str().unwrap_or(&owner.namespace);
+    let reconcile = Command::new("flux reconcile source git").arg(text(source, "/name"));
     let kubectl = |verb| {
         Command::new("kubectl")
-            .namespace(source["namespace"].as_str().unwrap_or(&owner.namespace))
+            .namespace(namespace)
             .words(verb)
             .object(
                 "gitrepositories.source.toolkit.fluxcd.io",
@@ -163,12 +190,13 @@ fn fetch(owner: &FluxOwner, object: &Value) -> Option<[Command; 2]> {
             .as_i64()
             .unwrap_or_default()
     );
-    Some([
+    let steps = [
         kubectl("annotate")
             .words("--overwrite")
             .arg(format_args!("reconcile.fluxcd.io/requestedAt={token}")),
         kubectl("wait").arg(format_args!(
             "--for=jsonpath={{.status.lastHandledReconcileAt}}={token}"
         )),
-    ])
+    ];
+    Some((steps, reconcile.namespace(namespace)))
 }

@@ -123,7 +123,9 @@ fn disabled_automation_overrides_self_heal() {
     ]);
     assert_eq!(forecast.outcome, held(Hold::AutomationOff));
     says(&forecast, &["enabled: false"]);
-    assert!(matches!(forecast.commands()[..], [resume] if resume.contains(r#""enabled":true"#)));
+    assert!(
+        matches!(crate::forecasts::commands(&forecast)[..], [ref resume] if resume.contains(r#""enabled":true"#))
+    );
     let on = argocd(&[
         (SELF_HEAL, json!(true)),
         ("/spec/syncPolicy/automated/enabled", json!(true)),
@@ -136,7 +138,7 @@ fn without_automation_changes_persist_until_a_manual_sync() {
     for policy in [Value::Null, json!({}), json!({"automated": null})] {
         let forecast = argocd(&[("/spec/syncPolicy", policy)]);
         assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
-        assert!(forecast.commands().is_empty());
+        assert!(crate::forecasts::commands(&forecast).is_empty());
     }
 }
 
@@ -287,7 +289,10 @@ fn deleted_object_is_recreated_from_git() {
     let change = Change::Deletion;
     let forecast = argocd_with(&machine(), &change, &[(SELF_HEAL, json!(true))]);
     assert_eq!(forecast.outcome, AT_ONCE);
-    assert_ne!(forecast.notice, argocd(&[(SELF_HEAL, json!(true))]).notice);
+    assert_ne!(
+        forecast.instructions(),
+        argocd(&[(SELF_HEAL, json!(true))]).instructions()
+    );
     let forecast = argocd_with(&machine(), &change, &[]);
     assert_eq!(forecast.outcome, next_commit());
     let forecast = argocd_with(
@@ -357,7 +362,7 @@ fn unreadable_owner_makes_the_outcome_unknown() {
 fn changes_to_untracked_objects_persist() {
     let told = forecast(&machine(), &approved(InGit::Unknown), &Owner::Nobody, now());
     assert_eq!(told.outcome, stays(StaysUntil::NothingTracks));
-    assert!(told.commands().is_empty());
+    assert!(crate::forecasts::commands(&told).is_empty());
 }
 
 #[test]
@@ -419,10 +424,10 @@ fn text_from_the_application_cannot_add_lines_to_the_notice() {
         json!("a\n  kubectl b\u{1b}[2J"),
     )]);
     assert_eq!(
-        forecast.notice.lines().count(),
-        argocd(&[]).notice.lines().count()
+        forecast.instructions().lines().count(),
+        argocd(&[]).instructions().lines().count()
     );
-    assert!(!forecast.notice.contains('\u{1b}'));
+    assert!(!forecast.instructions().contains('\u{1b}'));
 }
 
 #[test]

@@ -178,7 +178,7 @@ fn helm_release_keeps_edits_until_an_upgrade_unless_it_corrects_drift() {
         for mode in [Value::Null, json!("warn"), json!("disabled")] {
             let forecast = with(&machine(), &change, mode);
             assert_eq!(forecast.outcome, stays(StaysUntil::HelmUpgrade));
-            assert!(forecast.commands()[0].contains(r#""suspend":true"#));
+            assert!(crate::forecasts::commands(&forecast)[0].contains(r#""suspend":true"#));
         }
         let enabled = with(&machine(), &change, json!("enabled"));
         assert!(matches!(enabled.outcome, Outcome::AtNextInterval { .. }));
@@ -250,7 +250,7 @@ fn a_resource_set_is_scheduled_and_suspended_by_annotations() {
             Outcome::AtNextInterval { within, at: None }
         );
         assert_eq!(
-            forecast.commands()[0],
+            crate::forecasts::commands(&forecast)[0],
             "kubectl -n flux-system annotate resourcesets.fluxcd.controlplane.io infra fluxcd.controlplane.io/reconcile=disabled --overwrite --field-manager flux"
         );
     }

@@ -154,13 +154,14 @@ pub fn kustomization(changes: &[(&str, Value)]) -> Forecast {
 pub fn says(forecast: &Forecast, words: &[&str]) {
     for word in words {
         assert!(
-            forecast.notice.contains(word),
+            forecast.instructions().contains(word),
             "{word:?} is not in: {}",
-            forecast.notice
+            forecast.instructions()
         );
     }
     // Each line is a sentence, or a command that follows a colon or another command.
-    let lines: Vec<_> = forecast.notice.lines().chain([""]).collect();
+    let text = forecast.instructions();
+    let lines: Vec<_> = text.lines().chain([""]).collect();
     for pair in lines
         .windows(2)
         .filter(|pair| !pair[0].starts_with("  kubectl "))
@@ -195,4 +196,11 @@ pub fn held(hold: Hold) -> Outcome {
 
 pub fn stays(until: StaysUntil) -> Outcome {
     Outcome::Stays { until }
+}
+
+/// The commands that pause the sync, then those that resume it.
+pub fn commands(forecast: &Forecast) -> Vec<String> {
+    let text = forecast.instructions();
+    let indented = text.lines().filter_map(|line| line.strip_prefix("  "));
+    indented.map(str::to_owned).collect()
 }

@@ -8,7 +8,6 @@ use super::{Afterward, Remove};
 use crate::actions::update::replaced;
 use crate::actions::write::failure;
 use crate::actions::write::flow::{Call, Failed, Finished, Run, Written};
-use crate::actions::write::outcome::offer_of;
 use crate::plan::judge::is_unadopted;
 use crate::plan::write::{Action, Edit, WritePlan};
 use crate::ui::error::{Error, exit};
@@ -93,13 +92,11 @@ impl Remove<'_> {
             }
             WritePlan::Override { then, .. } => {
                 run.check_permissions().await?;
-                let warning = run
-                    .imminent_revert()
-                    .filter(|_| !confirmed && io.output.is_none());
+                let warning = run.imminent_revert().filter(|_| io.output.is_none());
                 if let Some(warning) = &warning {
                     io.note(warning);
                 }
-                if !confirmed {
+                if !confirmed || warning.is_some() {
                     self.confirm(
                         io,
                         &format!("{what} {fate} immediately, without waiting for a review in Git."),
@@ -157,11 +154,8 @@ impl Remove<'_> {
         self.session.tell(io);
         let shown = self.call(false, io);
         let code = shown.show(&ended, io)?;
-        if let Some(offer) = offer_of(&ended).filter(|_| shown.may_ask(io)) {
-            if shown.asked("", offer, io).await {
-                return Box::pin(self.decided(machine, true, confirmed, io)).await;
-            }
-            return Ok(code);
+        if shown.offer_override(&ended, io).await {
+            return Box::pin(self.decided(machine, true, confirmed, io)).await;
         }
         let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
         if begun && !self.session.is_dry() {

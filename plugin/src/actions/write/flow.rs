@@ -10,7 +10,7 @@ mod write;
 
 use std::pin::Pin;
 
-use ichor_gitops::forecast::InGit;
+use ichor_gitops::forecast::Forecast;
 use serde_json::Value;
 
 use super::content::Content;
@@ -18,8 +18,8 @@ use super::gather::Gathered;
 use super::words::{Words, is_deletion, words};
 use super::{Wanted, gitops, wanted};
 use crate::actions::audit::{AuditRecord, GitOpsReport, GitResult, ObjectReference, stamp};
-use crate::client::access;
 use crate::client::session::Session;
+use crate::client::{access, tracking};
 use crate::git::{Change, Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
 use crate::ui::error::{Error, exit};
@@ -113,8 +113,8 @@ pub struct Finished {
     pub patch: Option<String>,
     /// The edit that was needed in Git, if any.
     pub edit: Option<Edit>,
-    /// The override to offer instead, or `None` if it would make no difference.
-    pub offer: Option<Offer>,
+    /// Whether an override would make a difference.
+    pub offer: bool,
 }
 
 impl Finished {
@@ -137,7 +137,7 @@ impl Finished {
         {
             let reminder = "Warning: the sync is not paused. If it reverts the change, pause it as shown above and repeat the override.";
             *notice = notice.replace(
-                &crate::ui::format::notice(&session.given, forecast),
+                &tracking::notice(session, forecast, Forecast::notice),
                 reminder,
             );
         }
@@ -162,8 +162,8 @@ pub struct Failed {
     pub patch: Option<String>,
     /// After an interruption, describes the current state.
     pub state: Option<String>,
-    /// The override to offer instead, or `None` if it would make no difference.
-    pub offer: Option<Offer>,
+    /// Whether an override would make a difference.
+    pub offer: bool,
 }
 
 impl From<Error> for Failed {
@@ -172,18 +172,9 @@ impl From<Error> for Failed {
             error,
             patch: None,
             state: None,
-            offer: None,
+            offer: false,
         }
     }
-}
-
-/// Describes what `--override` would do, for the prompt.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Offer {
-    /// Whether a pull request follows the write. Otherwise a patch is saved.
-    pub proposes: bool,
-    /// A prediction of whether the write would be reverted.
-    pub forecast: String,
 }
 
 /// The user's response to the warning that a sync will revert an override.
@@ -388,21 +379,11 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn offer(&self, proposes: bool) -> Offer {
-        Offer {
-            proposes,
-            forecast: crate::ui::format::notice(
-                &self.call.session.given,
-                &self.forecast(InGit::Unknown),
-            ),
-        }
-    }
-
     /// Builds the failure for a refused plan.
     pub fn refused(&self, message: String) -> Box<Failed> {
         Box::new(Failed {
             patch: Some(self.by_hand(None)),
-            offer: Some(self.offer(false)),
+            offer: true,
             ..Failed::from(Error::refused(message))
         })
     }
@@ -416,7 +397,7 @@ impl<'a> Run<'a> {
             proposal: None,
             patch: None,
             edit: None,
-            offer: None,
+            offer: false,
         }
     }
 
@@ -456,7 +437,7 @@ impl<'a> Run<'a> {
         if let Some(note) = self.unpruned(request.edit) {
             finished.note(&note);
         }
-        finished.offer = (!self.wanted.is_live).then(|| self.offer(true));
+        finished.offer = !self.wanted.is_live;
         Ok(finished)
     }
 
@@ -485,7 +466,7 @@ impl<'a> Run<'a> {
         };
         Box::new(Failed {
             patch: patch.or_else(|| Some(self.by_hand(Some(edit)))),
-            offer: (!self.wanted.is_live).then(|| self.offer(!why.is_permanent())),
+            offer: !self.wanted.is_live,
             ..Failed::from(error)
         })
     }

@@ -5,9 +5,7 @@ use serde::Serialize;
 
 use crate::actions::audit::{AuditRecord, GitOpsReport};
 use crate::actions::write::failure;
-use crate::actions::write::flow::{
-    self, Call, Failed, Finished, Interrupt, Offer, Response, Written,
-};
+use crate::actions::write::flow::{self, Call, Failed, Finished, Interrupt, Response, Written};
 use crate::actions::write::words::words;
 use crate::client::access;
 use crate::git::Outcome;
@@ -69,21 +67,9 @@ impl Call<'_> {
         }
         self.session.tell(io);
         let mut code = self.show(&ended, io)?;
-        let flags = self
-            .joining
-            .as_ref()
-            .and_then(|joining| joining.member)
-            .map_or("", |_| " --replace-member");
-        if !self.override_asked
-            && let Some(offer) = offer_of(&ended)
-            && self.may_ask(io)
-            && self.asked(flags, offer, io).await
-        {
+        if !self.override_asked && self.offer_override(&ended, io).await {
             self.override_asked = true;
-            // The offer has shown the forecast.
-            ended = Box::pin(flow::run(self, interrupt.as_mut(), |_| Response::None)).await;
-            self.session.tell(io);
-            code = self.show(&ended, io)?;
+            return Box::pin(self.perform(io, interrupt)).await;
         }
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
             code = io.fail(&error);
@@ -109,32 +95,33 @@ impl Call<'_> {
             && !self.session.is_dry()
     }
 
-    /// Offers an override if the caller has the verb `override`.
-    pub(crate) async fn asked(&self, flags: &str, offer: &Offer, io: &mut Io<'_>) -> bool {
-        let (session, name) = (self.session, self.name);
-        let review = access::override_of(session, self.action.resource(), name);
-        if !matches!(access::may(session, &review).await, Ok(true)) {
-            return false;
-        }
-        let words = words(self.action);
-        let command = words.command;
-        let git = if offer.proposes {
-            "Git is updated through a pull request"
-        } else {
-            "the change is saved to a file for you to apply in Git"
+    /// Whether the user, who has the verb `override`, chooses to repeat the change as an override.
+    pub(crate) async fn offer_override(
+        &self,
+        ended: &Result<Finished, Box<Failed>>,
+        io: &mut Io<'_>,
+    ) -> bool {
+        let (command, name) = (words(self.action).command, self.name);
+        let flag = self
+            .joining
+            .and_then(|joining| joining.member)
+            .map_or("", |_| " --replace-member");
+        let question = match self.action {
+            Action::Extensions | Action::Upgrade => {
+                "Repeat the command with --override now?".to_owned()
+            }
+            Action::UpdatePatch | Action::DeletePatch => {
+                format!("Run \"config {command} {name} --override\" now?")
+            }
+            _ => format!("Run \"{command} {name}{flag} --override\" now?"),
         };
-        io.note(&format!(
-            "\nYou have permission to override. If you do, {name} is {} in the cluster immediately, and {git}.\n{}",
-            words.written, offer.forecast
-        ));
-        let yes = io.confirm(&match self.action {
-            Action::Extensions => "Repeat the command with --override now?".to_owned(),
-            _ => format!("Run \"{command} {name}{flags} --override\" now?"),
-        });
-        if !yes {
-            io.note("Override declined; the cluster was not changed.");
-        }
-        yes
+        let review = access::override_of(self.session, self.action.resource(), name);
+        ended
+            .as_ref()
+            .map_or_else(|failed| failed.offer, |finished| finished.offer)
+            && self.may_ask(io)
+            && matches!(access::may(self.session, &review).await, Ok(true))
+            && io.confirm(&format!("You may skip the review. {question}"))
     }
 
     /// Prints the result and returns the exit code.
@@ -232,13 +219,5 @@ fn in_git(finished: &Finished, outcome: &Outcome) -> String {
             "Git already contains this change; the next sync will apply it".to_owned()
         }
         _ => outcome.to_string(),
-    }
-}
-
-/// Returns the override that can be offered instead, if any.
-pub(crate) fn offer_of(ended: &Result<Finished, Box<Failed>>) -> Option<&Offer> {
-    match ended {
-        Ok(finished) => finished.offer.as_ref(),
-        Err(failed) => failed.offer.as_ref(),
     }
 }

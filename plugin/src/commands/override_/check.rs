@@ -9,6 +9,7 @@ use crate::actions::write::gather;
 use crate::client::access::{self, AccessReview};
 use crate::client::kinds::Object;
 use crate::client::session::Session;
+use crate::client::tracking;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -186,7 +187,7 @@ async fn check(
                 matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
             }),
             tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-            forecast: revert.as_ref().map(|forecast| crate::ui::format::notice(&session.given, forecast)),
+            forecast: revert.as_ref().map(|forecast| tracking::notice(session, forecast, Forecast::instructions)),
             revert,
         },
         review,

@@ -7,7 +7,7 @@ const QUESTION: &str = "[y/N]";
 #[test]
 fn override_is_offered_after_opening_a_pull_request() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.asked("approve m1", "y");
+    let ran = setup.asked("approve m1", "y\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
     for said in [QUESTION, "approve m1 --override", PAUSE] {
         assert!(ran.err.contains(said), "{}", ran.err);
@@ -54,7 +54,7 @@ fn accepted_override_saves_a_patch_if_no_pull_request_is_possible() {
         Setup::new().declares().argocd().cannot_tell(),
         Setup::new().argocd(),
     ] {
-        let ran = setup.asked("approve m1", "yes");
+        let ran = setup.asked("approve m1", "yes\nyes");
         assert_eq!(ran.code, 0, "{ran:?}");
         assert!(ran.err.contains(QUESTION), "{}", ran.err);
         assert!(setup.approved("m1") && setup.patches().len() == 1);
@@ -79,4 +79,55 @@ fn non_interactive_runs_never_prompt() {
         assert!(!ran.err.contains(QUESTION), "{words}");
         assert!(!setup.approved("m1"), "{words}");
     }
+}
+
+#[test]
+fn an_ordinary_approval_mentions_the_override_in_one_line() {
+    let ran = Setup::new().declares().flux().asked("approve m1", "n");
+    let after: Vec<_> = ran
+        .err
+        .lines()
+        .skip_while(|line| !line.contains("verride"))
+        .collect();
+    assert!(
+        matches!(after[..], [only] if only.contains(QUESTION)),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn the_resume_commands_come_on_request_and_use_flux_if_it_is_installed() {
+    let setup = Setup::new().declares().flux();
+    let ran = setup.ichor("approve m1 --override");
+    assert!(
+        ran.err.contains("To pause") && !ran.err.contains("To resume"),
+        "{ran:?}"
+    );
+    let (mut env, folder) = (setup.env(), setup.folder.path());
+    env.vars.remove("ICHOR_FLUX");
+    env.vars.insert("PATH".into(), folder.display().to_string());
+    let commands = || {
+        let out = setup.run_in(&env, "override check tcp/p1", None).out;
+        out.lines()
+            .filter(|line| line.contains("-n flux-system"))
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        commands()
+            .iter()
+            .filter(|line| line.starts_with("  kubectl"))
+            .count(),
+        4
+    );
+    std::fs::write(folder.join("flux"), "").unwrap();
+    assert_eq!(
+        commands(),
+        [
+            "suspend kustomization",
+            "reconcile source git",
+            "resume kustomization"
+        ]
+        .map(|verb| format!("  flux {verb} infra -n flux-system"))
+    );
 }

@@ -263,7 +263,7 @@ fn dry_run_calls_the_api_server_and_shows_the_diff() {
 #[test]
 fn interactive_deletion_offers_an_override() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.asked("delete-patch p1", "y");
+    let ran = setup.asked("delete-patch p1", "y\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
     for said in [PAUSE, "delete-patch p1 --override"] {
         assert!(ran.err.contains(said), "{}", ran.err);

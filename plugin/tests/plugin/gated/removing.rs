@@ -293,7 +293,7 @@ fn interactive_removal_asks_for_the_name_and_offers_an_override() {
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(ran.err.contains("remove m1 --override"), "{}", ran.err);
     assert!(!deleted(&setup) && setup.requests() == 1);
-    let ran = setup.asked("remove m1", "m1\ny");
+    let ran = setup.asked("remove m1", "m1\ny\nm1");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(deleted(&setup) && setup.requests() == 1);
     assert_eq!(proposed(&setup), second());

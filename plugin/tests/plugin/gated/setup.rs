@@ -372,6 +372,7 @@ impl Setup {
             ("GITEA_TOKEN", TOKEN.to_owned()),
             ("GITEA_HOST", self.git.url()),
             ("ICHOR_FACTORY", "none".to_owned()),
+            ("ICHOR_FLUX", "none".to_owned()),
             ("PWD", folder.clone()),
             ("TMPDIR", folder),
         ];
@@ -421,7 +422,7 @@ impl Setup {
         self.run_in(&self.env(), words, answer)
     }
 
-    fn run_in(&self, env: &Env, words: &str, answer: Option<&str>) -> Ran {
+    pub fn run_in(&self, env: &Env, words: &str, answer: Option<&str>) -> Ran {
         // Piped input must never be taken as the answer to a prompt.
         let input = format!("{}\n", answer.unwrap_or("y"));
         self.run_with(env, words, &input, answer.is_some())

@@ -197,7 +197,7 @@ fn revert_warning(forecast: &Forecast) -> String {
             escape(line)
         }
     };
-    let paragraphs: Vec<_> = forecast.notice.lines().map(paragraph).collect();
+    let paragraphs: Vec<_> = forecast.instructions().lines().map(paragraph).collect();
     paragraphs.join("\n\n")
 }
 

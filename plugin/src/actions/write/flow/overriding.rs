@@ -8,6 +8,7 @@ use super::{Failed, Finished, Interrupt, Run, Written};
 use crate::actions::audit::GitResult;
 use crate::actions::write::failure;
 use crate::actions::write::words::is_deletion;
+use crate::client::tracking;
 use crate::plan::write::{Action, AfterWrite, Edit, WritePlan};
 use crate::ui::error::Error;
 use crate::ui::interrupt::Listening;
@@ -33,7 +34,7 @@ impl Run<'_> {
         };
         let forecast = self.forecast(in_git);
         (self.overrides() && !self.call.session.is_dry() && forecast.is_imminent())
-            .then(|| crate::ui::format::notice(&self.call.session.given, &forecast))
+            .then(|| tracking::notice(self.call.session, &forecast, Forecast::notice))
     }
 
     /// Overrides the object by running `write`, then proposes the change. `write` does not start
@@ -159,10 +160,17 @@ impl Run<'_> {
     }
 
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
-        finished.note(&crate::ui::format::notice(
-            &self.call.session.given,
+        finished.note(&tracking::notice(
+            self.call.session,
             &forecast,
+            Forecast::notice,
         ));
+        if forecast.switches.iter().any(|switch| switch.is_paused) {
+            let list = format!("kubectl ichor override list{}", self.call.session.here());
+            finished.note(&format!(
+                "After the merge, to see how to resume the sync:\n  {list}"
+            ));
+        }
         finished.report.revert = Some(forecast);
     }
 }
