@@ -101,9 +101,18 @@ impl<'a> Progress<'a> {
         let Some(cluster) = group.cluster.filter(|_| is_current(last)) else {
             return Self::of(last, group);
         };
+        // After a rollback, the same upgrade starts anew.
+        let rollbacks = group
+            .operations
+            .iter()
+            .filter(|o| o.spec.rollback.is_some());
+        let undone = rollbacks
+            .filter_map(|o| o.metadata.creation_timestamp.as_ref())
+            .max();
         let mut complete = group.operations.clone();
         complete.retain(|o| {
             is_current(o)
+                && o.metadata.creation_timestamp.as_ref() >= undone
                 && o.phase() == OperationPhase::Complete
                 && o.metadata.uid != last.metadata.uid
         });

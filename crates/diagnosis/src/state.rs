@@ -64,6 +64,14 @@ impl Finding<'_> {
                 State::Done
             }
             Some(Reason::Pending) => State::Waiting,
+            Some(Reason::Waiting)
+                if let Subject::Configuration(machine) = self.subject
+                    && machine
+                        .configuration_obstacle()
+                        .is_some_and(|gate| gate.reason == Reason::RolloutPaused.as_str()) =>
+            {
+                State::Paused
+            }
             _ if runs || (self.on.moving && !reason.is_some_and(Reason::is_queued)) => {
                 State::Running
             }

@@ -88,6 +88,14 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
             printable(&failed.message)
         ));
     }
+    if let Some(loss) = scope
+        .machines
+        .iter()
+        .find_map(ichor_diagnosis::findings::damage)
+    {
+        let cause = loss.cause();
+        io.note(&format!("Warning: only a fix can start, because {cause}"));
+    }
     // Only the named patch skips the settle time.
     if change.is_patch() {
         marker.settled = vec![change.name.clone()];
@@ -111,7 +119,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         "Nothing was started (dry run).".to_owned()
     } else {
         format!(
-            "Started. The schedule applies again at {}, or after an edit or a pause.",
+            "Started. The schedule applies again at {}, or after an edit, a pause or a resume.",
             point(&marker.expires)
         )
     };

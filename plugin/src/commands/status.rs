@@ -5,7 +5,7 @@ pub mod operation;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
 use crate::args::complete::complete_status_target;
@@ -168,6 +168,7 @@ async fn watch(
         .required::<TalosCluster>(only.map_or(Select::All, Select::Name))
         .required::<TalosMachine>(only.map_or(Select::All, Select::Cluster))
         .optional::<TalosOperation>(Select::All)
+        .optional::<TalosConfigPatch>(Select::All)
         .polling(LEASE_INTERVAL, unwatched, keep);
     let followed = watch.follow(io, |Store { objects, .. }, format| {
         let groups = objects.groups(only);

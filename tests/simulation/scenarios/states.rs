@@ -305,3 +305,40 @@ fn status_shows_the_window_of_a_settling_patch() {
         .await;
     });
 }
+
+#[test]
+fn a_paused_patch_promises_no_start_and_is_paused_in_status() {
+    on_workers(1, async |world| {
+        world.edit_cluster(json!({"rollout": {"paused": true}}));
+        world.create_patch("kubelet", "worker", &kubelet());
+        clock::seconds(3).await;
+        prints(world, "kubectl ichor status", 0, &["no earlier than"]).await;
+        clock::minutes(1).await;
+        prints(world, "kubectl ichor status", 0, &["Paused: worker-1 for"]).await;
+    });
+}
+
+#[test]
+fn an_upgrade_after_a_rollback_starts_without_progress() {
+    with_workers(async |world| {
+        world
+            .types("kubectl ichor upgrade --talos v1.14.2 -w")
+            .await;
+        world.edit_cluster(json!({"rollout": closed_window()}));
+        world.types("kubectl ichor rollback worker-2 -w").await;
+        clock::seconds(30).await;
+        world.types("kubectl ichor resume tcl/demo").await;
+        world.operation_with("WindowClosed").await;
+        let status = world.types("kubectl ichor status").await;
+        assert!(!status.contains("Progress:"), "{status}");
+    });
+}
+
+#[test]
+fn start_warns_of_a_damaged_machine() {
+    with_workers(async |world| {
+        damage(world, "max-pods", &kubelet()).await;
+        let warning = "only a fix can start, because worker-1 has not recovered";
+        prints(world, "kubectl ichor start --dry-run", 0, &[warning]).await;
+    });
+}

@@ -294,7 +294,9 @@ fn settling(s: &Snapshot) -> Step {
         seconds if seconds.is_multiple_of(60) => minutes(s.settle),
         seconds => ichor_text::count(seconds, "second"),
     };
-    let message = format!("starts {delay} after the last patch change (spec.configuration.settle)");
+    let message = format!(
+        "starts no earlier than {delay} after the last patch change (spec.configuration.settle)"
+    );
     Step::Blocked(Reason::Waiting, message)
 }
 
@@ -402,7 +404,7 @@ mod tests {
             settled: false,
             ..lacks()
         };
-        let starts = "starts 2 minutes after the last patch change (spec.configuration.settle)";
+        let starts = "starts no earlier than 2 minutes after the last patch change (spec.configuration.settle)";
         assert_eq!(
             next(&early),
             Step::Blocked(Reason::Waiting, starts.to_owned())

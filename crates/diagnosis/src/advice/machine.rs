@@ -318,7 +318,7 @@ Some(Ready::IdentityMismatch) => self.run(
             Some(ConfigurationReason::Waiting) if patch::awaits_schedule(machine)
 && let Some(name) = patch::pending(self.group.patches, &[machine]).first() => super::start(&format!("tcp/{name}"), &self.here),
 Some(ConfigurationReason::Waiting) => {
-                Advice::note("The agent applies the change when this wait ends.")
+                Advice::note("The agent continues when this wait ends.")
             }
             None => self.configuration_gate(machine, reason),
             _ => Advice::note(AUTOMATIC),

@@ -74,7 +74,7 @@ pub(super) fn lines(
         };
         let colon = if cause.is_empty() { "" } else { ": " };
         let state = matter.state(group).as_str();
-        let title = if on.reason == state {
+        let title = if on.reason == state || on.reason == Reason::Waiting.as_str() {
             on.name.clone() + &clock.lasting(on.since.as_ref())
         } else {
             matter.title(clock)
