@@ -72,7 +72,7 @@ spec:
       messageExpression: >-
         'removing the finalizer of ' + variables.what + ' skips its cleanup and abandons any work in progress, so it requires ' + variables.verb +
         (request.resource.resource != 'talosmachines' ? '' :
-        variables.deleted ? '. To cancel the removal instead: kubectl ichor remove ' + variables.at + ' --cancel' :
+        variables.deleted ? '. To cancel the removal instead: kubectl ichor cancel ' + variables.at :
         '. To remove the machine safely: kubectl ichor remove ' + variables.at) +
         ' [rule: finalizer-removal]'
     - expression: >-

@@ -6,3 +6,9 @@ pub mod machines;
 pub mod parse;
 pub mod versions;
 pub mod write;
+
+/// The `after_help` of a command.
+macro_rules! examples {
+    ($($line:literal),+ $(,)?) => { concat!("Examples:", $("\n  kubectl ichor ", $line),+) };
+}
+pub(crate) use examples;

@@ -19,7 +19,6 @@ use crate::ui::format::Output;
 
 /// How results are shown.
 #[derive(Args, Clone, Copy, Debug, Default)]
-#[command(next_help_heading = "Output")]
 pub struct OutputFlags {
     /// Output format
     #[arg(short, long, global = true, value_name = "FORMAT")]
@@ -47,7 +46,7 @@ pub struct OutputFlags {
     subcommand_required = true,
     arg_required_else_help = true,
     mut_args = complete::connection_flag,
-    after_help = "Exit codes: 0 success, 1 error, 2 invalid usage, 3 refused by a safety rule or RBAC, 4 blocked or needs attention.\nPut flags after the plugin name: kubectl ichor --context prod status"
+    after_help = "Exit codes: 0 success, 1 error, 2 invalid usage, 3 refused by a safety rule or RBAC, 4 blocked or needs attention."
 )]
 pub struct Cli {
     /// Connection flags.

@@ -40,6 +40,7 @@ use self::config::ConfigAction;
 use self::config::delete_patch::{self, DeletePatchArgs};
 use self::config::update_patch::{self, UpdatePatchArgs};
 use crate::args::complete::{complete_machine, complete_object};
+use crate::args::examples;
 use crate::args::parse::{parse_machine, parse_object};
 use crate::client::kinds::Object;
 use crate::client::session::Session;
@@ -77,9 +78,9 @@ pub enum Command {
     #[command(name = "delete-patch", hide = true)]
     DeletePatch(DeletePatchArgs),
     Config(config::ConfigArgs),
-    /// Change a Git-managed object now, then open its pull request
+    /// Check and list changes that skip the review in Git
     ///
-    /// These commands and their --override flags skip the review in Git, but no safety rule. The --override flag of reboot and shutdown is different: it allows downtime. Both require the RBAC verb override.
+    /// The flag --override of a command changes a Git-managed object now, then opens its pull request. It skips no safety rule, and requires the RBAC verb override.
     Override {
         /// What is done.
         #[command(subcommand)]
@@ -97,6 +98,9 @@ pub enum Command {
     History(history::HistoryArgs),
     Export(export::ExportArgs),
     Report(report::ReportArgs),
+    /// List the flags that every command accepts
+    #[command(after_help = examples!("options"))]
+    Options,
     Completion(completion::CompletionArgs),
     Version(version::VersionArgs),
     /// Answers kubectl's completion protocol.
@@ -112,27 +116,32 @@ pub enum Command {
 #[derive(Subcommand, Clone, Debug)]
 pub enum OverrideAction {
     /// Same as approve --override
+    #[command(hide = true)]
     Approve(approve::ApproveArgs),
     /// Same as reject --override
+    #[command(hide = true)]
     Reject(reject::RejectArgs),
     /// Same as update-patch --override
-    #[command(name = "update-patch")]
+    #[command(hide = true)]
     UpdatePatch(UpdatePatchArgs),
     /// Same as delete-patch --override
-    #[command(name = "delete-patch")]
+    #[command(hide = true)]
     DeletePatch(DeletePatchArgs),
     /// Same as remove --override
+    #[command(hide = true)]
     Remove(remove::RemoveArgs),
     /// Same as upgrade --override
-    #[command(override_usage = "kubectl ichor override upgrade [OPTIONS] [CLUSTER]")]
+    #[command(hide = true)]
     Upgrade(upgrade::UpgradeArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
+    #[command(after_help = examples!("override check tcp/kubelet"))]
     Check {
         /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
         #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
         object: Option<Object>,
     },
     /// List recent overrides, whether the machines and Git have them, and whether the sync is paused
+    #[command(after_help = examples!("override list -A"))]
     List {
         /// Include all namespaces
         #[arg(short = 'A', long)]
@@ -236,7 +245,8 @@ impl Command {
             },
             Self::Version(_) => version::run(session, io).await,
             Self::Completion(args) => completion::run(args, io),
-            Self::Complete { .. } => Ok(exit::DONE),
+            // These describe the command line itself, so the entry point answers them.
+            Self::Options | Self::Complete { .. } => Ok(exit::DONE),
         }
     }
 }

@@ -121,6 +121,11 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         io.lines_to_stderr = false;
         return Ok(completions::answer_kubectl(words, env, io));
     }
+    if let Command::Options = cli.command {
+        output::only(output, &[], "options")?;
+        io.out(&cli::help::options());
+        return Ok(exit::DONE);
+    }
     if let Some(result) = cli.command.run_offline(env, io) {
         return result;
     }

@@ -53,7 +53,7 @@ fn a_canceled_removal_is_held_after_a_restore() {
         let unconfirmed = env.kubectl(&["ichor", "resume", "tcl/demo"]).await;
         assert_eq!(unconfirmed.code, 2, "{unconfirmed:?}");
         assert!(
-            unconfirmed.stderr.contains("--cancel worker-1"),
+            unconfirmed.stderr.contains("ichor cancel worker-1"),
             "{unconfirmed:?}"
         );
 

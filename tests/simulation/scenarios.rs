@@ -57,6 +57,7 @@ mod upgrade_faults;
 mod upgrade_order;
 mod upgrades;
 mod workloads;
+mod writes;
 
 use std::sync::Arc;
 

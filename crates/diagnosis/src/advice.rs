@@ -394,7 +394,7 @@ pub fn correct_patch(patch: &TalosConfigPatch) -> (&'static str, Command) {
         ),
         None => (
             "Correct or delete the patch. To edit its settings:",
-            ichor("update-patch", name_of(&patch.metadata)),
+            ichor("config update-patch", name_of(&patch.metadata)),
         ),
     }
 }

@@ -729,7 +729,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
     }
     if healthy_others < majority {
         let next = if sole {
-            "This is the only control plane, so the Kubernetes API would be down too. Use --override to accept the downtime (requires the RBAC verb override)".to_owned()
+            "This is the only control plane, so the Kubernetes API would be down too. Use --allow-downtime to accept the downtime (requires the RBAC verb override)".to_owned()
         } else if healthy_others == others.len() {
             "Add another control plane first".to_owned()
         } else {

@@ -173,7 +173,7 @@ pub fn with_waiver(mut check: Check, target: &TalosMachine, request: Request) ->
             format!("To remove it anyway, which requires the RBAC verb override: {waive}")
         }
         Request::Downtime => {
-            "To accept the downtime, repeat the request with --override. Automatic work requires spec.rollout.allowDowntime".to_owned()
+            "To accept the downtime, repeat the request with --allow-downtime. Automatic work requires spec.rollout.allowDowntime".to_owned()
         }
         Request::Withdrawal => "A user with the RBAC verb override can proceed anyway".to_owned(),
     };

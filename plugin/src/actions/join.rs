@@ -14,7 +14,7 @@ use ichor_text::shell::Command;
 use super::gated::Batch;
 use crate::client::resources;
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::view::config::base;
 use crate::watch::wait;
@@ -131,9 +131,9 @@ pub async fn old_member(session: &Session, name: &str, io: &mut Io<'_>) -> Resul
         None => "the machine has never had one, so omit --replace-member",
     };
     Err(Error::refused(format!(
-        "cannot replace the etcd member of {name}: {cause}. To see its state:\n  {}",
-        session.suggest("kubectl ichor why", name, "")
-    )))
+        "cannot replace the etcd member of {name}: {cause}."
+    ))
+    .hint("To see its state:", ichor("why", name)))
 }
 
 /// How long to wait for a machine that is booting. The agent probes it at once and after 30 seconds.

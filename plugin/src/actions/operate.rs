@@ -191,7 +191,7 @@ impl Operate<'_> {
         };
         let waits = other.annotation(WAIT_FOR_STORAGE) == Some("true");
         let difference = if self.args.allow_downtime && !is_override(&other.spec) {
-            "without --override"
+            "without --allow-downtime"
         } else if is_power_cycle(&self.request.spec) && !is_power_cycle(&other.spec) {
             "without --mode powercycle"
         } else if self.request.spec.node.is_some() && self.args.wait_for_storage && !waits {

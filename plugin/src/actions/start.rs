@@ -61,7 +61,7 @@ impl Scope {
     }
 
     /// Refuses if a marker would start nothing.
-    pub fn check(&self, session: &Session) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Error> {
         let name = name_of(&self.cluster.metadata);
         let cause = match &self.cluster {
             cluster if cluster.restore_hold().is_some() => {
@@ -71,9 +71,9 @@ impl Scope {
             _ => return Ok(()),
         };
         Err(Error::refused(format!(
-            "nothing was started, because TalosCluster {name} {cause}. To see how to continue:\n  {}",
-            session.suggest("kubectl ichor why", name, "")
-        )))
+            "nothing was started, because TalosCluster {name} {cause}."
+        ))
+        .hint("To see how to continue:", ichor("why", name)))
     }
 }
 
@@ -126,7 +126,7 @@ impl WithPatch {
         let cluster = &patch.spec.cluster_ref.name;
         let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
         require(session, &scope.cluster, "talosclusters", cluster).await?;
-        scope.check(session)?;
+        scope.check()?;
         let others: Vec<_> = scope
             .pending()
             .into_iter()
@@ -181,7 +181,7 @@ impl WithPatch {
     }
 }
 
-pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(), Error> {
+pub fn check_unpaused(operation: &TalosOperation) -> Result<(), Error> {
     let hold = operation.status.as_ref().and_then(|s| s.hold.as_deref());
     if !is_paused_by_user(operation)
         && (hold.is_none() || hold == operation.annotation(names::RESUME))
@@ -190,9 +190,9 @@ pub fn check_unpaused(session: &Session, operation: &TalosOperation) -> Result<(
     }
     let name = name_of(&operation.metadata);
     Err(Error::refused(format!(
-        "nothing was started, because TalosOperation {name} is paused. To see how to continue:\n  {}",
-        session.suggest("kubectl ichor why", name, "")
-    )))
+        "nothing was started, because TalosOperation {name} is paused."
+    ))
+    .hint("To see how to continue:", ichor("why", name)))
 }
 
 /// Fails unless the caller may store a marker on this object, and the agent would act on it.

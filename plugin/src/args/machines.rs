@@ -88,9 +88,11 @@ pub struct OperateArgs {
     /// Wait until replicated storage is healthy, as a reboot of several machines always does. Implies --queue
     #[arg(long)]
     pub wait_for_storage: bool,
-    /// Allow downtime of the last worker or the only control plane. Also spelled --allow-downtime, because here it does not concern Git. Requires the RBAC verb override
-    #[arg(long = "override", alias = "allow-downtime")]
-    pub override_: bool,
+    /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
+    ///
+    /// Also allows booting an image that an unfinished upgrade has installed
+    #[arg(long, alias = "override")]
+    pub allow_downtime: bool,
     #[command(flatten)]
     pub follow: WatchFlag,
     #[command(flatten)]
@@ -126,7 +128,7 @@ impl OperateArgs {
             watch: self.follow.watch,
             queue: self.queue || self.wait_for_storage,
             wait_for_storage: self.wait_for_storage,
-            allow_downtime: self.override_,
+            allow_downtime: self.allow_downtime,
             yes: self.write.yes,
         }
     }

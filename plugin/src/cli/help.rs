@@ -28,29 +28,49 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Maintain the cluster", &["reboot", "shutdown", "backup"]),
     ("Control a change", &["start", "pause", "resume", "cancel"]),
     ("Work with Git", &["where", "override"]),
-    ("Other commands", &["completion", "version"]),
+    ("Other commands", &["options", "completion", "version"]),
 ];
 
 const ROOT: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}{after-help}";
-/// A command's `after_help` holds its examples.
-const EXAMPLES_FIRST: &str =
-    "{about-with-newline}\n{usage-heading} {usage}{after-help}\n\n{all-args}";
+/// A command's `before_help` holds its description, and its `after_help` its examples.
+const EXAMPLES_FIRST: &str = "{before-help}{usage-heading} {usage}{after-help}\n\n{all-args}\n\nFor -n, -o and the connection flags: kubectl ichor options";
 
 /// The command line with its help layout.
 pub fn command() -> Command {
     let root = Cli::command();
     let groups = groups(&root);
-    root.max_term_width(WIDTH)
+    brief(root)
+        .max_term_width(WIDTH)
         .help_template(ROOT)
         .before_help(groups)
-        .mut_subcommands(examples_first)
 }
 
-fn examples_first(command: Command) -> Command {
+/// The output of `options`.
+pub fn options() -> String {
+    let flags = Cli::command()
+        .max_term_width(WIDTH)
+        .disable_help_flag(true)
+        .disable_version_flag(true);
+    let template = "Every command accepts these flags, after the plugin name:\n\n{options}";
+    flags.help_template(template).render_help().to_string()
+}
+
+/// Leaves the details to the reference: help has two paragraphs of a command, and one of a flag.
+fn brief(command: Command) -> Command {
+    let about = command.get_long_about().or(command.get_about());
+    let about = about.map(ToString::to_string).unwrap_or_default();
+    let paragraphs: Vec<_> = about.split("\n\n").take(2).collect();
+    let flag = |flag: clap::Arg| {
+        let is_hidden = flag.is_hide_set() || flag.is_global_set();
+        flag.long_help(None).hide(is_hidden)
+    };
     command
+        .before_help(paragraphs.join("\n\n"))
+        .long_about(None)
         .help_template(EXAMPLES_FIRST)
-        .mut_subcommands(examples_first)
+        .mut_args(flag)
+        .mut_subcommands(brief)
 }
 
 /// clap has only one heading for all subcommands.

@@ -18,69 +18,57 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 
 /// How to reach the API server, and as whom.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Connection")]
 pub struct ConnectionFlags {
     /// Path to the kubeconfig file. Defaults to the files in KUBECONFIG, then ~/.kube/config
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub kubeconfig: Option<PathBuf>,
     /// The kubeconfig context to use
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// The kubeconfig cluster to use
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub cluster: Option<String>,
     /// The kubeconfig user to use
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub user: Option<String>,
     /// The namespace of the Ichor resources. Defaults to the namespace of the context
     #[arg(short, long, global = true, value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
     /// Username to impersonate
-    #[arg(
-        long = "as",
-        global = true,
-        hide_short_help = true,
-        value_name = "USER"
-    )]
+    #[arg(long = "as", global = true, value_name = "USER")]
     pub as_user: Option<String>,
     /// Group to impersonate. Can be repeated
-    #[arg(long, global = true, hide_short_help = true, value_name = "GROUP")]
+    #[arg(long, global = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
     /// UID to impersonate
-    #[arg(long, global = true, hide_short_help = true, value_name = "UID")]
+    #[arg(long, global = true, value_name = "UID")]
     pub as_uid: Option<String>,
     /// Extra user attribute to impersonate. Can be repeated
-    #[arg(long, global = true, hide_short_help = true, value_name = "KEY=VALUE")]
+    #[arg(long, global = true, value_name = "KEY=VALUE")]
     pub as_user_extra: Vec<String>,
     /// Timeout for each request except watches, such as 5s or 2m. Defaults to 30s; 0 disables it
-    #[arg(long, global = true, hide_short_help = true, value_name = "TIME", value_parser = parse_timeout)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_timeout)]
     pub request_timeout: Option<Timeout>,
     /// Address and port of the API server
-    #[arg(short, long, global = true, hide_short_help = true, value_name = "URL")]
+    #[arg(short, long, global = true, value_name = "URL")]
     pub server: Option<String>,
     /// Bearer token for authentication to the API server
-    #[arg(
-        long,
-        global = true,
-        hide_short_help = true,
-        value_name = "TOKEN",
-        hide_env_values = true
-    )]
+    #[arg(long, global = true, value_name = "TOKEN", hide_env_values = true)]
     pub token: Option<String>,
     /// Server name to use when validating the API server's certificate
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
     /// Path to the CA certificate of the API server
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub certificate_authority: Option<PathBuf>,
     /// Path to a client certificate for TLS
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub client_certificate: Option<PathBuf>,
     /// Path to a client key for TLS
-    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
+    #[arg(long, global = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub client_key: Option<PathBuf>,
     /// Skip validation of the API server's certificate (insecure)
-    #[arg(long, global = true, hide_short_help = true)]
+    #[arg(long, global = true)]
     pub insecure_skip_tls_verify: bool,
 }
 

@@ -3,7 +3,6 @@
 use ichor_api::TalosMachine;
 use ichor_gitops::forecast::{Forecast, Switch};
 use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
-use ichor_k8s::json::text;
 
 use crate::client::session::Session;
 

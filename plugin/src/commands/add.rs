@@ -21,6 +21,7 @@ use crate::actions::gated::{self, Batch};
 use crate::actions::write::addition::Addition;
 use crate::actions::write::gather::Gathered;
 use crate::args::cluster::OfFlag;
+use crate::args::examples;
 use crate::args::parse::{parse_label, parse_machine, parse_machine_or_node, role};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
@@ -36,10 +37,12 @@ use crate::watch::wait;
 
 /// Add a machine to a cluster
 ///
-/// Creates the TalosMachine, then continues with approve. If Git manages the TalosCluster, opens a pull request instead; run the command again after the merge, or add -w.
+/// Creates the TalosMachine, directly or by pull request, then continues with approve. --yes accepts the fingerprint that the machine reports.
+///
+/// After a pull request, run the command again, or add -w to wait for the merge. A client dry run prints the manifest.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor add worker-4 --address 10.0.0.24 --role worker\n  kubectl ichor add cp-4 --address 10.0.0.14 --role controlplane --no-approve"
+    after_help = examples!("add worker-4 --address 10.0.0.24 --role worker", "add cp-4 --address 10.0.0.14 --role controlplane --no-approve")
 )]
 pub struct AddArgs {
     /// Name of the new TalosMachine
@@ -51,10 +54,14 @@ pub struct AddArgs {
     /// The role of the machine
     #[arg(long, value_parser = role())]
     pub role: MachineRole,
-    /// The machine's host name and Node name. Defaults to NAME if Ichor configures the machine. Set it if the machine already runs in a remote cluster
+    /// The machine's host name and Node name
+    ///
+    /// Defaults to NAME if Ichor configures the machine. Set it if the machine already runs in a remote cluster
     #[arg(long, value_name = "NODE", value_parser = parse_machine_or_node)]
     pub node_name: Option<String>,
-    /// A label of the TalosMachine, by which patches and installers can select it. Can be repeated
+    /// A label of the TalosMachine, by which patches and installers can select it
+    ///
+    /// Can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     pub label: Vec<(String, String)>,
     /// Only create the TalosMachine, for example for replace --with
@@ -242,10 +249,10 @@ impl Add<'_> {
         let all = resources::machines(session, Some(&session.namespace), None).await?;
         let refuse = |other: &TalosMachine, cause: &str| {
             let other = name_of(&other.metadata);
-            Err(Error::refused(format!(
-                "cannot add {name}: TalosMachine {other} {cause}. To see it:\n  {}",
-                session.suggest("kubectl ichor status", other, "")
-            )))
+            Err(
+                Error::refused(format!("cannot add {name}: TalosMachine {other} {cause}."))
+                    .hint("To see it:", ichor("status", other)),
+            )
         };
         let Some(same) = all.iter().find(|m| name_of(&m.metadata) == name) else {
             // A replacement may take over the address of a machine that has failed or is leaving.

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use crate::actions::gated::{self, Batch};
+use crate::args::examples;
 use crate::args::machines::MachinesArg;
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::session::Session;
@@ -12,10 +13,10 @@ use crate::ui::io::Io;
 
 /// Approve machines to join their cluster
 ///
-/// Opens a pull request if they are managed from Git.
+/// Opens a pull request if they are managed from Git; -w also waits for its merge. --yes accepts the fingerprint that a machine reports.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override\n  kubectl ichor approve cp-3 --replace-member"
+    after_help = examples!("approve cp-4", "approve cp-4 --override", "approve cp-3 --replace-member")
 )]
 #[command(mut_arg("dry_run", on_server))]
 pub struct ApproveArgs {

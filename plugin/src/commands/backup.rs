@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::submit;
 use crate::args::cluster::ClusterArg;
+use crate::args::examples;
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -25,7 +26,7 @@ use crate::watch::{Frame, operation};
 
 /// Take and list verified etcd backups
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:\n  kubectl ichor backup create -w\n  kubectl ichor backup list")]
+#[command(after_help = examples!("backup create -w", "backup list"))]
 pub struct BackupArgs {
     #[command(subcommand)]
     pub action: BackupAction,
@@ -35,6 +36,7 @@ pub struct BackupArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupAction {
     /// Take a verified backup now, to the bucket in spec.backup
+    #[command(after_help = examples!("backup create -w"))]
     Create {
         /// The cluster.
         #[command(flatten)]
@@ -45,6 +47,7 @@ pub enum BackupAction {
         write: WriteFlags,
     },
     /// List the verified backups, newest first
+    #[command(after_help = examples!("backup list demo"))]
     List(ClusterArg),
 }
 

@@ -13,6 +13,7 @@ use crate::actions::update::update;
 use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
 use crate::args::complete::complete_change;
+use crate::args::examples;
 use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
 use crate::client::kinds::Named;
@@ -31,9 +32,7 @@ use crate::view::rollout::Machines;
 ///
 /// Machines that have already changed stay as they are. To undo a Talos upgrade, use rollback --revert.
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor cancel reboot-demo-x7k2p\n  kubectl ichor cancel worker-1"
-)]
+#[command(after_help = examples!("cancel reboot-demo-x7k2p", "cancel worker-1"))]
 pub struct CancelArgs {
     /// A TalosOperation, a TalosCluster, or a machine by name, Node or address. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
@@ -152,10 +151,7 @@ async fn join(
             || machine.intent().is_some()
             || (machine.condition(JOINING).is_some() && machine.maintenance().is_none())
         {
-            return Err(Error::refused(format!(
-                "cannot cancel the join of {name}, because the machine may already have its configuration. To remove and wipe it:\n  {}",
-                session.suggest("kubectl ichor remove", name, "")
-            )));
+            return Err(Error::refused(format!("cannot cancel the join of {name}, because the machine may already have its configuration.")).hint("To remove and wipe it:", ichor("remove", name)));
         }
         Ok(Some(json!({"spec": {"join": null, "replaceMember": null}})))
     };

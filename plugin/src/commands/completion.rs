@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Powershell, Zsh};
 
+use crate::args::examples;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
 
 /// Set up shell completion
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("completion --install ~/.local/bin"))]
 pub struct CompletionArgs {
     /// Print this shell's completion script for `kubectl-ichor`. For `kubectl ichor`, use --install
     #[arg(value_name = "SHELL", required_unless_present = "install")]
@@ -23,13 +25,9 @@ pub struct CompletionArgs {
 /// Shells that completion is written for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
-    /// bash
     Bash,
-    /// zsh
     Zsh,
-    /// fish
     Fish,
-    /// PowerShell
     Powershell,
 }
 

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::checks::{Check, Found, Seen, State};
+use crate::args::examples;
 use crate::args::parse::parse_duration;
 use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
@@ -30,6 +31,7 @@ use crate::watch::wait;
 ///
 /// Exits with 4 if a check fails or its result is unknown. Warnings do not change the exit code.
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("doctor", "doctor --timeout 0"))]
 pub struct DoctorArgs {
     /// How long to wait for components that are starting; 0 checks once
     #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_duration)]

@@ -6,6 +6,7 @@ use ichor_api::{TalosMachine, TalosOperation};
 use serde_json::json;
 
 use crate::args::complete::complete_machine_or_node;
+use crate::args::examples;
 use crate::args::parse::parse_machine_or_node;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
@@ -23,6 +24,7 @@ use crate::watch::{Frame, Watch};
 /// Does not start a drain. Ichor drains a machine as part of a reboot, shutdown, upgrade or removal. To drain a Node for other work, use kubectl drain.
 #[derive(Args, Clone, Debug)]
 #[command(subcommand_negates_reqs = true)]
+#[command(after_help = examples!("drain worker-1 -w"))]
 pub struct DrainArgs {
     #[command(subcommand)]
     pub action: Option<DrainAction>,
@@ -38,6 +40,7 @@ pub struct DrainArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum DrainAction {
     /// Show the remaining pods and the PodDisruptionBudgets that block them
+    #[command(after_help = examples!("drain status worker-1 -w"))]
     Status {
         /// A TalosMachine, by name, Node or address
         #[arg(value_name = "NODE|MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]

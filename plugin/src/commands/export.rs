@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::actions::write::gitops::declared;
 use crate::args::cluster::ClusterArg;
+use crate::args::examples;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -20,7 +21,7 @@ use crate::ui::output;
 ///
 /// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:\n  kubectl ichor export demo --only machines,patches")]
+#[command(after_help = examples!("export demo --only machines,patches"))]
 pub struct ExportArgs {
     /// Print only the objects of these kinds
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
@@ -32,11 +33,8 @@ pub struct ExportArgs {
 /// The objects that `export` prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Exported {
-    /// The TalosCluster
     Cluster,
-    /// The TalosMachines
     Machines,
-    /// The TalosConfigPatches
     Patches,
 }
 

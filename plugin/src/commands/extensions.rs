@@ -18,6 +18,7 @@ use ichor_upgrade::{FactoryRepository, GENERIC, Installer, Version, running};
 use self::edit::{ExtensionsArgs, Verb};
 use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_machine;
+use crate::args::examples;
 use crate::args::parse::parse_machine_or_node;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -28,7 +29,7 @@ use crate::ui::io::Io;
 /// List, add and remove system extensions
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor extensions list --available\n  kubectl ichor extensions add iscsi-tools --role worker\n  kubectl ichor extensions remove gvisor --machine worker-1"
+    after_help = examples!("extensions list --available", "extensions add iscsi-tools --role worker", "extensions remove gvisor --machine worker-1")
 )]
 pub struct ExtensionsCommand {
     #[command(subcommand)]
@@ -39,6 +40,7 @@ pub struct ExtensionsCommand {
 #[derive(Subcommand, Clone, Debug)]
 pub enum ExtensionsAction {
     /// List the extensions that the machines run
+    #[command(after_help = examples!("extensions list --available"))]
     List {
         /// The machines.
         #[command(flatten)]
@@ -49,11 +51,13 @@ pub enum ExtensionsAction {
     },
     /// Add extensions, which reboots the machines
     ///
-    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root. A server dry run uploads the schematic.
+    #[command(after_help = examples!("extensions add iscsi-tools --role worker -w"))]
     Add(ExtensionsArgs),
     /// Remove extensions, which reboots the machines
     ///
-    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root.
+    /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root. A server dry run uploads the schematic.
+    #[command(after_help = examples!("extensions remove gvisor --machine worker-1"))]
     Remove(ExtensionsArgs),
 }
 

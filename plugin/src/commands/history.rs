@@ -8,6 +8,7 @@ use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
 use crate::args::complete::complete_change;
+use crate::args::examples;
 use crate::args::parse::{parse_period, parse_status_target};
 use crate::client::kinds::{Kind, Named};
 use crate::client::resources::{self, name_of, node_of};
@@ -19,9 +20,7 @@ use crate::view::history::{Timeline, report, table};
 
 /// List recent and unfinished changes, with their results and causes
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor history --since 12h\n  kubectl ichor history worker-1"
-)]
+#[command(after_help = examples!("history --since 12h", "history worker-1"))]
 pub struct HistoryArgs {
     /// List only the changes of this cluster, machine, patch or operation, even if it was deleted
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::manifests::{Declared, Found};
 use crate::args::cluster::ClusterArg;
+use crate::args::examples;
 use crate::client::access::{self, AccessReview};
 use crate::client::resources;
 use crate::client::session::Session;
@@ -30,6 +31,7 @@ use crate::watch::wait;
 /// Generates a TalosCluster, and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set.
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("talos-cluster", |name| name.help("Name of the TalosCluster. Defaults to the existing one, or \"main\"")))]
+#[command(after_help = examples!("init demo --apply", "init demo --observe"))]
 pub struct InitArgs {
     /// Create the objects instead of printing them
     #[arg(long)]

@@ -11,6 +11,7 @@ use crate::actions::audit;
 use crate::actions::changes::{self, Change, Filter, Work};
 use crate::actions::pause::{require_rollout, route, set_paused};
 use crate::args::complete::complete_pause_target;
+use crate::args::examples;
 use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
 use crate::client::access;
@@ -24,9 +25,7 @@ use crate::ui::output;
 
 /// Pause one rollout, or the automatic rollouts of a cluster
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor pause reboot-demo-x7k2p\n  kubectl ichor pause tcl/demo"
-)]
+#[command(after_help = examples!("pause reboot-demo-x7k2p", "pause tcl/demo"))]
 pub struct PauseArgs {
     /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]

@@ -8,6 +8,7 @@ use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::args::complete::{complete_machine, complete_machine_or_node};
+use crate::args::examples;
 use crate::args::machines::{MachineArg, SelectionArgs};
 use crate::args::parse::parse_machine_or_node;
 use crate::args::versions::{VersionsArgs, factories, with_targets};
@@ -26,17 +27,18 @@ use crate::view::render;
 
 /// Preview an upgrade, reboot, shutdown, replacement or removal
 ///
-/// Changes nothing. Without a subcommand, previews the removal of MACHINE.
+/// Changes nothing.
 #[derive(Args, Clone, Debug)]
 #[command(
     subcommand_negates_reqs = true,
-    after_help = "Examples:\n  kubectl ichor plan upgrade --talos v1.14.1\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide\n  kubectl ichor plan reboot --role worker"
+    override_usage = "kubectl ichor plan <COMMAND>",
+    after_help = examples!("plan upgrade --talos v1.14.1", "plan remove cp-1 -o wide", "plan reboot --role worker")
 )]
 pub struct PlanArgs {
     #[command(subcommand)]
     pub action: Option<PlanAction>,
     /// A TalosMachine, by name, Node or address
-    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "MACHINE", required = true, hide = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
     pub machine: Option<String>,
 }
 
@@ -44,8 +46,10 @@ pub struct PlanArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum PlanAction {
     /// Check whether a machine can be removed
+    #[command(after_help = examples!("plan remove cp-1 -o wide"))]
     Remove(MachineArg),
     /// Check whether a machine can be replaced, and show the order of the steps
+    #[command(after_help = examples!("plan replace cp-2 --with cp-4"))]
     Replace {
         /// Name of the TalosMachine to replace, or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
@@ -55,10 +59,13 @@ pub enum PlanAction {
         with: Option<String>,
     },
     /// Check whether machines can be rebooted
+    #[command(after_help = examples!("plan reboot --role worker"))]
     Reboot(SelectionArgs),
     /// Show the steps, images and blockers of an upgrade
+    #[command(after_help = examples!("plan upgrade --talos v1.14.1"))]
     Upgrade(VersionsArgs),
     /// Check whether a machine can be shut down
+    #[command(after_help = examples!("plan shutdown worker-1"))]
     Shutdown(MachineArg),
 }
 

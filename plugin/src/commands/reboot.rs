@@ -4,15 +4,18 @@ use clap::{Args, ValueEnum};
 use ichor_api::operation::{NodeAction, RebootMode};
 
 use crate::actions::operate;
+use crate::args::examples;
 use crate::args::machines::{OperateArgs, SelectionArgs};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 
 /// Drain and reboot one machine, or several in a rollout
+///
+/// With -w or --queue, a blocked reboot stays queued.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w\n  kubectl ichor reboot --all --dry-run"
+    after_help = examples!("reboot worker-1 -w", "reboot --role controlplane -w", "reboot --all --dry-run")
 )]
 pub struct RebootArgs {
     #[command(flatten)]
@@ -27,9 +30,7 @@ pub struct RebootArgs {
 /// The values of `reboot --mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Use kexec where Talos can
     Default,
-    /// Restart through the firmware
     Powercycle,
 }
 

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use crate::actions::gated::{self, Batch};
+use crate::args::examples;
 use crate::args::machines::MachinesArg;
 use crate::args::write::{OverrideFlag, WriteFlags, on_server};
 use crate::client::session::Session;
@@ -15,6 +16,7 @@ use crate::ui::io::Io;
 /// Opens a pull request if they are managed from Git.
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("dry_run", on_server))]
+#[command(after_help = examples!("reject worker-4"))]
 pub struct RejectArgs {
     #[command(flatten)]
     pub machines: MachinesArg,

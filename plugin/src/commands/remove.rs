@@ -5,6 +5,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use crate::actions::remove::{self, Afterward};
 use crate::args::complete::complete_machine;
+use crate::args::examples;
 use crate::args::machines::WipeFlags;
 use crate::args::parse::parse_machine_or_node;
 use crate::args::write::OverrideFlag;
@@ -16,14 +17,14 @@ use crate::ui::io::Io;
 #[derive(Args, Clone, Debug)]
 #[command(
     alias = "delete",
-    after_help = "Examples:\n  kubectl ichor remove cp-1 -w\n  kubectl ichor remove cp-1 --cancel"
+    after_help = examples!("remove cp-1 -w", "remove cp-1 --dry-run")
 )]
 pub struct RemoveArgs {
-    /// Names of TalosMachines. Node names are accepted except with --yes or --cancel
+    /// Names of TalosMachines. Node names are accepted except with --yes
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<String>,
     /// Cancel a removal that has not reached an irreversible step
-    #[arg(long, conflicts_with_all = ["queue", "override_"])]
+    #[arg(long, hide = true, conflicts_with_all = ["queue", "override_"])]
     pub cancel: bool,
     #[command(flatten)]
     pub wipe: WipeFlags,

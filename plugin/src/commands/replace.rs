@@ -17,6 +17,7 @@ use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
 use crate::actions::remove::{self, Afterward, RemovalRequest};
 use crate::args::complete::complete_machine;
+use crate::args::examples;
 use crate::args::machines::{MachineArg, WipeFlags};
 use crate::args::parse::parse_machine_or_node;
 use crate::client::objects::Objects;
@@ -37,10 +38,10 @@ use crate::view::render::warnings;
 use crate::watch::wait;
 
 /// Replace a machine with a new one, or wipe it and join it again
+///
+/// Always follows the work. --yes accepts the fingerprint that the new machine reports.
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
-)]
+#[command(after_help = examples!("replace cp-2 --with cp-4", "replace worker-1"))]
 pub struct ReplaceArgs {
     /// The new TalosMachine, in maintenance mode. If omitted, the same machine is wiped and joins again
     #[arg(long, value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
@@ -259,10 +260,10 @@ async fn reinstall(
     }
     let code = join(session, name, args.wipe.write.yes, io).await?;
     if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
-        return Err(Error::would_wait(format!(
-            "{name} has not joined the cluster yet. To watch:\n  {}",
-            session.suggest("kubectl ichor status", name, "-w")
-        )));
+        return Err(
+            Error::would_wait(format!("{name} has not joined the cluster yet."))
+                .hint("To watch:", ichor("status", name).words("-w")),
+        );
     }
     Ok(code)
 }

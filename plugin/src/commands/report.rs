@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use self::collect::{Content, Part};
 use self::redact::Redactor;
+use crate::args::examples;
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -28,9 +29,7 @@ use crate::ui::output;
 ///
 /// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor report\n  kubectl ichor report -A --file report.tar.gz"
-)]
+#[command(after_help = examples!("report", "report -A --file report.tar.gz"))]
 pub struct ReportArgs {
     /// The archive to create. Defaults to ichor-report-TIME.tar.gz in the current directory. No file is overwritten
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]

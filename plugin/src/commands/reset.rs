@@ -5,6 +5,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use crate::actions::remove::{Afterward, reset};
 use crate::args::complete::complete_machine;
+use crate::args::examples;
 use crate::args::machines::WipeFlags;
 use crate::args::parse::parse_machine_or_node;
 use crate::client::session::Session;
@@ -15,9 +16,7 @@ use crate::ui::io::Io;
 ///
 /// Follows the steps and safety rules of remove, but changes nothing in Git. Requires the RBAC verb override on the TalosMachine. To let the machine join again, approve it.
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor reset worker-1 -w\n  kubectl ichor reset worker-1 --dry-run"
-)]
+#[command(after_help = examples!("reset worker-1 -w", "reset worker-1 --dry-run"))]
 pub struct ResetArgs {
     /// Name of a TalosMachine. The name of its Node is accepted except with --yes
     #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]

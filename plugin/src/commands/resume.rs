@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::actions::audit;
 use crate::actions::changes::{self, Change, Filter};
 use crate::args::complete::{complete_machine_or_node, complete_resume_target};
+use crate::args::examples;
 use crate::args::parse::{parse_machine_or_node, parse_named};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
@@ -34,7 +35,7 @@ use crate::watch::work::Released;
 /// Also skips a machine in a rollout, or retries a failed configuration change.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/demo"
+    after_help = examples!("resume worker-1", "resume --skip worker-2", "resume tcp/inotify", "resume tcl/demo")
 )]
 pub struct ResumeArgs {
     /// A TalosMachine, a TalosOperation, a TalosCluster, or a TalosConfigPatch whose trial has failed. Optional if only one operation is paused

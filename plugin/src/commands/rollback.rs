@@ -22,6 +22,7 @@ use crate::actions::start;
 use crate::actions::submit::Submission;
 use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_machine;
+use crate::args::examples;
 use crate::args::machines::SelectionArgs;
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::kinds::{self, Named};
@@ -31,24 +32,30 @@ use crate::client::target::Found;
 use crate::plan::selection::Selection;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{gather, rollout};
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::render;
 
 /// Return machines to their previous Talos image
 ///
-/// Drains each machine, installs the image that it ran before its last upgrade, and reboots it. Without --revert, automatic upgrades are then held until the target version changes or the TalosCluster is resumed. Requires the RBAC verb override on the TalosCluster.
+/// Drains and reboots each machine. Requires the RBAC verb override.
+///
+/// Each machine installs the image that it ran before its last upgrade. Without --revert, automatic upgrades are then held until the target version changes or the TalosCluster is resumed.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor rollback --revert -w\n  kubectl ichor rollback worker-1\n  kubectl ichor rollback --all --dry-run"
+    after_help = examples!("rollback --revert -w", "rollback worker-1", "rollback --all --dry-run")
 )]
 #[command(mut_arg("of", |of| of.conflicts_with("machines")))]
 pub struct RollbackArgs {
-    /// TalosMachines, by name, Node or address. A TalosCluster or its last upgrade selects all of its upgraded machines
+    /// TalosMachines, by name, Node or address
+    ///
+    /// A TalosCluster or its last upgrade selects all of its upgraded machines
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<crate::client::kinds::Named>,
-    /// Undo the whole upgrade: cancel it, roll back every upgraded machine, and set the target versions back. Opens a pull request if the cluster is managed from Git
+    /// Undo the whole upgrade: cancel it, roll back every upgraded machine, and set the target versions back
+    ///
+    /// Opens a pull request if the cluster is managed from Git
     #[arg(long, conflicts_with_all = ["role", "selector"])]
     pub revert: bool,
     /// Pass the health checks that fail now
@@ -139,10 +146,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         io.note(&format!("Warning: {advice}"));
     }
     if machines.is_empty() {
-        return Err(Error::refused(format!(
-            "no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines. To list the upgrades:\n  kubectl ichor history{}",
-            session.here()
-        )));
+        return Err(Error::refused("no selected machine runs the last upgrade by Ichor. To undo an earlier upgrade, name its machines.").hint("To list the upgrades:", Command::new("kubectl ichor history")));
     }
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
@@ -330,7 +334,7 @@ fn unbooted(session: &Session, machine: &TalosMachine) -> Option<String> {
     Some(format!(
         "cannot roll back {name} yet: the machine has not booted since the installer {} ran, and a second installation can erase its working boot entry. Cancel the unfinished upgrade, if there is one.{discard} To boot the new image once, even if that causes downtime, and then roll back:\n  {} && {}",
         printable(&pending.image),
-        session.suggest("kubectl ichor reboot", name, "--override -w"),
+        session.suggest("kubectl ichor reboot", name, "--allow-downtime -w"),
         session.suggest("kubectl ichor rollback", name, ""),
     ))
 }
@@ -347,10 +351,8 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
     } else {
         "Ichor did not install the machine's current image, so no previous image is recorded"
     };
-    Error::refused(format!(
-        "cannot roll back {name}: {cause}. To see its state:\n  {}",
-        session.suggest("kubectl ichor status", name, "")
-    ))
+    Error::refused(format!("cannot roll back {name}: {cause}."))
+        .hint("To see its state:", ichor("status", name))
 }
 
 /// Machines usually share an image, which is too long for a table.

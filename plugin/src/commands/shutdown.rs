@@ -4,6 +4,7 @@ use clap::Args;
 use ichor_api::operation::NodeAction;
 
 use crate::actions::operate;
+use crate::args::examples;
 use crate::args::machines::{MachineArg, OperateArgs};
 use crate::client::session::Session;
 use crate::plan::selection::Selection;
@@ -11,7 +12,10 @@ use crate::ui::error::Error;
 use crate::ui::io::Io;
 
 /// Drain a machine and power it off
+///
+/// With -w or --queue, a blocked shutdown stays queued.
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("shutdown worker-1 -w"))]
 pub struct ShutdownArgs {
     #[command(flatten)]
     pub how: OperateArgs,

@@ -15,6 +15,7 @@ use crate::actions::audit;
 use crate::actions::changes::{self, Change, Filter, Work};
 use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
 use crate::args::complete::complete_change;
+use crate::args::examples;
 use crate::args::parse::{parse_lifetime, parse_status_target};
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::kinds::Named;
@@ -29,9 +30,7 @@ use crate::watch::work::Released;
 ///
 /// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other operations keep waiting. Starting a patch or a Talos upgrade starts all pending patches. Requires the RBAC verb override.
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor start\n  kubectl ichor start tcp/kubelet --dry-run"
-)]
+#[command(after_help = examples!("start", "start tcp/kubelet --dry-run"))]
 pub struct StartArgs {
     /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
@@ -56,7 +55,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     let (name, operation) = (&change.cluster, change.operation());
     let scope = &Scope::read(session, resources::cluster(session, name).await?).await?;
     let cluster = &scope.cluster;
-    scope.check(session)?;
+    scope.check()?;
     let mut patches = scope.pending();
     // A new extension may need its patch to boot.
     if operation.is_some_and(|o| !o.is_automatic() || !o.installs_talos()) {
@@ -64,7 +63,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     }
     let mut listed = Vec::new();
     if let Some(operation) = operation {
-        check_unpaused(session, operation)?;
+        check_unpaused(operation)?;
         start::require(session, cluster, "talosoperations", &change.name).await?;
         listed.extend(describe(operation, &change.title, scope));
     }

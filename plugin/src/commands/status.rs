@@ -9,6 +9,7 @@ use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, Talo
 
 use crate::actions::patch;
 use crate::args::complete::complete_status_target;
+use crate::args::examples;
 use crate::args::parse::parse_status_target;
 use crate::client::kinds::{Kind, Named};
 use crate::client::objects::Objects;
@@ -24,9 +25,7 @@ use crate::watch::{Frame, Watch};
 
 /// Show the status of clusters, or of one object
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w\n  kubectl ichor status tcp/inotify"
-)]
+#[command(after_help = examples!("status", "status cp-1 -w", "status tcp/inotify"))]
 pub struct StatusArgs {
     /// A TalosCluster, TalosMachine, Node, TalosOperation (top/NAME) or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_status_target))]

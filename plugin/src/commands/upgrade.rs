@@ -4,6 +4,7 @@ use clap::{ArgGroup, Args};
 
 use crate::actions::upgrade::{change, submit};
 use crate::actions::write::flow::Call;
+use crate::args::examples;
 use crate::args::versions::{VersionsArgs, factories, requested, with_targets};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::resources::name_of;
@@ -17,11 +18,11 @@ use crate::watch::upgrade;
 
 /// Upgrade Talos and Kubernetes
 ///
-/// Opens a pull request if the cluster is managed from Git.
+/// Opens a pull request if the cluster is managed from Git. Without a version, -w only follows the current upgrade.
 #[derive(Args, Clone, Debug)]
 #[command(
     override_usage = "kubectl ichor upgrade [OPTIONS] [CLUSTER]",
-    after_help = "Examples:\n  kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 -w\n  kubectl ichor upgrade -w"
+    after_help = examples!("upgrade --talos v1.14.1 --kubernetes v1.37.0 -w", "upgrade -w")
 )]
 #[command(mut_arg("dry_run", on_server))]
 #[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]

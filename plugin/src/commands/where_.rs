@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::actions::write::gather::of_object;
 use crate::actions::write::gitops;
 use crate::args::complete::complete_object;
+use crate::args::examples;
 use crate::args::parse::parse_object;
 use crate::client::kinds::Object;
 use crate::client::session::Session;
@@ -21,6 +22,7 @@ use crate::ui::table::Table;
 
 /// Show the Git repository, branch and file that define an object
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("where worker-1", "where tcp/inotify"))]
 pub struct WhereArgs {
     /// The object to locate. KIND defaults to talosmachine
     #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]

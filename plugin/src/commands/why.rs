@@ -6,6 +6,7 @@ use ichor_diagnosis::advice;
 
 use crate::actions::why;
 use crate::args::complete::complete_why_target;
+use crate::args::examples;
 use crate::args::parse::parse_status_target;
 use crate::client::kinds::Named;
 use crate::client::session::Session;
@@ -14,7 +15,7 @@ use crate::ui::io::Io;
 
 /// Explain why operations are blocked and suggest fixes
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
+#[command(after_help = examples!("why", "why cp-1"))]
 pub struct WhyArgs {
     /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_why_target))]

@@ -132,7 +132,7 @@ pub async fn plan_in(
             .iter()
             .any(|c| c.rule == "last-worker" && c.verdict == ichor_rules::Verdict::Refuse);
     let review = access::override_of(session, "talosmachines", name);
-    // The verb alone waives the rule for a deletion. A reboot or shutdown also needs --override.
+    // The verb alone waives the rule for a deletion. A reboot or shutdown also needs --allow-downtime.
     if !reboot && refused_as_last_worker && access::may(session, &review).await.unwrap_or(false) {
         facts.may_override = true;
         checks = judge::checks(&facts);
@@ -320,13 +320,13 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
     if check.rule == INSTALLATION {
         return run(
             "To boot that image outside an upgrade, which requires the RBAC verb override:",
-            "--override",
+            "--allow-downtime",
         );
     }
     if plan.action.is_some() && check.prevents_downtime() {
         return run(
             "To accept the downtime, which requires the RBAC verb override:",
-            "--override",
+            "--allow-downtime",
         );
     }
     match check

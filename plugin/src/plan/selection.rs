@@ -146,7 +146,7 @@ impl Selection<'_> {
             request.override_rules = overridden;
         } else if overridden {
             return Err(Error::usage(format!(
-                "--override requires exactly one machine, but {} are selected",
+                "--allow-downtime requires exactly one machine, but {} are selected",
                 machines.len()
             )));
         } else {

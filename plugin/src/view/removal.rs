@@ -211,7 +211,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         .is_some_and(|c| c.status == ConditionStatus::False);
     if machine.is_being_deleted() && stands && !machine.is_past_leave() {
         let here = format.given.at(namespace_of(&machine.metadata));
-        let cancel = ichor("remove", name_of(&machine.metadata)).words("--cancel");
+        let cancel = ichor("cancel", name_of(&machine.metadata));
         let cancel = format!("  {cancel}{here}");
         if !lines.contains(&cancel) {
             lines.extend(["To cancel the removal:".to_owned(), cancel]);

@@ -77,7 +77,7 @@ pub async fn watch_machine(
             ichor("status", &name).words("-w"),
         );
         if !last.is_past_return() {
-            io.hint("To cancel it:", ichor("remove", &name).words("--cancel"));
+            io.hint("To cancel it:", ichor("cancel", &name));
         }
     }
     followed?;

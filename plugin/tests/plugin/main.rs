@@ -12,6 +12,7 @@ mod connection;
 mod diagnosis;
 mod docs;
 mod gated;
+mod grammar;
 mod import;
 mod lifecycle;
 mod operations;

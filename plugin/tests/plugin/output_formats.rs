@@ -8,12 +8,12 @@ use crate::reference::commands;
 use crate::support::cluster::Cluster;
 use crate::support::{Ran, ichor};
 
-/// Commands whose output is shell code or completion candidates.
-const NOT_REPORTS: [&str; 2] = ["completion", "__complete"];
+/// Commands whose output is help, shell code or completion candidates.
+const NOT_REPORTS: [&str; 3] = ["options", "completion", "__complete"];
 
 /// Each command, the argument lists to run it with, and whether it prints an AuditRecord.
 /// `FILE` is a Talos patch, `cp-new` is being deleted, and `gone` has been removed.
-const CASES: &[(&str, &[&str], bool)] = &[
+pub const CASES: &[(&str, &[&str], bool)] = &[
     ("init", &["", "--apply"], false),
     ("export", &["", "demo --only machines"], false),
     ("doctor", &["--timeout=0"], false),
@@ -143,7 +143,7 @@ const CASES: &[(&str, &[&str], bool)] = &[
 ];
 
 /// Runs each case on a new cluster, and reports all that `is_right` rejects.
-fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
+fn check_all(flags: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("patch.yaml");
     std::fs::write(&file, "machine: {sysctls: {vm.swappiness: \"20\"}}\n").unwrap();
@@ -154,7 +154,9 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
         .block_on(ichor_image_factory::Factory::default().serve())
         .unwrap();
     for (command, variants, changes) in CASES {
-        for arguments in *variants {
+        let is_dry = flags.contains("--dry-run");
+        let applies = |arguments: &&&str| !is_dry || (*changes && !arguments.contains("--dry-run"));
+        for arguments in variants.iter().filter(applies) {
             let cluster = Cluster::start();
             cluster.pause_a_reboot();
             crate::backup::configure(&cluster);
@@ -184,7 +186,7 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
             let arguments = arguments
                 .replace("URL", &factory.url)
                 .replace("FILE", file.to_str().unwrap());
-            let words = format!("{command} {arguments} -o {format}");
+            let words = format!("{command} {arguments} {flags}");
             let ran = ichor(&cluster.server, &words);
             if !is_right(&ran, *changes, &cluster) {
                 failures.push(format!("{words}: {ran:?}"));
@@ -215,14 +217,14 @@ fn every_command_has_a_case() {
 
 #[test]
 fn every_command_prints_one_json_document() {
-    check_all("json", |ran, changes, _| {
+    check_all("-o json", |ran, changes, _| {
         serde_json::from_str(&ran.out).is_ok_and(|document| is_result(&document, ran, changes))
     });
 }
 
 #[test]
 fn every_command_prints_yaml() {
-    check_all("yaml", |ran, changes, _| {
+    check_all("-o yaml", |ran, changes, _| {
         let documents: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap_or_default();
         !documents.is_empty()
             && !ran.out.starts_with('{')
@@ -232,7 +234,7 @@ fn every_command_prints_yaml() {
 
 #[test]
 fn every_command_prints_names_or_rejects_the_format() {
-    check_all("name", |ran, changes, cluster| {
+    check_all("-o name", |ran, changes, cluster| {
         if ran.code == 2 {
             return !changes && ran.out.is_empty() && cluster.writes().is_empty();
         }
@@ -252,4 +254,19 @@ fn several_objects_are_separate_yaml_documents() {
             .collect();
         assert_eq!(names, ["w-new", "cp-new"]);
     }
+}
+
+#[test]
+fn no_dry_run_writes_and_only_a_server_dry_run_sends_the_change() {
+    check_all("--dry-run=client", |ran, _, cluster| {
+        ran.code == 0 && cluster.writes().is_empty()
+    });
+    check_all("-o json --dry-run=server", |ran, _, cluster| {
+        let mut writes = cluster.server.asked();
+        writes.retain(|asked| asked.method != "GET" && !asked.uri.contains("reviews"));
+        ran.code == 0
+            && writes
+                .iter()
+                .all(|w| w.uri.contains("dryRun=All") || w.body["dryRun"] == json!(["All"]))
+    });
 }

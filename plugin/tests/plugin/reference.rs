@@ -36,9 +36,11 @@ fn row(argument: &Arg) -> String {
         .unwrap_or_default();
     let mut sentences = vec![
         argument
-            .get_help()
+            .get_long_help()
+            .or(argument.get_help())
             .expect("every argument has help")
-            .to_string(),
+            .to_string()
+            .replace("\n\n", ". "),
     ];
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values();

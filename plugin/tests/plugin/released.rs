@@ -22,7 +22,14 @@ fn every_released_command_keeps_its_flags() {
                 flag.get_short().map(|short| format!("-{short}")),
             ]
         });
-        let names: Vec<_> = names.flatten().collect();
+        let aliases = command
+            .get_arguments()
+            .filter_map(clap::Arg::get_all_aliases)
+            .flatten();
+        let names: Vec<_> = names
+            .flatten()
+            .chain(aliases.map(|alias| format!("--{alias}")))
+            .collect();
         for flag in flags.split_whitespace() {
             assert!(names.iter().any(|name| name == flag), "{path} lost {flag}");
         }

@@ -34,9 +34,15 @@ async fn cordon_other(world: &World) {
 fn shutting_down_the_last_available_worker_requires_override() {
     with_workers(async |world| {
         cordon_other(world).await;
-        // The verb is not enough: an administrator must also pass --override.
+        // The verb is not enough: an administrator must also pass --allow-downtime.
         assert_eq!(verdict(world, "shutdown worker-1").await, "Refuse 3");
-        prints(world, "kubectl ichor shutdown worker-1", 3, &["--override"]).await;
+        prints(
+            world,
+            "kubectl ichor shutdown worker-1",
+            3,
+            &["--allow-downtime"],
+        )
+        .await;
         let node = json!({"machineRef": {"name": "worker-1"}, "action": "Shutdown"});
         world
             .submit(User::Admin, OPERATION, "direct", json!({"node": node}))
@@ -46,14 +52,14 @@ fn shutting_down_the_last_available_worker_requires_override() {
         cancel(world, "direct").await;
         prints(
             world,
-            "kubectl ichor shutdown worker-1 --override --context editor",
+            "kubectl ichor shutdown worker-1 --allow-downtime --context editor",
             3,
             &["override"],
         )
         .await;
         assert_unchanged(world);
         world
-            .types("kubectl ichor shutdown worker-1 --override -w")
+            .types("kubectl ichor shutdown worker-1 --allow-downtime -w")
             .await;
         assert_eq!(changes(world), ["Shutdown of worker-1"]);
     });

@@ -90,7 +90,7 @@ fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
         // Without the cluster, no machine is changed and the removal can only be canceled.
         remove(world, "worker-2");
         blocked(world, "worker-2", "ClusterMissing").await;
-        advises(world, "why worker-2", "--cancel").await;
+        advises(world, "why worker-2", "ichor cancel").await;
         world.api.intercept(|_| None);
         world.annotate(MACHINE, "worker-2", names::CANCEL_REMOVAL, "true");
         world.gone(MACHINE, "worker-2").await;

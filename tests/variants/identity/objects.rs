@@ -22,7 +22,7 @@ fn removal_without_a_cluster_is_blocked_until_canceled() {
         env.delete(&name).await;
         env.stands(&name, "ClusterMissing").await;
         let why = env.kubectl(&["ichor", "why"]).await.stdout;
-        assert!(why.contains(&format!("{name} --cancel")), "{why}");
+        assert!(why.contains(&format!("ichor cancel {name}")), "{why}");
         env.annotate(&name, names::CANCEL_REMOVAL, Some("true"))
             .await;
         env.gone(&name).await;

@@ -34,7 +34,7 @@ fn wrong_node_name_is_detected() {
         let message = env.stands("worker-1", "NodeUnknown").await;
         let why = env.kubectl(&["ichor", "why"]).await.stdout;
         assert!(
-            message.contains("spec.nodeName") && why.contains("--cancel"),
+            message.contains("spec.nodeName") && why.contains("ichor cancel"),
             "{why}"
         );
         env.until_cordoned(AGENT_NODE, false).await;

@@ -31,7 +31,7 @@ impl Advisor<'_> {
             }
             None => self.run(
                 "The removal continues automatically. To cancel it:",
-                ichor("remove", name).words("--cancel"),
+                ichor("cancel", name),
             ),
         }
     }
@@ -39,7 +39,7 @@ impl Advisor<'_> {
     pub(super) fn blocked(&self, reason: Reason, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
         let resume = ichor("remove", name).words("--queue");
-        let cancel = ichor("remove", name).words("--cancel");
+        let cancel = ichor("cancel", name);
         let edit = Command::new("kubectl edit tm").arg(name);
         if machine.is_control_plane() && self.lacks_quorum() {
             return self.etcd(Reason::QuorumLost, None);

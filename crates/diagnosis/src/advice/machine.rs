@@ -131,7 +131,7 @@ Some(Ready::IdentityMismatch) => self.run(
             self.group.name, self.group.namespace
         );
         if machine.is_being_deleted() {
-            self.run(text, ichor("remove", name).words("--cancel"))
+            self.run(text, ichor("cancel", name))
         } else if machine.spec.approved || machine.has_finalizer() {
             self.delete_object(&text, machine)
         } else {

@@ -73,11 +73,11 @@ impl Advisor<'_> {
             if operation.is_automatic() {
                 return self.run(
                     format!("An automatic {action} of the {protected} requires spec.rollout.allowDowntime. To {action} it now:"),
-                    ichor("reboot", machine).words("--override"),
+                    ichor("reboot", machine).words("--allow-downtime"),
                 );
             }
             let text = format!(
-                "A {action} of the {protected} requires a new request with --override. To cancel this one"
+                "A {action} of the {protected} requires a new request with --allow-downtime. To cancel this one"
             );
             return self.cancel_operation(&text, name);
         }
@@ -257,7 +257,7 @@ Advice::run(text, super::talosctl(&m.spec.address, "rollback"), "") });
             let text =
                 "To boot the image that was rolled back elsewhere, and risk the same damage:";
             return self
-                .run(text, ichor("reboot", machine).words("--override"))
+                .run(text, ichor("reboot", machine).words("--allow-downtime"))
                 .risky()
                 .after(discard);
         }
@@ -272,7 +272,7 @@ Advice::run(text, super::talosctl(&m.spec.address, "rollback"), "") });
             steps: Vec::from_iter(resume),
             ..self.run(
                 "To boot the installed image outside an upgrade:",
-                ichor("reboot", machine).words("--override"),
+                ichor("reboot", machine).words("--allow-downtime"),
             )
         }
     }

@@ -15,7 +15,7 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
     let (current, machines) = (readiness(patch), machines(patch));
     let name = name_of(&patch.metadata);
     let parsed = current.and_then(|ready| PatchReason::parse(&ready.reason));
-    let edit = Command::new("kubectl ichor update-patch").arg(name);
+    let edit = Command::new("kubectl ichor config update-patch").arg(name);
     let advice = match parsed {
         Some(PatchReason::Applied) => None,
         _ if current.is_none() => Some((
@@ -66,7 +66,7 @@ pub fn revert_patch(patch: &TalosConfigPatch, text: &str, is_whole: bool, here: 
             "delete the patch, which is new",
             Command::new("kubectl delete tcp").arg(name),
         ),
-        None => ("edit the patch", ichor("update-patch", name)),
+        None => ("edit the patch", ichor("config update-patch", name)),
     };
     Advice::run(format!("{text} To {purpose}:"), command, here)
 }

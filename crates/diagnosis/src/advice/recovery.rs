@@ -86,7 +86,7 @@ impl Advisor<'_> {
                         "{name} cannot install another image before it has booted {}. To boot it, even if that causes downtime, which requires the RBAC verb override:",
                         next.image
                     ),
-                    ichor("reboot", name).words("--override"),
+                    ichor("reboot", name).words("--allow-downtime"),
                 )
             });
         let release = record.kubernetes_target.as_ref().map(|version| {
@@ -149,7 +149,7 @@ impl Advisor<'_> {
             let name = name_of(&machine.metadata);
             let mut reboot = ichor("reboot", name);
             if is_sole_control_plane(machine, &self.group.machines) {
-                reboot = reboot.words("--override");
+                reboot = reboot.words("--allow-downtime");
             }
             return Some(self.run(
                 format!(

@@ -107,7 +107,7 @@ impl Advisor<'_> {
             }
             HeldWorkKind::Removal => self.run(
                 format!("The removal of {name} is held, and wipes the machine if you resume it. To cancel it:"),
-                ichor("remove", name).words("--cancel"),
+                ichor("cancel", name),
             ),
             HeldWorkKind::Operation => self.cancel_operation(
                 &format!("TalosOperation {name} is held. To cancel it"),

@@ -91,7 +91,7 @@ pub fn reboot_command(
     match sole {
         Some(machine) => Command::new("kubectl ichor reboot")
             .arg(machine.name_any())
-            .words("--override"),
+            .words("--allow-downtime"),
         None => Command::new("kubectl ichor reboot --pending --queue"),
     }
 }

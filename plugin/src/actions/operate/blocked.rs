@@ -103,7 +103,7 @@ impl Operate<'_> {
             .arg(verb(self.action))
             .arg(&plan.machine)
             .words(self.mode_flag())
-            .words("--override");
+            .words("--allow-downtime");
         let here = self.session.here();
         let has_image = blocking.iter().any(|check| check.rule == INSTALLATION);
         let effect = if has_image {
@@ -201,7 +201,7 @@ impl Operate<'_> {
         let command = command
             .words(self.mode_flag())
             .words(if self.args.allow_downtime {
-                "--override --queue"
+                "--allow-downtime --queue"
             } else {
                 "--queue"
             });
@@ -211,7 +211,7 @@ impl Operate<'_> {
         )
     }
 
-    /// What to add if quorum blocks this operation. A sole control plane has `--override` instead.
+    /// What to add if quorum blocks this operation. A sole control plane has `--allow-downtime` instead.
     pub(super) async fn quorum_advice(&self) -> Option<&'static str> {
         if self.action != NodeAction::Shutdown || !self.machines.first()?.is_control_plane() {
             return None;

@@ -10,7 +10,7 @@ use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
 
@@ -34,12 +34,12 @@ pub async fn run(session: &Session, args: &RemovalRequest, io: &mut Io<'_>) -> R
     if machine.is_being_deleted() && machine.reset().is_some() {
         return Box::pin(remove.go_on(machine, io)).await;
     }
-    require_member(session, &machine)?;
+    require_member(&machine)?;
     io.lines_to_stderr = io.output.is_some();
     Box::pin(request(remove, machine, io)).await
 }
 
-fn require_member(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
+fn require_member(machine: &TalosMachine) -> Result<(), Error> {
     let name = name_of(&machine.metadata);
     let cause = if machine.is_being_deleted() {
         "it is already being removed"
@@ -48,10 +48,8 @@ fn require_member(session: &Session, machine: &TalosMachine) -> Result<(), Error
     } else {
         return Ok(());
     };
-    Err(Error::refused(format!(
-        "cannot reset {name}: {cause}. To see its state:\n  {}",
-        session.suggest("kubectl ichor status", name, "")
-    )))
+    Err(Error::refused(format!("cannot reset {name}: {cause}."))
+        .hint("To see its state:", ichor("status", name)))
 }
 
 async fn request(

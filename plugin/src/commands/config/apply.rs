@@ -5,6 +5,7 @@ use ichor_api::names;
 use serde_json::json;
 
 use crate::actions::audit;
+use crate::args::examples;
 use crate::args::machines::MachineArg;
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::resources::{self, name_of};
@@ -20,6 +21,7 @@ use crate::watch::work::Released;
 /// Takes no file, unlike talosctl apply-config. To change the configuration, use config update-patch, or create a TalosConfigPatch with kubectl apply.
 #[derive(Args, Clone, Debug)]
 #[command(visible_alias = "reapply")]
+#[command(after_help = examples!("config apply worker-1 -w"))]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub target: MachineArg,

@@ -8,6 +8,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
+use crate::args::examples;
 use crate::commands::config::files::{self, create_private, unreadable};
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
@@ -20,7 +21,7 @@ use crate::ui::output;
 #[derive(Args, Clone, Debug)]
 #[command(
     name = "clean-base",
-    after_help = "Examples:\n  kubectl ichor config clean-base base --output-dir clean-base"
+    after_help = examples!("config clean-base base --output-dir clean-base")
 )]
 pub struct CleanBaseArgs {
     /// A directory of base configurations, or a file with the manifest of a join Secret. Use - for stdin

@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::actions::gated::{self, Batch};
 use crate::actions::patch;
 use crate::args::complete::complete_config_patch;
+use crate::args::examples;
 use crate::args::parse::parse_config_patch;
 use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
 use crate::client::session::Session;
@@ -18,10 +19,11 @@ use crate::watch::work::Released;
 
 /// Delete configuration patches
 ///
-/// Opens a pull request if the patches are managed from Git. Also available as kubectl ichor delete-patch.
+/// Opens a pull request if the patches are managed from Git.
 #[derive(Args, Clone, Debug)]
 #[command(name = "delete-patch")]
 #[command(mut_arg("dry_run", on_server))]
+#[command(after_help = examples!("config delete-patch inotify -w"))]
 pub struct DeletePatchArgs {
     /// Names of TalosConfigPatches
     #[arg(value_name = "PATCH", required = true, value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]

@@ -8,6 +8,7 @@ use ichor_machine_config::differences;
 
 use crate::actions::patch::{parsed_patches, warn_if_stale};
 use crate::args::complete::complete_machine_or_node;
+use crate::args::examples;
 use crate::args::parse::parse_machine_or_node;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -19,6 +20,7 @@ use crate::view::config::{Machine, Report, Setting, Unchecked};
 
 /// Show pending configuration changes and drift
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("config diff worker-1"))]
 pub struct DiffArgs {
     /// A TalosMachine or Node. Defaults to all machines in the namespace
     #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::files::create_private;
 use crate::args::complete::{complete_cluster, complete_machine};
+use crate::args::examples;
 use crate::args::parse::{parse_cluster, parse_machine, role};
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
@@ -20,31 +21,47 @@ use crate::ui::output;
 /// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to TalosConfigPatch manifests and print them
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of demo\n  kubectl ichor config import --rendered clusterconfig --of demo"
+    after_help = examples!("config import talconfig.yaml > patches.yaml", "config import sysctls.yaml --role worker --of demo", "config import --rendered clusterconfig --of demo")
 )]
 pub struct ImportArgs {
-    /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template. Use - for stdin
+    /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template
+    ///
+    /// Use - for stdin
     #[arg(value_name = "FILE", required_unless_present = "rendered", value_hint = ValueHint::FilePath)]
     pub files: Vec<PathBuf>,
-    /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml. Use - for stdin
+    /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml
+    ///
+    /// Use - for stdin
     #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, conflicts_with_all = ["files", "role", "machine", "env_file", "against"])]
     pub rendered: Option<PathBuf>,
-    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory. They have the cluster's keys and Talos' defaults, but not the settings of the patches
+    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory
+    ///
+    /// They have the cluster's keys and Talos' defaults, but not the settings of the patches
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
     pub base_dir: Option<PathBuf>,
-    /// The TalosCluster to target. Defaults to the cluster name in the input
+    /// The TalosCluster to target
+    ///
+    /// Defaults to the cluster name in the input
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
     pub of: Option<String>,
-    /// The role that plain patch files target. Defaults to both roles
+    /// The role that plain patch files target
+    ///
+    /// Defaults to both roles
     #[arg(long, value_parser = role())]
     pub role: Option<MachineRole>,
-    /// A TalosMachine that plain patch files target. Can be repeated
+    /// A TalosMachine that plain patch files target
+    ///
+    /// Can be repeated
     #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
     pub machine: Vec<String>,
-    /// The TalosMachine of a host or Omni machine ID, if it is not named after the host. Can be repeated
+    /// The TalosMachine of a host or Omni machine ID, if it is not named after the host
+    ///
+    /// Can be repeated
     #[arg(long, value_name = "HOST=MACHINE", value_parser = parse_rename)]
     pub rename: Vec<(String, String)>,
-    /// A file with variables. Can be repeated. Defaults to the talenv files beside a talconfig.yaml
+    /// A file with variables
+    ///
+    /// Can be repeated. Defaults to the talenv files beside a talconfig.yaml
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub env_file: Vec<PathBuf>,
     /// Fail if the patches would change a machine configuration in this directory, such as talhelper's clusterconfig
@@ -53,7 +70,9 @@ pub struct ImportArgs {
     /// Write Secrets to this new file instead of printing them
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub secrets_file: Option<PathBuf>,
-    /// The priority of the first patch. Each later patch for the same machines gets the next one
+    /// The priority of the first patch
+    ///
+    /// Each later patch for the same machines gets the next one
     #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
     pub priority: i32,
     /// Start the name of every generated object with this text, so that it differs from those of other imports

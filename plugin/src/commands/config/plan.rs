@@ -13,6 +13,7 @@ use ichor_machine_config::{
 };
 
 use super::proposed::Input;
+use crate::args::examples;
 use crate::args::parse::role;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -23,6 +24,7 @@ use crate::view::config::plan::{Action, Change, Patch, Report};
 
 /// Preview which machines a patch reaches and how each path is applied. Changes nothing
 #[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("config plan -f patches.yaml"))]
 pub struct ConfigPlanArgs {
     /// A file with TalosConfigPatch manifests and their Secrets, or a Talos patch. Use - for stdin. Can be repeated
     #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]

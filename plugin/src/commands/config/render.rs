@@ -8,6 +8,7 @@ use ichor_text::{count, printable};
 use serde_json::json;
 
 use super::files::{self, create_private, failure, unreadable};
+use crate::args::examples;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 use crate::ui::output;
@@ -17,7 +18,7 @@ use crate::view::config::base;
 #[derive(Args, Clone, Debug)]
 #[command(
     override_usage = "kubectl ichor config render -f <FILE> --base <DIR> --output-dir <DIR>",
-    after_help = "Examples:\n  kubectl ichor config render -f demo.yaml --base generated --output-dir out"
+    after_help = examples!("config render -f demo.yaml --base generated --output-dir out")
 )]
 pub struct RenderArgs {
     /// A file with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated

@@ -17,6 +17,7 @@ use crate::actions::write::content::{self, Content};
 use crate::actions::write::flow::Call;
 use crate::actions::write::outcome::Ended;
 use crate::args::complete::complete_config_patch;
+use crate::args::examples;
 use crate::args::parse::parse_config_patch;
 use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
 use crate::client::resources::{self, name_of};
@@ -30,11 +31,11 @@ use crate::watch::work::Released;
 
 /// Edit a configuration patch
 ///
-/// Opens a pull request if the patch is managed from Git. Also available as kubectl ichor update-patch.
+/// Opens a pull request if the patch is managed from Git.
 #[derive(Args, Clone, Debug)]
 #[command(
     name = "update-patch",
-    after_help = "Examples:\n  kubectl ichor config update-patch inotify\n  kubectl ichor config update-patch inotify -f inotify.yaml"
+    after_help = examples!("config update-patch inotify", "config update-patch inotify -f inotify.yaml")
 )]
 #[command(mut_arg("dry_run", on_server))]
 pub struct UpdatePatchArgs {

@@ -163,8 +163,7 @@ fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
 
 fn alternative(work: &HeldWork) -> (&'static str, Command) {
     let (purpose, words) = match work.kind {
-        HeldWorkKind::Removal => ("cancel", "kubectl ichor remove --cancel"),
-        HeldWorkKind::Operation => ("cancel", "kubectl ichor cancel"),
+        HeldWorkKind::Removal | HeldWorkKind::Operation => ("cancel", "kubectl ichor cancel"),
         HeldWorkKind::Upgrade => ("review", "kubectl ichor plan upgrade"),
         HeldWorkKind::Join => ("review", "kubectl ichor status"),
         HeldWorkKind::Configuration => ("review", "kubectl ichor config diff"),

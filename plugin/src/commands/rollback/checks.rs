@@ -81,7 +81,7 @@ pub async fn ignore(
             digests
         }
     };
-    crate::actions::start::check_unpaused(session, rollback)?;
+    crate::actions::start::check_unpaused(rollback)?;
     let marker = marker(session, cluster, rollback, checks);
     let stored = resources::patch(session, rollback, Start::patch(Some(&marker))).await;
     stored.map(drop).map_err(|error| {

@@ -99,7 +99,7 @@ fn a_sole_control_plane_is_staged_only_by_an_authorized_reboot() {
         stage_etcd_argument(world).await;
         assert_eq!(changes(world), [""; 0]);
         world
-            .types("kubectl ichor reboot --pending --override")
+            .types("kubectl ichor reboot --pending --allow-downtime")
             .await;
         until(world, "etcd", "Applied").await;
         assert_eq!(
@@ -210,7 +210,7 @@ fn a_pending_reboot_of_one_machine_applies_its_change_while_an_upgrade_is_due() 
 #[test]
 fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
     on_cluster(Single, 0, V1_13, async |world| {
-        let command = "kubectl ichor reboot cp-1 --override";
+        let command = "kubectl ichor reboot cp-1 --allow-downtime";
         create(world, "oidc", "controlplane", AUTHENTICATION);
         until(world, "oidc", "RebootPending").await;
         assert_eq!(items(&status(world, "cp-1")["heldChanges"]).len(), 2);

@@ -174,7 +174,7 @@ fn why_leads_a_damaged_machine_through_its_unbooted_image_to_the_rollback() {
             .types(&format!("kubectl delete talosoperation {}", failed.name()))
             .await;
         alerts(world, "NotRecovered").await;
-        let reboot = format!("kubectl ichor reboot {canary} --override");
+        let reboot = format!("kubectl ichor reboot {canary} --allow-downtime");
         prints(world, &format!("kubectl ichor why {canary}"), 4, &[&reboot]).await;
         world.types(&format!("{reboot} -w")).await;
         world

@@ -55,7 +55,7 @@ fn removal_blocked_for_an_hour_must_be_requested_again() {
         remove(world, "cp-3");
         blocked(world, "cp-3", "BelowDeclaredCount").await;
         assert_mentions(&blocked(world, "cp-3", "Held").await, &["confirmed again"]);
-        advises(world, "why", "--cancel").await;
+        advises(world, "why", "ichor cancel").await;
         let is_held =
             || machine(world, "cp-3").reason("Removal") == "Held" && changes(world).is_empty();
         join_spare(world).await;

@@ -182,7 +182,7 @@ fn unreachable_talos_api_on_a_ready_node_blocks_without_the_lock() {
             &blocked(world, "cp-3", "NodeUnreachable").await,
             &["unreachable"],
         );
-        advises(world, "why", "--cancel").await;
+        advises(world, "why", "ichor cancel").await;
         unlocked(world).await;
         let transitions = || Some(world.object(LEASE, LOCK)?["spec"]["leaseTransitions"].clone());
         let before = transitions();

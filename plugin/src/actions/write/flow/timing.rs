@@ -72,8 +72,8 @@ impl Run<'_> {
             format!("The first machine changes now, unless another patch changed in the last {settle:#}.")
         } else {
             let skip = match call.action {
-                Action::UpdatePatch => "To start now, repeat the command with --now",
-                _ => "To shorten the wait, lower that field of the TalosCluster. Next time, add --now",
+                Action::UpdatePatch => "To start now, repeat the command with --start",
+                _ => "To shorten the wait, lower that field of the TalosCluster. Next time, add --start",
             };
             format!("The first machine changes in {settle:#} (spec.configuration.settle). {skip}.")
         });

@@ -54,7 +54,7 @@ impl Draft {
                 folder.display()
             ))
         })?;
-        let command = ichor("update-patch", name).flag("-f", path.display());
+        let command = ichor("config update-patch", name).flag("-f", path.display());
         let retry = format!("{command}{}", session.given.at(namespace));
         Ok(Self { path, retry })
     }
