@@ -11,7 +11,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target;
 use crate::plan::write::Action;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::{interrupt, output};
 use crate::watch::wait;
@@ -159,6 +159,12 @@ pub async fn run_until(
             m["spec"]["approved"] == true && fingerprint.iter().all(|f| m["spec"]["join"] == *f)
         };
         wait::for_sync(session, action, &name, has_change, io).await?;
+        if fingerprint.is_none() && join::needs_fingerprint(session, &name, true, io).await? {
+            let message = format!("{name} joins only after its fingerprint is confirmed");
+            code = io
+                .fail(&Error::would_wait(message).hint("To confirm it:", ichor("approve", &name)));
+            continue;
+        }
         code = code.max(crate::watch::join::follow(session, &name, None, io).await?);
     }
     Ok(code)
@@ -180,11 +186,11 @@ pub async fn preflight(session: &Session, batch: Batch<'_>) -> Result<(), Error>
             ..Call::new(session, batch.action, name)
         };
         if let (Action::Approve, Some(machine)) = (batch.action, &machine)
-            && let Some(seen) = machine.maintenance()
+            && let Some(fingerprint) = machine.maintenance().map(|seen| seen.fingerprint.as_str())
             && join::configuring_cluster(session, machine).await.is_some()
         {
             call.joining = Some(Joining {
-                fingerprint: &seen.fingerprint,
+                fingerprint,
                 member: None,
             });
         }

@@ -74,10 +74,8 @@ pub async fn run(
     io.lines_to_stderr = io.output.is_some();
     let machines = selection.machines(session, selection.reboot()).await?;
     let request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
-    let is_pending = matches!(selection, Selection::Matching { pending: true, .. });
-    let storage = args.wait_for_storage.then_some(Feature::WaitForStorage);
-    if let Some(feature) = storage.or(is_pending.then_some(Feature::PendingReboot)) {
-        feature
+    if args.wait_for_storage {
+        Feature::WaitForStorage
             .require_in(session, &request.spec.cluster_ref.name)
             .await?;
     }

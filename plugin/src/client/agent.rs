@@ -12,7 +12,6 @@ use crate::ui::error::Error;
 /// A request that the first releases of the agent do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    PendingReboot,
     AcceptLoss,
     ApplyNow,
     ReplaceMember,
@@ -24,7 +23,6 @@ impl Feature {
     /// The request, and the first version that acts on it.
     fn release(self) -> (&'static str, &'static str) {
         match self {
-            Self::PendingReboot => ("--pending", "0.1.0"),
             Self::AcceptLoss => ("--accept-loss", "0.2.0"),
             Self::ApplyNow => ("--now", "0.2.0"),
             Self::ReplaceMember => ("--replace-member", "0.2.0"),

@@ -40,6 +40,11 @@ impl Found {
         for kind in [Kind::Operation, Kind::Machine, Kind::Cluster] {
             match Box::pin(get(kind)).await {
                 Err(error) if error.is_missing() => missing.hints.extend(error.hints),
+                // A role for machines need not include operations.
+                Err(error)
+                    if error.is_forbidden()
+                        && kind == Kind::Operation
+                        && get(Kind::Machine).await.is_ok() => {}
                 found => return found,
             }
         }

@@ -82,6 +82,17 @@ async fn find(session: &Session, filter: &Filter) -> Result<Change, Error> {
             work: Work::Operation(named.clone()),
         });
     }
+    if let Filter::Object(Found::Machine(machine)) = filter
+        && machine.is_being_deleted()
+    {
+        let name = name_of(&machine.metadata).to_owned();
+        return Ok(Change {
+            cluster: machine.spec.cluster_ref.name.clone(),
+            title: format!("removal of {name}"),
+            name,
+            work: Work::Removal,
+        });
+    }
     let mut all = filter.changes(session).await?;
     if let Filter::Object(Found::Machine(_)) = filter {
         let is_wider =

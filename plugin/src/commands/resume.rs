@@ -206,7 +206,10 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<Released
             "The configuration change that failed on {name} and was reverted will be tried again. To reboot machines with it:\n  {reboot}"
         );
         audit::done(session, "resume", machine, &line, io).await?;
-        return Ok(Released::Patches(machine.spec.cluster_ref.name.clone()));
+        return Ok(Released::Machine(
+            machine.spec.cluster_ref.name.clone(),
+            name.to_owned(),
+        ));
     }
     if let Some(operation) = paused_at_machine.or(named)
         && (hold(operation).is_some() || objects::is_paused_by_user(operation))

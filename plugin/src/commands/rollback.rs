@@ -127,7 +127,9 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
             io.out_lines([HOLD]);
         }
         let ignored = ignored_checks(session, &cluster, args, io).await?;
-        if !session.is_dry() && args.ignore_checks {
+        if args.ignore_checks && session.is_dry() {
+            start::check_unpaused(&existing)?;
+        } else if args.ignore_checks {
             if asks {
                 start::confirm("Continue the rollback?", io)?;
             }

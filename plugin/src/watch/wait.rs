@@ -88,16 +88,17 @@ async fn send(
     let (head, body) = request.into_parts();
     let (body, started) = (body.collect_bytes().await?, Instant::now());
     let is_read = head.method == Method::GET || head.uri.path().ends_with("reviews");
-    let mut starting = 0..0;
+    let (mut starting, mut rejected) = (0..0, 0..5);
     loop {
         let request = http::Request::from_parts(head.clone(), body.clone().into());
         let response =
             async { Ok(tokio::time::timeout(limit, client.send(request)).await??) }.await;
         let code = response.as_ref().ok().map(|r| r.status().as_u16());
         // Every patch and deletion names a UID, but a second creation would make a second object.
-        let is_outage = code.map_or(is_read || head.method != Method::POST, |code| {
-            is_read && code >= 500
-        });
+        let is_repeatable = is_read || head.method != Method::POST;
+        // A write fails briefly during an election of etcd. The caller explains a lasting failure.
+        let is_outage = is_repeatable
+            && code.is_none_or(|code| code >= 500 && (is_read || rejected.next().is_some()));
         if is_outage && started.elapsed() < RESTART {
             starting = 0..5;
         } else if !matches!(code, Some(403 | 404)) || starting.next().is_none() {

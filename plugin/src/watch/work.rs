@@ -4,12 +4,17 @@ use std::time::Duration;
 
 use ichor_api::cluster::Reboots;
 use ichor_api::conditions::PatchReason;
+use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::history::TalosHistoryStatus;
+use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::findings::patch::readiness;
-use ichor_diagnosis::{State, findings};
+use ichor_diagnosis::{Group, State, findings};
+use ichor_machine_config::boot::reboot_command;
+use ichor_machine_config::on_record;
+use ichor_rules::availability::is_off;
 use tokio::time::Instant;
 
 use crate::client::objects::Objects;
@@ -32,8 +37,10 @@ pub enum Released {
     Operation(String),
     /// A cluster, and one of its patches.
     Patch(String, String),
-    /// The unfinished patches of a cluster.
+    /// The patches that a cluster has yet to send.
     Patches(String),
+    /// A cluster, and the machine whose unapplied patches are followed.
+    Machine(String, String),
     /// The patches and the automatic rollouts of a cluster.
     Cluster(String),
 }
@@ -53,20 +60,29 @@ impl Released {
         let cluster = match self {
             Self::Operation(name) => return Box::pin(resumed(session, name, io)).await,
             Self::Patch(cluster, name) => return Box::pin(patch(session, cluster, name, io)).await,
-            Self::Patches(cluster) | Self::Cluster(cluster) => cluster,
+            Self::Patches(cluster) | Self::Machine(cluster, _) | Self::Cluster(cluster) => cluster,
         };
         let (reader, namespace) = (&wait::through_outages(session), Some(&*session.namespace));
         let objects = Objects::read(reader, namespace, Some(cluster)).await?;
         let group = objects.groups(Some(cluster)).pop().unwrap_or_default();
         let mut patches = findings::patch::pending(group.patches, &group.machines);
-        let unapplied = group.patches.iter().filter(|p| {
-            p.spec.cluster_ref.name == *cluster && !has_reason(p, PatchReason::Applied)
-        });
-        patches.extend(unapplied.map(|p| name_of(&p.metadata)));
+        if let Self::Machine(_, name) = self {
+            let lacks = |m: &PatchedMachine| m.name == *name && m.state != PatchState::Applied;
+            let unapplied = group
+                .patches
+                .iter()
+                .filter(|p| findings::patch::machines(p).iter().any(lacks));
+            patches = unapplied.map(|p| name_of(&p.metadata)).collect();
+        }
         let mut code = exit::DONE;
         if let Self::Cluster(_) = self {
-            for rollout in group.rollouts() {
-                code = code.max(Box::pin(resumed(session, name_of(&rollout.metadata), io)).await?);
+            // A rollout that has not begun may be queued behind one that has.
+            let mut rollouts: Vec<_> = group.rollouts().collect();
+            rollouts.sort_by_key(|o| o.status.iter().any(|s| s.started_at.is_some()));
+            while code == exit::DONE
+                && let Some(rollout) = rollouts.pop()
+            {
+                code = Box::pin(resumed(session, name_of(&rollout.metadata), io)).await?;
             }
             if code == exit::DONE && group.cluster.is_some_and(TalosCluster::manages_versions) {
                 code = Box::pin(upgrade::run(session, cluster, &[], io)).await?;
@@ -81,8 +97,25 @@ impl Released {
     }
 }
 
-fn has_reason(patch: &TalosConfigPatch, reason: PatchReason) -> bool {
-    readiness(patch).is_some_and(|ready| ready.reason == reason.as_str())
+/// Whether the edited or deleted patch `name` waits for a reboot that nobody has requested.
+fn awaits_manual_reboot(name: &str, group: &Group<'_>) -> bool {
+    let settings = group.cluster.and_then(|c| c.spec.configuration.as_ref());
+    let mut reasons = group
+        .machines
+        .iter()
+        .filter_map(|m| findings::configuration(m))
+        .map(|finding| finding.on.reason)
+        .peekable();
+    let waits = match group.patch(name) {
+        Some(patch) => {
+            readiness(patch).is_some_and(|r| r.reason == PatchReason::RebootPending.as_str())
+        }
+        None => {
+            reasons.peek().is_some()
+                && reasons.all(|reason| reason == PatchReason::RebootPending.as_str())
+        }
+    };
+    waits && settings.is_none_or(|s| s.reboots != Reboots::Automatic)
 }
 
 /// Follows an operation whose status may still show the pause that the command has ended.
@@ -119,21 +152,27 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
             return Frame::lines([format!("The agent does not apply patch {name}.")])
                 .ending(exit::WAIT);
         };
-        let state = present.map_or(State::Done, |present| present.state);
-        let settings = group.cluster.and_then(|c| c.spec.configuration.as_ref());
-        let needs_reboot = group.patch(name).filter(|patch| {
-            has_reason(patch, PatchReason::RebootPending)
-                && settings.is_none_or(|s| s.reboots != Reboots::Automatic)
-        });
+        // A removal that has been sent no longer names its patch.
+        let machines = group.machines.iter().filter(|m| !is_off(m));
+        let is_removing = group.patch(name).is_none()
+            && machines
+                .flat_map(|m| on_record(m))
+                .any(|entry| entry.state == EntryState::TakenBack);
+        let state = present
+            .map(|present| present.state)
+            .or(is_removing.then_some(State::Running))
+            .unwrap_or(State::Done);
         let mut lines = progress::patch::lines(&change, state, &group, format);
-        let reboot = needs_reboot.and_then(|p| {
-            ichor_diagnosis::advice::for_patch(p, &store.objects.machines, &session.here())
-        });
-        lines.extend(reboot.into_iter().flat_map(Advice::lines));
-        let is_stopped =
-            matches!(state, State::NeedsAction | State::Paused) || needs_reboot.is_some();
-        if !is_stopped && change.total > 0 {
-            deadline = Instant::now() + REACTION;
+        let needs_reboot = state != State::Done && awaits_manual_reboot(name, &group);
+        if needs_reboot {
+            let command = reboot_command(&group.machines, TalosMachine::waits_for_boot);
+            let text = "To reboot the machines that require it:";
+            lines.extend(Advice::run(text, command, &session.here()).lines());
+        }
+        let is_stopped = matches!(state, State::NeedsAction | State::Paused) || needs_reboot;
+        let soon = Instant::now() + REACTION;
+        if change.total > 0 && state != State::NeedsAction {
+            deadline = if is_stopped { deadline.min(soon) } else { soon };
         }
         let code = match state {
             State::Done => Some(exit::DONE),

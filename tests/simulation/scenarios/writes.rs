@@ -144,6 +144,15 @@ fn the_watch_of_a_patch_ends_at_damage_or_at_a_needed_reboot() {
             &["kubectl ichor reboot"],
         )
         .await;
+        follows(world, "reboot --pending", 0, &[]).await;
+        clock::minutes(10).await;
+        follows(
+            world,
+            "config delete-patch tune",
+            4,
+            &["kubectl ichor reboot"],
+        )
+        .await;
     });
 }
 
@@ -172,5 +181,17 @@ fn start_and_resume_follow_the_work_that_they_release() {
         clock::minutes(10).await;
         follows(world, "resume", 0, &["reboot done"]).await;
         assert!(world.unfinished_operations().is_empty());
+    });
+}
+
+#[test]
+fn an_approval_is_followed_only_with_a_confirmed_fingerprint() {
+    with_workers(async |world| {
+        world.declare("cp-4", false);
+        clock::seconds(10).await;
+        let unconfirmed = world.run_unconfirmed(&["approve", "cp-4", "-w"]);
+        let ended = tokio::time::timeout(std::time::Duration::from_mins(5), unconfirmed).await;
+        assert_eq!(ended.unwrap().code, 4);
+        follows(world, "approve cp-4", 0, &["cp-4 has joined"]).await;
     });
 }

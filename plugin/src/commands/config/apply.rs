@@ -51,7 +51,7 @@ pub async fn run(session: &Session, args: &ApplyArgs, io: &mut Io<'_>) -> Result
     session.tell(io);
     let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
     audit::done(session, "config-apply", &machine, &message, io).await?;
-    Released::Patches(machine.spec.cluster_ref.name.clone())
+    Released::Machine(machine.spec.cluster_ref.name.clone(), name.to_owned())
         .follow(session, args.follow.watch, io)
         .await
 }

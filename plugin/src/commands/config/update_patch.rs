@@ -91,7 +91,7 @@ pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> 
     // A sync can substitute variables in the new text.
     let has_change = |object: &Value| {
         let live = content::text_of(object);
-        live == text || live != before.spec.patch
+        live == text || (text.contains("${") && live != before.spec.patch)
     };
     wait::for_sync(session, ACTION, &args.name, has_change, io).await?;
     Released::Patch(before.spec.cluster_ref.name, args.name.clone())

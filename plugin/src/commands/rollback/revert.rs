@@ -66,15 +66,17 @@ pub(super) async fn run(
     };
     let canceled = upgrades.iter().map(|o| name_of(&o.metadata));
     access::preflight_each(session, "talosoperations", "delete", canceled).await?;
-    call.preflight()
-        .await
-        .map_err(|denied| match machines[..] {
-            [] => denied,
-            _ => denied.hint(
-                "To roll back the machines without changing the spec:",
-                ichor("rollback --all --of", name),
-            ),
-        })?;
+    if !changes.is_empty() {
+        call.preflight()
+            .await
+            .map_err(|denied| match machines[..] {
+                [] => denied,
+                _ => denied.hint(
+                    "To roll back the machines without changing the spec:",
+                    ichor("rollback --all --of", name),
+                ),
+            })?;
+    }
     let submission = super::submission(session, cluster, &machines, ALL, args);
     let mut rollback = submission
         .existing()
