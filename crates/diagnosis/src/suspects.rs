@@ -9,10 +9,14 @@ use ichor_api::machine::EntryState;
 use ichor_api::recovery::Recovery;
 use ichor_machine_config::{on_record, title};
 
+use crate::age::seconds_between;
 use crate::{Group, findings};
 
 /// How long a machine may take to recover after the removal of a harmful setting.
 const HEALING: Duration = Duration::from_mins(5);
+
+/// The seconds within which a change is reported as applied. A later report is that of another change.
+const FIRST_REPORT: i64 = 120;
 
 /// The configuration changes that preceded a loss.
 #[derive(Default)]
@@ -51,11 +55,16 @@ impl<'a> Suspects<'a> {
             match entry.filter(|e| !e.patch.is_empty() && e.state != EntryState::TakenBack) {
                 Some(entry) if exists(&entry.patch) => _ = suspects.patches.insert(&entry.patch),
                 deleted => {
-                    suspects.is_undoing |= may_heal || (deleted.is_some() && can_change);
+                    suspects.is_undoing |= deleted.is_some() && can_change;
                     suspects.removed = Some(changed);
                 }
             }
         }
+        // One edit can both remove a setting and add the harmful one.
+        let is_same_edit = !suspects.patches.is_empty()
+            && Some(&record.changed_at) <= loss.on.since.as_ref()
+            && seconds_between(&record.changed_at, changed_at.0) <= FIRST_REPORT;
+        suspects.is_undoing |= suspects.removed.is_some() && may_heal && !is_same_edit;
         suspects
     }
 }

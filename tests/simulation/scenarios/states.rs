@@ -336,9 +336,33 @@ fn an_upgrade_after_a_rollback_starts_without_progress() {
 
 #[test]
 fn start_warns_of_a_damaged_machine() {
-    with_workers(async |world| {
+    on_workers(1, async |world| {
         damage(world, "max-pods", &kubelet()).await;
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        clock::minutes(10).await;
         let warning = "only a fix can start, because worker-1 has not recovered";
         prints(world, "kubectl ichor start --dry-run", 0, &[warning]).await;
+    });
+}
+
+#[test]
+fn an_edit_that_replaces_a_setting_is_blamed_at_once() {
+    on_workers(1, async |world| {
+        world.create_patch("bad", "worker", &sysctl("user.good"));
+        clock::minutes(20).await;
+        world.faults().network_fails_with = Some("user.bad");
+        world.edit(
+            PATCH,
+            "bad",
+            json!({"spec": {"patch": sysctl("user.bad").to_string()}}),
+        );
+        clock::minutes(2).await;
+        prints(
+            world,
+            "kubectl ichor why tcp/bad",
+            0,
+            &["bad: NotRecovered"],
+        )
+        .await;
     });
 }
