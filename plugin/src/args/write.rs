@@ -34,7 +34,7 @@ pub fn on_server(flag: clap::Arg) -> clap::Arg {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct WatchFlag {
-    /// Follow the work until it ends or needs action
+    /// Follow the work until it ends or stops
     #[arg(short, long, display_order = 90)]
     pub watch: bool,
 }

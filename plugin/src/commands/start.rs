@@ -115,7 +115,7 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         resources::patch(session, cluster, Start::patch(Some(&marker))).await?;
     }
     let line = if is_dry {
-        "Nothing was started (dry run).".to_owned()
+        format!("Nothing was started{}.", session.dry_run.suffix())
     } else {
         format!(
             "Started. The schedule applies again at {}, or after an edit, a pause or a resume.",

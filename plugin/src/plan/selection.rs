@@ -113,6 +113,9 @@ impl Selection<'_> {
                         && role.is_none_or(|role| machine.spec.role == role)
                         && (!pending || machine.waits_for_boot())
                 });
+                if let Some(name) = cluster.filter(|_| found.is_empty()) {
+                    resources::cluster(session, name).await?;
+                }
                 Ok(found)
             }
         }

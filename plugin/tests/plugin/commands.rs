@@ -769,7 +769,7 @@ fn init_prints_what_apply_creates_and_keeps_existing_objects() {
     let created: Vec<Value> = server
         .asked()
         .into_iter()
-        .filter(|asked| asked.method == "POST")
+        .filter(|asked| asked.method == "POST" && !asked.uri.contains("accessreviews"))
         .map(|asked| asked.body)
         .collect();
     assert_eq!(created, printed);

@@ -372,7 +372,7 @@ fn the_reboot_plan_of_a_sole_control_plane_offers_the_override() {
         let plan = document(&server, "plan reboot cp-1", 4);
         assert_eq!(
             plan["next"]["command"],
-            "kubectl ichor reboot cp-1 --override -w"
+            "kubectl ichor reboot cp-1 --allow-downtime -w"
         );
         item(&plan["checks"], "rule", "drain")
     };

@@ -25,7 +25,7 @@ fn blocked_by_agent() -> Cluster {
 fn a_shutdown_that_would_lose_quorum_writes_nothing() {
     let cluster = Cluster::start();
     cluster.power_off_cp_3();
-    for words in ["shutdown cp-2", "shutdown cp-1 --override"] {
+    for words in ["shutdown cp-2", "shutdown cp-1 --allow-downtime"] {
         let ran = cluster.exits(4, words);
         for part in [
             "talosctl shutdown",
@@ -133,7 +133,7 @@ fn downtime_requires_override_and_prints_an_audit_record() {
             let ran = cluster.exits(code, &format!("{verb} {name}"));
             assert!(
                 ran.err
-                    .ends_with(&format!("kubectl ichor {verb} {name} --override\n")),
+                    .ends_with(&format!("kubectl ichor {verb} {name} --allow-downtime\n")),
                 "{ran:?}"
             );
             assert!(!ran.err.contains("talosctl shutdown"), "{ran:?}");

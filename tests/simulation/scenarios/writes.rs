@@ -63,8 +63,8 @@ fn a_user_who_cannot_change_the_spec_reverts_nothing() {
 fn a_write_outlasts_a_burst_of_conflicts() {
     with_workers(async |world| {
         for (arguments, object) in [
+            ("upgrade --talos v1.14.2", "demo"),
             ("remove worker-1", "worker-1"),
-            ("upgrade --talos v1.14.2 --queue", "demo"),
         ] {
             let pattern = format!(
                 "PATCH .*/{object}\\?.*fieldManager={}",
@@ -139,7 +139,7 @@ fn the_watch_of_a_patch_ends_at_damage_or_at_a_needed_reboot() {
         .await;
         edit(
             world,
-            "machine: {env: {GRPC_GO_LOG_SEVERITY_LEVEL: info}}",
+            "machine: {env: {BOOT_LEVEL: info}}",
             4,
             &["kubectl ichor reboot"],
         )

@@ -96,7 +96,7 @@ pub(super) async fn run(
             lines.extend(group.upload("Would upload"));
         }
         let effect = if is_changed {
-            "Each of these machines would be drained, installed and rebooted."
+            "Each of these machines would be drained, installed and rebooted.\nNot checked: what may block that. To check it, use --dry-run=server."
         } else {
             "No schematic would change."
         };

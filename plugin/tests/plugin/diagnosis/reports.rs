@@ -146,7 +146,7 @@ fn the_plan_for_the_last_worker_agrees_with_the_command() {
             let command = format!("{action} worker-1");
             assert_eq!(
                 plan["next"]["command"],
-                format!("kubectl ichor {command} --override -w")
+                format!("kubectl ichor {command} --allow-downtime -w")
             );
             let run = |flags| ichor(&server, &format!("{command} {flags}")).code;
             assert_eq!((run(""), run("--override")), (3, 0));
@@ -161,7 +161,7 @@ fn the_plan_for_the_last_worker_agrees_with_the_command() {
 fn every_view_explains_a_restore_hold() {
     const CAUSE: &str = "etcd was restored from a snapshot";
     const RESUME: &str = "kubectl ichor resume tcl/demo";
-    const CANCEL: &str = "kubectl ichor remove worker-1 --cancel";
+    const CANCEL: &str = "kubectl ichor cancel worker-1";
     let held = json!([
         {"kind": "Removal", "name": "worker-1"},
         {"kind": "Operation", "name": "reboot-1"},

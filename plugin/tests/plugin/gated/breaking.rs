@@ -128,7 +128,7 @@ fn write_is_retried_after_a_status_only_conflict() {
     let ran = setup.ichor("approve m1 --override");
     assert_eq!((ran.code, setup.requests()), (0, 1), "{ran:?}");
     // Persistent conflicts end in an error.
-    setup.with(|world| world.meanwhile = vec![status_changes; 5]);
+    setup.with(|world| world.meanwhile = vec![status_changes; 100]);
     let ran = setup.ichor("approve m2 --override");
     assert_eq!((ran.code, setup.requests()), (1, 1), "{ran:?}");
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);

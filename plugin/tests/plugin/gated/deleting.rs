@@ -103,7 +103,10 @@ fn untracked_patch_is_deleted_and_override_is_ignored() {
         setup.with(|world| world.may = false);
         let ran = setup.ichor(words);
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(setup.steps(), [DELETE, "api DELETE /talosconfigpatches/p2"]);
+        assert_eq!(
+            setup.steps(),
+            [REVIEW, REVIEW, DELETE, "api DELETE /talosconfigpatches/p2"]
+        );
         assert!(!setup.asked_git());
         let object = "talosconfigpatch.ichor.maesh.dev";
         assert_eq!(ran.out, format!("{object}/p1\n{object}/p2\n"));

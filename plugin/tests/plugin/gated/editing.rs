@@ -57,7 +57,7 @@ fn edit_is_applied_and_its_draft_is_deleted() {
 #[test]
 fn edit_of_a_tracked_patch_opens_a_pull_request_and_offers_an_override() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.edited("update-patch p1", BETTER, "y");
+    let ran = setup.edited("update-patch p1", BETTER, "y\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(
         ran.err.contains("update-patch p1 --override"),

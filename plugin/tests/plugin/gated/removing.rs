@@ -199,7 +199,7 @@ fn untracked_machine_is_removed_and_override_is_ignored() {
         setup.with(|world| world.may = false);
         let ran = setup.ichor(words);
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(setup.steps(), [PATCH, DELETE], "{words}");
+        assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH, DELETE], "{words}");
         assert!(ran.out.contains("\"m1\""), "{}", ran.out);
         assert!(!setup.asked_git());
     }

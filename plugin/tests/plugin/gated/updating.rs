@@ -252,7 +252,7 @@ fn update_requires_one_name_and_a_file_or_terminal() {
         "update-patch p1",
         "update-patch p1 p2 -f -",
         "update-patch tm/m1 -f -",
-        "update-patch p1 -f - --dry-run=client",
+        "update-patch p1 -f - --dry-run=other",
         "update-patch p1 -f - -o wide",
     ] {
         let ran = setup.ichor(words);
@@ -402,7 +402,7 @@ fn an_imminent_revert_is_confirmed_only_on_a_terminal_without_yes() {
     assert!(
         declined.code == 1
             && declined.err.contains(r#""suspend":true"#)
-            && declined.err.contains(r#""suspend":false"#),
+            && !declined.err.contains(r#""suspend":false"#),
         "{declined:?}"
     );
     assert_eq!((setup.text("p1").as_str(), setup.requests()), (TEXT, 0));

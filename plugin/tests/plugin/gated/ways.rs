@@ -296,7 +296,12 @@ fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
     assert!(ran.out.contains("+  approved: true # m2"), "{}", ran.out);
     assert_eq!(setup.requests(), 0);
     assert_eq!(setup.git.repository(|r| r.text("main", FILE)), MACHINES);
-    assert_eq!(setup.ichor("approve m1 --dry-run=client").code, 2);
+    let steps = setup.steps();
+    assert_eq!(
+        setup.ichor("approve m1 --override --dry-run=client").code,
+        0
+    );
+    assert_eq!(setup.steps(), steps);
 }
 
 #[test]

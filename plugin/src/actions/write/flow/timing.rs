@@ -17,7 +17,7 @@ use crate::client::resources::{self, name_of};
 use crate::plan::judge::lock_line;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::write::Action;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// The assessment of the machine that changes first.
 #[derive(Default)]
@@ -66,16 +66,26 @@ impl Run<'_> {
         let waits = first.waits.iter().map(Wait::to_string).chain(first.other);
         let waits = waits.collect::<Vec<_>>().join("; ");
         finished.note(&if !waits.is_empty() {
-            let effect = if first.is_gated { "service restarts" } else { "machine changes" };
+            let effect = if first.is_gated {
+                "service restarts"
+            } else {
+                "machine changes"
+            };
             format!("No {effect} yet: {waits}.")
         } else if call.now || is_started {
-            format!("The first machine changes now, unless another patch changed in the last {settle:#}.")
+            let unless = format!("another patch changed in the last {settle:#}");
+            format!("The first machine changes now, unless {unless}.")
         } else {
             let skip = match call.action {
-                Action::UpdatePatch => "To start now, repeat the command with --start",
-                _ => "To shorten the wait, lower that field of the TalosCluster. Next time, add --start",
+                Action::DeletePatch if !call.session.is_dry() => format!(
+                    ":\n  {}{}",
+                    ichor("start", format!("tcp/{}", call.name)),
+                    call.session.here()
+                ),
+                _ => ", repeat the command with --start.".to_owned(),
             };
-            format!("The first machine changes in {settle:#} (spec.configuration.settle). {skip}.")
+            let delay = format!("{settle:#} (spec.configuration.settle)");
+            format!("The first machine changes in {delay}. To start now{skip}")
         });
         if first.waits.iter().any(|w| matches!(w, Wait::Closed(_))) {
             let here = call.session.given.at(&self.gathered.namespace);
