@@ -29,7 +29,7 @@ fn the_only_node_is_rebooted_without_a_cordon_or_drain() {
         );
         world.run_command("kubectl ichor reboot cp-1 --queue").await;
         clock::seconds(10).await;
-        prints(world, "kubectl ichor why", 4, &["--override"]).await;
+        prints(world, "kubectl ichor why", 4, &["--allow-downtime"]).await;
         cancel(world, &next_operation(world).await).await;
         world.types("kubectl ichor reboot cp-1 --override -w").await;
         assert_eq!(changes(world), ["Reboot of cp-1"]);

@@ -53,6 +53,15 @@ pub(super) async fn run(
         audit::changed(session, "rollback", cluster, &line, io).await?;
         return Ok(exit::DONE);
     }
+    let submission = super::submission(session, cluster, &machines, ALL, args);
+    let mut rollback = submission
+        .existing()
+        .await?
+        .map(|own| (own, "already exists"));
+    let is_needed = rollback.is_none() && !machines.is_empty();
+    if is_needed {
+        submission.check_admission(io).await?;
+    }
     let changes: Vec<_> = plan
         .targets
         .iter()
@@ -76,15 +85,6 @@ pub(super) async fn run(
                     ichor("rollback --all --of", name),
                 ),
             })?;
-    }
-    let submission = super::submission(session, cluster, &machines, ALL, args);
-    let mut rollback = submission
-        .existing()
-        .await?
-        .map(|own| (own, "already exists"));
-    let is_needed = rollback.is_none() && !machines.is_empty();
-    if is_needed {
-        submission.check_admission(io).await?;
     }
     io.out_lines(super::preview(&machines));
     io.out_lines(
