@@ -16,19 +16,19 @@ use serde_json::{Value, json};
 /// The last release whose import left patched settings in the base configuration.
 const RELEASE: &str = "e004a3ce";
 const LAUNCHER: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent");
+const SELECTED: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent.path");
 const READY: &str = "kubectl wait tcp --all --for=condition=Ready --timeout=5m";
 
 /// Chooses the program that new pods run.
 fn select(agent: &Path) {
-    std::fs::write(
-        LAUNCHER,
-        format!("#!/bin/sh\nexec '{}' \"$@\"\n", agent.display()),
-    )
-    .unwrap();
-    std::fs::set_permissions(LAUNCHER, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::write(SELECTED, agent.to_str().unwrap()).unwrap();
 }
 
 fn options() -> BedOptions {
+    // The bed may run a copy of the launcher, so the choice is in a separate file.
+    let script = format!("#!/bin/sh\nexec \"$(cat '{SELECTED}')\" \"$@\"\n");
+    std::fs::write(LAUNCHER, script).unwrap();
+    std::fs::set_permissions(LAUNCHER, std::fs::Permissions::from_mode(0o755)).unwrap();
     select(&build(RELEASE).join("ichor-agent"));
     let mut options = super::previous::current();
     options.agent_program = Some(LAUNCHER.into());
