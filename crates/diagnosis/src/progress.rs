@@ -101,7 +101,7 @@ impl<'a> Progress<'a> {
         let Some(cluster) = group.cluster.filter(|_| is_current(last)) else {
             return Self::of(last, group);
         };
-        // After a rollback, the same upgrade starts anew.
+        // After a rollback, the same upgrade starts again.
         let rollbacks = group
             .operations
             .iter()
