@@ -155,6 +155,15 @@ spec:
       messageExpression: >-
         'only the agent can set, change or remove the annotation ichor.maesh.dev/automatic of ' + variables.what +
         '. If you copied an automatic operation, remove the annotation from the copy [rule: automatic]'
+    # These choose the image of a rollback, so they are part of the request that the webhook admitted.
+    - expression: >-
+        request.resource.resource != 'talosoperations' || request.operation != 'UPDATE' ||
+        ['ichor.maesh.dev/return-to', 'ichor.maesh.dev/undoes'].all(a,
+        variables.new.metadata.?annotations[?a] == variables.old.metadata.?annotations[?a])
+      reason: Forbidden
+      messageExpression: >-
+        'the annotations ichor.maesh.dev/return-to and ichor.maesh.dev/undoes of ' + variables.what +
+        ' cannot be added, changed or removed. Create a new TalosOperation instead [rule: immutable]'
     - expression: >-
         request.resource.resource != 'talosoperations' || variables.skips == variables.skipped || variables.holder ||
         !variables.old.?status.?machines.orValue([]).exists(m,

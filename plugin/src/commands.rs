@@ -28,6 +28,7 @@ pub mod rollback;
 pub mod shutdown;
 pub mod start;
 pub mod status;
+pub mod undo;
 pub mod upgrade;
 pub mod version;
 pub mod where_;
@@ -62,6 +63,7 @@ pub enum Command {
     Reboot(reboot::RebootArgs),
     Shutdown(shutdown::ShutdownArgs),
     Upgrade(upgrade::UpgradeArgs),
+    Undo(undo::UndoArgs),
     Rollback(rollback::RollbackArgs),
     Extensions(extensions::ExtensionsCommand),
     Backup(backup::BackupArgs),
@@ -209,6 +211,7 @@ impl Command {
             Self::Reset(args) => start!(reset::run, args),
             Self::Reboot(args) => start!(reboot::run, args),
             Self::Shutdown(args) => start!(shutdown::run, args),
+            Self::Undo(args) => start!(undo::run, args),
             Self::Rollback(args) => start!(rollback::run, args),
             Self::Extensions(args) => start!(extensions::run, args),
             Self::Backup(args) => start!(backup::run, args),

@@ -12,6 +12,7 @@ mod error;
 mod files;
 mod locate;
 pub mod location;
+mod past;
 mod patch;
 pub mod patch_file;
 mod pattern;
@@ -35,6 +36,7 @@ pub use self::branch::{request_of, values_mark};
 pub use self::checkout::Checkout;
 pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};
+pub use self::past::{Commit, Earlier, Past, UNDO};
 pub use self::publish::{Description, Outcome, Proposal, requests};
 pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
@@ -128,6 +130,8 @@ pub enum Work {
     Set(Vec<Change>, Option<Value>),
     /// Removes the object's document.
     Remove,
+    /// Restores the text that these objects had in an earlier commit.
+    Restore(Vec<Earlier>),
 }
 
 /// Replaces empty lists and maps with null, and drops such fields, as the API types do.

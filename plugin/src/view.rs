@@ -13,5 +13,6 @@ pub mod status;
 pub mod talos_account;
 #[cfg(test)]
 mod tests;
+pub mod undo;
 pub mod upgrade;
 pub mod why;

@@ -52,6 +52,7 @@ mod steps;
 mod teardown;
 mod unattended;
 mod undisturbed;
+mod undo;
 mod untested;
 mod upgrade_faults;
 mod upgrade_order;

@@ -39,6 +39,7 @@ pub use self::invariants::{Invariant, Violation};
 pub use self::kubernetes::workload;
 pub use self::partial::Partial;
 pub use self::person::{Intervention, choices};
+pub use self::safety::component_version;
 pub use self::saved::SavedWorld;
 pub use self::virtual_ip::VIRTUAL_IP;
 use crate::api::resources::{CLUSTER, LEASE, MACHINE, OPERATION, PATCH, Resource};

@@ -230,12 +230,13 @@ async fn bad_release(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     ))?;
     shell.prepares("kubectl ichor upgrade --talos v1.14.2 --yes")?;
     merge(bed).await?;
-    shell.exits(4, "kubectl ichor upgrade -w")?;
+    let stopped = shell.exits(4, "kubectl ichor upgrade -w")?;
     shell.prepares(
         "test $(kubectl get tm -o custom-columns=:status.talosVersion | grep -c v1.14.2) = 1",
     )?;
     say("One command takes it back, and opens the pull request that restores the version in Git.");
-    shell.succeeds("kubectl ichor rollback --revert --yes -w")?;
+    let undo = ichor_bed::advice::first_command(&stopped).ok_or("the watch printed no command")?;
+    shell.succeeds(&format!("{undo} --yes -w"))?;
     merge(bed).await?;
     shell.prepares("kubectl wait tcl/demo --for=condition=UpToDate --timeout=90s")
 }

@@ -5,13 +5,16 @@ mod api_server;
 mod found;
 mod health;
 mod identity;
+mod image;
 mod look;
 mod moved;
 mod unanswered;
 
 use std::time::Duration;
 
-use ichor_api::conditions::{JOINED, JOINING, MachineReadyReason, READY, REMOVAL, RemovalStep};
+use ichor_api::conditions::{
+    EXTENSIONS_LOST, JOINED, JOINING, MachineReadyReason, READY, REMOVAL, RemovalStep,
+};
 use ichor_api::{ConditionStatus, TalosMachine, names};
 
 use self::found::{Found, apply};
@@ -30,7 +33,7 @@ use crate::runtime::failpoint;
 use crate::runtime::key::Key;
 use crate::status::removal::set_progressing;
 use crate::status::write;
-use crate::status::{activity, finalizers};
+use crate::status::{activity, events, finalizers};
 
 pub struct State {
     pub pacing: Pacing,
@@ -167,8 +170,16 @@ async fn observe(
         status.drain = None;
         status.conditions.retain(|c| c.type_ != REMOVAL);
         apply(status, generation, found);
+        image::compare(machine, status);
     })
     .await?;
+    if let Some(lost) = written.condition(EXTENSIONS_LOST)
+        && machine
+            .condition(EXTENSIONS_LOST)
+            .is_none_or(|old| old.message != lost.message)
+    {
+        events::machine_warning(ctx, &written, ("Observe", EXTENSIONS_LOST), &lost.message).await;
+    }
     if let Some(seen) = recorded.filter(|seen| *seen != owner::marks(&machine.identity()))
         && let Some(other) = owner::read(ctx, &written, &seen).await?
     {

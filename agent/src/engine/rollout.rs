@@ -148,6 +148,8 @@ pub struct Progress<'a> {
     /// Replaces the machine's recorded DaemonSets.
     pub daemon_sets: Option<&'a [AwaitedDaemonSet]>,
     pub blocking_pod: Option<&'a ichor_api::machine::DrainPodStatus>,
+    /// Forgets the machine's reboot, so that the operation can send another.
+    pub requeues: bool,
 }
 
 impl<'a> Progress<'a> {
@@ -160,6 +162,7 @@ impl<'a> Progress<'a> {
             ended_boot: None,
             daemon_sets: None,
             blocking_pod: None,
+            requeues: false,
         }
     }
 }

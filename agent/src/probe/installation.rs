@@ -7,8 +7,8 @@ use ichor_api::upgrade::InstallerFacts;
 use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_talos::{CallError, TalosClient};
-use ichor_upgrade::compatibility::{UKI_COMMAND_LINE, release};
-use ichor_upgrade::{Installer, Version, etcd, extensions, running};
+use ichor_upgrade::compatibility::UKI_COMMAND_LINE;
+use ichor_upgrade::{Installer, Version, etcd, extensions};
 use serde_json::Value;
 
 use super::components::{ComponentError, documents};
@@ -133,7 +133,11 @@ impl System {
         machine: &TalosMachine,
         answer: &Answer,
     ) -> Option<Self> {
-        let has_etcd = answer.member_id.is_some();
+        // An upgrade of the last member raises this version, and a downgrade of etcd lowers it, without a boot.
+        let storage = match answer.member_id {
+            Some(_) => storage_version(talos).await,
+            None => None,
+        };
         let is_current = machine.installer_facts().is_some_and(|facts| {
             facts.boot_id == answer.boot_id
                 && !facts.staged_configuration
@@ -145,16 +149,14 @@ impl System {
                 && facts.outdated_etcd_args.is_empty()
                 && extensions::missing(cluster, machine).is_empty()
                 && !(facts.ignores_schematic_kernel_args && cluster.installer_for(machine).is_some())
-                && (!has_etcd || is_storage_final(machine, facts))
+                && (storage.is_none() || storage == facts.etcd_storage_version)
         });
         if is_current {
             return None;
         }
         let read = Self::read(talos, &answer.boot_id).await;
         let (mut system, _) = read.inspect_err(|error| tracing::debug!(machine = machine.metadata.name, %error, "cannot read the machine's image")).ok()?;
-        if has_etcd {
-            system.facts.etcd_storage_version = storage_version(talos).await;
-        }
+        system.facts.etcd_storage_version = storage;
         Some(system)
     }
 
@@ -218,19 +220,6 @@ pub async fn storage_version(talos: &TalosClient) -> Option<String> {
         &talos.etcd_status().await.ok()?.storage_version,
         32,
     ))
-}
-
-/// etcd raises its storage version only after its last member was upgraded.
-fn is_storage_final(machine: &TalosMachine, facts: &InstallerFacts) -> bool {
-    let release = running::talos(machine)
-        .ok()
-        .and_then(|talos| release(talos.minor()));
-    facts.etcd_storage_version.as_ref().is_some_and(|stored| {
-        let stored = stored.parse::<Version>().ok();
-        stored
-            .zip(release)
-            .is_none_or(|(stored, release)| stored.minor() >= release.etcd)
-    })
 }
 
 /// The names of the arguments that the installer would drop from GRUB's command line. Values may be secret.

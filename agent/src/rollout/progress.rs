@@ -123,6 +123,9 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         status.started_at.get_or_insert(now.clone());
     }
     machine.finished_at = phase.is_over().then(|| now.clone());
+    if new.requeues {
+        (machine.boot_id, machine.recovered_at) = (None, None);
+    }
     if let Some(boot_id) = new.ended_boot {
         machine.boot_id = Some(boot_id.to_owned());
     }

@@ -8,6 +8,7 @@ use ichor_fleet::requests::{change, is_for_configuration, target};
 use ichor_k8s::DirectReader;
 use ichor_rules::drain::workloads;
 use ichor_rules::membership::{is_member, may_be_member};
+use ichor_upgrade::rollback::predates_last_upgrade;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -85,6 +86,10 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
     }
     if let Some(cluster) = &upgraded {
         selected.retain(|m| may_be_member(m) && has_work(operation, cluster, m));
+        if operation.spec.rollback.is_some() && operation.return_to().is_none() {
+            let all: Vec<_> = all.iter().collect();
+            selected.retain(|m| !predates_last_upgrade(cluster, m, &all));
+        }
     }
     let find = |name: &String| all.iter().find(|m| m.metadata.name.as_ref() == Some(name));
     let mut change = change(operation, upgraded.as_ref(), crate::runtime::time::now());

@@ -44,6 +44,7 @@ fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, 
         ended_boot: None,
         daemon_sets: None,
         blocking_pod: None,
+        requeues: false,
     };
     progress::record(operation.status.as_mut().unwrap(), &before, new);
 }

@@ -129,6 +129,16 @@ pub async fn configuration_warning(
     reason: &str,
     note: &str,
 ) {
+    machine_warning(ctx, machine, ("Configure", reason), note).await;
+}
+
+/// Records a Warning Event with this action and reason.
+pub async fn machine_warning(
+    ctx: &Context,
+    machine: &TalosMachine,
+    (action, reason): (&str, &str),
+    note: &str,
+) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {
         name: format!(
@@ -137,7 +147,7 @@ pub async fn configuration_warning(
             time::now().as_second()
         ),
         type_: "Warning",
-        action: "Configure",
+        action,
         reason,
         note,
     };

@@ -182,6 +182,7 @@ fn start(
     let target = cluster.target_version(component).map(str::parse::<Version>);
     let (reason, what) = match request.to() {
         Some(to) if operation.is_automatic() || target == Some(to.parse()) => return,
+        Some(to) if operation.undoes().is_some() => (Reason::RolledBack, to),
         Some(to) => (Reason::ExplicitUpgrade, to),
         None => (Reason::RolledBack, "a rollback"),
     };

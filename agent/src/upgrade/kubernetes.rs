@@ -118,6 +118,16 @@ pub async fn advance(
         }
     };
     write(&ctx.client, operation, |status| {
+        // A machine that has finished an earlier step still has the old kubelet.
+        let step = status.kubernetes.as_ref().map(|own| own.step);
+        if phase == Complete
+            && matches!(
+                step,
+                Some(KubernetesStep::ApiServer | KubernetesStep::Controllers)
+            )
+        {
+            status.machines.iter_mut().for_each(|m| m.skipped = true);
+        }
         end(status, operation, phase, &message);
     })
     .await?;

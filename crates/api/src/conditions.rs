@@ -83,6 +83,21 @@ pub const LEGACY_RULES: &str = "LegacyRules";
 pub const OBSERVING: &str = "Observing";
 /// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
 pub const SCHEDULABLE: &str = "Schedulable";
+/// `ImageChanged` on a TalosMachine: something other than Ichor has changed its Talos image.
+pub const IMAGE_CHANGED: &str = "ImageChanged";
+/// `ExtensionsLost` on a TalosMachine: such a change has dropped system extensions or the overlay.
+pub const EXTENSIONS_LOST: &str = "ExtensionsLost";
+
+reasons! {
+    /// Reasons of `ImageChanged` and `ExtensionsLost`.
+    #[non_exhaustive]
+    ImageReason {
+        /// The machine booted another Talos version, and perhaps another schematic.
+        VersionChanged,
+        /// The machine booted another schematic of the same version.
+        SchematicChanged,
+    }
+}
 
 reasons! {
     /// Reasons of `Progressing` while a rollout waits to start its next machine.
@@ -155,8 +170,8 @@ reasons! {
         UnsupportedPair,
         /// The path skips a minor version. Add it to `spec.upgrades.via`.
         MinorSkipped,
-        /// A machine is ahead of the target. Raise the target, run the `rollback` command if the message has one,
-        /// or [lower the Kubernetes patch version](upgrades.md#return-to-an-older-patch-version).
+        /// A machine is ahead of the target. Run the [`undo`](../undo.md) command that `why` prints, or raise the
+        /// target.
         Downgrade,
         /// The older Talos cannot read etcd's data. Run `talosctl etcd downgrade` first.
         EtcdDowngrade,

@@ -7,6 +7,8 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::upgrade::InstallerChoice;
+
 /// A TalosHistory has no settings.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
     namespaced,
     status = "TalosHistoryStatus",
     attr = "non_exhaustive",
-    doc = "A TalosHistory lists the last 200 changes of the TalosCluster with the same name. The agent writes it, and no decision depends on it. To read it, run `kubectl ichor history`.",
+    doc = "A TalosHistory lists the last 200 changes of the TalosCluster with the same name. The agent writes it, and bases no decision on it. `kubectl ichor history` and `kubectl ichor undo` read it.",
     printcolumn(
         name = "Age",
         type_ = "date",
@@ -39,6 +41,31 @@ pub struct TalosHistoryStatus {
     /// The last recorded UID and generation of each TalosConfigPatch, so that each edit and deletion is listed once.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub patches: BTreeMap<String, String>,
+    /// The Talos target that all running machines last had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<TalosTarget>,
+    /// The last 50 changes of a machine's Talos image that Ichor did not make, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub image_changes: Vec<ChangeRecord>,
+}
+
+/// The Talos version and the installers that the spec of a TalosCluster requested.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TalosTarget {
+    /// The value of `spec.talos.version`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The value of `spec.upgrades.installers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "unvalidated_list")]
+    pub installers: Vec<InstallerChoice>,
+}
+
+/// The TalosCluster has validated each entry. In every record, its rules would exceed the API server's cost limit.
+fn unvalidated_list(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    let item = serde_json::json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    schemars::json_schema!({"type": "array", "items": item})
 }
 
 /// One change.
@@ -48,7 +75,7 @@ pub struct TalosHistoryStatus {
 pub struct ChangeRecord {
     /// Identifies the change. For an operation or a removal, this is the UID of its object.
     pub id: String,
-    /// `TalosUpgrade`, `KubernetesUpgrade`, `Rollback`, `Reboot`, `Shutdown`, `Reset`, `Backup`, `Patch`, `PatchDeletion`, `Join`, `Removal`, `Restore` or `Override`. Later releases can add values.
+    /// `TalosUpgrade`, `KubernetesUpgrade`, `Rollback`, `Reboot`, `Shutdown`, `Reset`, `Backup`, `Patch`, `PatchDeletion`, `Join`, `Removal`, `Restore`, `Override` or `ImageChange`. Later releases can add values.
     #[serde(rename = "type")]
     #[schemars(with = "String")]
     pub type_: ChangeType,
@@ -70,6 +97,12 @@ pub struct ChangeRecord {
     /// Describes the system extensions that an upgrade changes, such as `add iscsi-tools`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extensions: Option<String>,
+    /// The Talos target that all running machines had before this upgrade. Old records lose it if the lists are long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<TalosTarget>,
+    /// The name of the change that this operation undoes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<String>,
     /// The machines that the change has reached. An operation lists the finished ones first. A long list is truncated, and then ends with `...`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
@@ -107,6 +140,8 @@ impl ChangeRecord {
             from: None,
             to: None,
             extensions: None,
+            before: None,
+            undoes: None,
             machines: Vec::new(),
             done: 0,
             total: 0,
@@ -162,6 +197,8 @@ pub enum ChangeType {
     Restore,
     /// A write that needed the RBAC verb `override`.
     Override,
+    /// A machine booted a Talos image that Ichor did not install.
+    ImageChange,
     /// A type of a later release.
     #[serde(other)]
     Unknown,
@@ -184,6 +221,7 @@ impl ChangeType {
             Self::Removal => "Removal",
             Self::Restore => "Restore",
             Self::Override => "Override",
+            Self::ImageChange => "ImageChange",
             Self::Unknown => "Unknown",
         }
     }

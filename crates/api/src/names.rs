@@ -73,6 +73,12 @@ pub const IGNORE_STORAGE: &str = "ichor.maesh.dev/ignore-storage";
 pub const WAIT_FOR_STORAGE: &str = "ichor.maesh.dev/wait-for-storage";
 /// Annotation on a TalosOperation: marks an operation that the agent created. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
+/// Annotation on a TalosOperation: the Talos version that a rollback [returns to](undo.md#talos-versions-and-extensions).
+/// `undo` sets it. Immutable.
+pub const RETURN_TO: &str = "ichor.maesh.dev/return-to";
+/// Annotation on a TalosOperation or TalosConfigPatch: the upgrade or the commit that it undoes. `undo` sets it.
+/// Immutable on an operation.
+pub const UNDOES: &str = "ichor.maesh.dev/undoes";
 /// Annotation on a TalosOperation: skips a machine whose reboot would apply no configuration change. `reboot
 /// --pending` sets it to `true`.
 pub const ONLY_PENDING: &str = "ichor.maesh.dev/only-pending";

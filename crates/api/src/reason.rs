@@ -118,7 +118,7 @@ table! {
     Fine =>
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
-        Complete Skipped UnderPressure;
+        Complete Skipped UnderPressure VersionChanged SchematicChanged;
     // These summarize other work, whose steps have bounds.
     Fine =>
         Upgrading TearingDown Teardown;

@@ -305,6 +305,18 @@ impl TalosOperation {
         })
     }
 
+    /// The Talos version that this rollback returns to, if it names one.
+    pub fn return_to(&self) -> Option<&str> {
+        self.spec.rollback.as_ref()?;
+        self.annotation(names::RETURN_TO)
+    }
+
+    /// The name of the change that this upgrade or rollback undoes.
+    pub fn undoes(&self) -> Option<&str> {
+        self.upgrade_request()?;
+        self.annotation(names::UNDOES)
+    }
+
     /// The target for which the upgrade planner created this operation. See [`TalosCluster::target_id`].
     pub fn planned_for(&self) -> Option<(Component, &str)> {
         let id = self.annotation(names::AUTOMATIC)?;
@@ -403,6 +415,11 @@ impl TalosCluster {
     /// The value of `status.upgrade`.
     pub fn upgrade_status(&self) -> Option<&UpgradeStatus> {
         self.status.as_ref()?.upgrade.as_ref()
+    }
+
+    /// The value of `status.upgrade.history`.
+    pub fn upgrade_history(&self) -> &[UpgradeRecord] {
+        self.upgrade_status().map_or(&[], |status| &status.history)
     }
 
     /// The hold on automatic upgrades.

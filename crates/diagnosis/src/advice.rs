@@ -11,13 +11,16 @@ mod membership;
 mod operation;
 mod patch;
 mod recovery;
-mod release;
 mod restore;
 mod rollout;
+mod undo;
 mod upgrade;
 mod waits;
 
+use std::cell::OnceCell;
+
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
+use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
@@ -32,7 +35,7 @@ pub use self::cluster::{is_ready, new_talosconfig};
 pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
-pub use self::patch::{for_patch, revert_patch};
+pub use self::patch::{for_patch, is_unedited, revert_patch};
 pub use self::recovery::next_at_risk;
 use crate::objects::name_of;
 use crate::{Finding, Group, Reader, Subject, findings, reachability};
@@ -89,8 +92,8 @@ impl Advice {
         let steps = first
             .into_iter()
             .flat_map(Self::choices)
-            .chain(self.steps)
-            .collect();
+            .filter(|step| !self.steps.contains(step));
+        let steps = steps.chain(self.steps.iter().cloned()).collect();
         Self { steps, ..self }
     }
 
@@ -214,6 +217,7 @@ struct Advisor<'a> {
     group: &'a Group<'a>,
     reader: Reader<'a>,
     here: String,
+    past: OnceCell<TalosHistoryStatus>,
 }
 
 impl<'a> Advisor<'a> {
@@ -222,6 +226,7 @@ impl<'a> Advisor<'a> {
             group,
             reader,
             here: reader.given.at(group.namespace),
+            past: OnceCell::new(),
         }
     }
 

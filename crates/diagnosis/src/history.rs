@@ -5,6 +5,7 @@
 
 mod cluster;
 mod damage;
+mod images;
 mod machines;
 mod operations;
 mod pace;
@@ -15,7 +16,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosMachine;
-use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, TalosHistoryStatus};
+use ichor_api::history::{
+    ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus, TalosTarget,
+};
 use ichor_api::reason::{Reason, Remedy};
 use ichor_api::recovery::LossKind;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -70,6 +73,7 @@ pub fn update<'g>(
 ) -> BTreeMap<String, Present<'g>> {
     let mut log = Log {
         changes: &mut history.changes,
+        reached: history.reached.as_ref(),
         group,
         findings: findings::activities(group),
         // Stored times have no fraction.
@@ -89,6 +93,7 @@ pub fn update<'g>(
     }
     let present = log.present;
     trim(&mut history.changes);
+    images::record(history, group);
     present
 }
 
@@ -102,6 +107,7 @@ pub fn has_reached(change: &ChangeRecord, machine: &str) -> bool {
 
 struct Log<'a, 'g> {
     changes: &'a mut Vec<ChangeRecord>,
+    reached: Option<&'a TalosTarget>,
     group: &'a Group<'g>,
     findings: Vec<Finding<'g>>,
     now: Time,
@@ -137,7 +143,11 @@ impl<'g> Log<'_, 'g> {
         match self.changes.iter_mut().find(|own| own.id == change.id) {
             Some(own) => *own = change,
             None if change.result.is_none() && open >= UNFINISHED => return false,
-            None => self.changes.push(change),
+            None => {
+                let is_upgrade = change.type_ == ChangeType::TalosUpgrade;
+                change.before = self.reached.filter(|_| is_upgrade).cloned();
+                self.changes.push(change);
+            }
         }
         true
     }
@@ -278,6 +288,7 @@ fn bound(change: &mut ChangeRecord) {
     for text in versions
         .chain(&mut change.actions)
         .chain(&mut change.user)
+        .chain(&mut change.undoes)
         .chain(&mut change.extensions)
         .chain(message)
     {

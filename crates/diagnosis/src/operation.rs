@@ -276,6 +276,15 @@ fn is_superseded(group: &Group<'_>, machine: Option<&str>, at: Option<&Time>) ->
         .any(|o| single_machine(o) == machine && o.metadata.creation_timestamp.as_ref() > at)
 }
 
+/// An undo creates its operation before it cancels the upgrade.
+fn is_undo_since(operation: &TalosOperation, at: &Time) -> bool {
+    let end = operation
+        .status
+        .as_ref()
+        .and_then(|s| s.finished_at.as_ref());
+    operation.undoes().is_some() && end.is_none_or(|end| end >= at)
+}
+
 /// Measures the age at the agent's last report.
 fn is_recent(group: &Group<'_>, at: Option<&Time>) -> bool {
     group.age(at) < RECENT
@@ -308,6 +317,10 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         && !last.done.is_empty()
         && is_recent(group, Some(&last.canceled_at))
         && !is_superseded(group, None, Some(&last.canceled_at))
+        && !group
+            .operations
+            .iter()
+            .any(|o| is_undo_since(o, &last.canceled_at))
     {
         let total = count(last.done.len() + last.remaining.len(), "machine");
         add(

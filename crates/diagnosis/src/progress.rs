@@ -369,7 +369,8 @@ pub fn versions(operation: &TalosOperation, group: &Group<'_>) -> (Option<String
             recorded.or_else(running)
         }
     };
-    let to = request.to().map_or_else(|| lowest(new), version_of);
+    let to = request.to().or(operation.return_to());
+    let to = to.map_or_else(|| lowest(new), version_of);
     (from.map(|v| v.to_string()), to.map(|v| v.to_string()))
 }
 

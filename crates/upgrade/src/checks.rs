@@ -27,16 +27,36 @@ pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<()
         return Err(skips(Component::Talos, machine, &from, to));
     }
     etcd::check(machine, &from, to)?;
-    if to.minor() < from.minor() {
-        check_downgrade(machine, &from, to)?;
-    }
+    check_minor(machine, &from, to)?;
+    let storage = machine.installer_facts();
+    let storage = storage.and_then(|facts| facts.etcd_storage_version.as_deref()?.parse().ok());
+    check_storage(machine, &from, to, storage.as_ref())
+}
+
+/// Whether the machine's Talos and Kubernetes allow the minor version of `to`. No downgrade of etcd fixes this.
+pub(crate) fn check_minor(
+    machine: &TalosMachine,
+    from: &Version,
+    to: &Version,
+) -> Result<(), Blocker> {
     // A repair within a minor version must not depend on the Node.
-    if to.minor() != from.minor() {
-        let (lowest, highest) = running::kubernetes(machine)?;
-        check_pair(to.minor(), lowest.minor())?;
-        check_pair(to.minor(), highest.minor())?;
+    if to.minor() == from.minor() {
+        return Ok(());
     }
-    Ok(())
+    if to.minor() < from.minor()
+        && release(to.minor()).is_none_or(|r| !r.installs_over.contains(from.minor()))
+    {
+        return Err(Blocker::new(
+            Reason::Downgrade,
+            format!(
+                "Talos {to} is not known to install over {from}, which {} runs. Choose a newer version",
+                name(machine)
+            ),
+        ));
+    }
+    let (lowest, highest) = running::kubernetes(machine)?;
+    check_pair(to.minor(), lowest.minor())?;
+    check_pair(to.minor(), highest.minor())
 }
 
 /// The part of [`check_install`] that earlier steps of a plan do not change.
@@ -166,39 +186,41 @@ fn skips(component: Component, machine: &TalosMachine, from: &Version, to: &Vers
     )
 }
 
-fn check_downgrade(machine: &TalosMachine, from: &Version, to: &Version) -> Result<(), Blocker> {
-    let Some(older) = release(to.minor()).filter(|r| r.installs_over.contains(from.minor())) else {
-        return Err(Blocker::new(
-            Reason::Downgrade,
-            format!(
-                "Talos {to} is not known to install over {from}, which {} runs. Choose a newer version",
-                name(machine)
-            ),
-        ));
+/// The etcd of Talos `to`, if it is older than that of Talos `from`.
+pub(crate) fn older_etcd(from: &Version, to: &Version) -> Option<Minor> {
+    let older = release(to.minor()).filter(|_| to.minor() < from.minor())?;
+    let is_same = release(from.minor()).is_some_and(|r| r.etcd == older.etcd);
+    (!is_same).then_some(older.etcd)
+}
+
+/// Whether the etcd of Talos `to` can read data with the version `storage`.
+pub(crate) fn check_storage(
+    machine: &TalosMachine,
+    from: &Version,
+    to: &Version,
+    storage: Option<&Version>,
+) -> Result<(), Blocker> {
+    let Some(etcd) = older_etcd(from, to).filter(|_| machine.is_control_plane()) else {
+        return Ok(());
     };
-    if !machine.is_control_plane() || release(from.minor()).is_some_and(|r| r.etcd == older.etcd) {
+    let storage = storage.ok_or_else(|| Blocker::unknown(machine, "its etcd storage version"))?;
+    if storage.minor() <= etcd {
         return Ok(());
     }
-    let storage: Version = machine
-        .installer_facts()
-        .and_then(|facts| facts.etcd_storage_version.as_deref()?.parse().ok())
-        .ok_or_else(|| Blocker::unknown(machine, "its etcd storage version"))?;
-    if storage.minor() <= older.etcd {
-        return Ok(());
-    }
-    let downgrade = Command::new("talosctl")
-        .flag("--nodes", &machine.spec.address)
-        .words("etcd downgrade enable")
-        .arg(older.etcd);
+    let downgrade = downgrade_command(machine, etcd);
     Err(Blocker::new(
         Reason::EtcdDowngrade,
         format!(
-            "{} cannot return to Talos {to}, whose etcd {} cannot read the storage version {}. Take a backup, then downgrade etcd first: {downgrade}",
+            "{} cannot return to Talos {to}, whose etcd {etcd} cannot read the storage version {}. Take a backup, then downgrade etcd first: {downgrade}",
             name(machine),
-            older.etcd,
             storage.minor()
         ),
     ))
+}
+
+pub(crate) fn downgrade_command(member: &TalosMachine, etcd: Minor) -> Command {
+    let talosctl = Command::new("talosctl").flag("--nodes", &member.spec.address);
+    talosctl.words("etcd downgrade enable").arg(etcd)
 }
 
 pub(crate) fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {

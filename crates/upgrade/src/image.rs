@@ -1,7 +1,7 @@
 //! Chooses each machine's installer image.
 
 use ichor_api::conditions::UpgradeReason;
-use ichor_api::upgrade::{Component, InstallerFacts};
+use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::running::{self, name};
@@ -256,20 +256,4 @@ pub(crate) fn runs(machine: &TalosMachine, repository: &str, version: &Version) 
         (None, Some(installed)) => split(installed).0 == repository,
         (None, None) => facts.configured_image == Some(format!("{repository}:{version}")),
     }
-}
-
-/// Whether a rollback of the machine would undo an earlier upgrade than the cluster's last one.
-pub fn predates_last_upgrade(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
-    let history = cluster.upgrade_status().map_or(&[][..], |s| &s.history);
-    let last = history
-        .iter()
-        .rev()
-        .filter(|record| record.component == Component::Talos)
-        .find_map(|record| record.to.as_deref());
-    let installed = machine.installation().filter(|record| !record.rollback);
-    last.zip(installed)
-        .is_some_and(|(to, record)| match to.parse::<Version>() {
-            Ok(version) => !Installer::parse(&record.image).installs(&version),
-            Err(_) => record.image != to,
-        })
 }

@@ -13,11 +13,11 @@ pub mod kubernetes;
 pub mod overlay;
 mod plan;
 mod request;
-pub mod revert;
 pub mod rollback;
 pub mod running;
 #[cfg(test)]
 mod tests;
+pub mod undo;
 pub mod untested;
 mod version;
 
@@ -26,10 +26,7 @@ pub use checks::{
     check_backup, check_install, check_kubelet, check_kubernetes, check_planned, is_within_skew,
     requires_backup,
 };
-pub use image::{
-    EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
-    predates_last_upgrade,
-};
+pub use image::{EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install};
 pub use plan::{Hop, Plan, PlannedMachine, plan};
 pub use request::predecessor;
 pub use version::{InvalidVersion, Minor, Version};

@@ -7,15 +7,12 @@ use ichor_api::upgrade::{Component, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::{Change, Kind};
 use ichor_rules::availability::is_off;
-use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::checks::{check_backup, check_kubernetes, check_machine, check_range, requires_backup};
 use crate::compatibility::{Range, release, releases};
 use crate::running::{self, name};
-use crate::{
-    Blocker, Minor, Version, etcd, extensions, installer, needs_install, rollback, untested,
-};
+use crate::{Blocker, Minor, Version, etcd, extensions, installer, needs_install, undo, untested};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -279,20 +276,13 @@ impl Planner<'_> {
         });
         match versions.max_by_key(|(_, version)| *version) {
             Some((machine, newest)) if *newest > target => {
-                let other = match component {
-                    Component::Talos => self
-                        .rollback_to(&target)
-                        .map(|command| format!(", or roll back: {command}"))
-                        .unwrap_or_default(),
-                    Component::Kubernetes if newest.minor() == target.minor() => {
-                        ", or lower the patch version with a TalosOperation that sets upgrade.kubernetes".to_owned()
-                    }
-                    Component::Kubernetes => String::new(),
-                };
+                let undo = undo::command(self.cluster, component, (machine, newest), &target)
+                    .map(|command| format!(", or undo that upgrade: {command}"))
+                    .unwrap_or_default();
                 Err(Blocker::new(
                     Reason::Downgrade,
                     format!(
-                        "{} runs {component} {newest}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newest}{other}",
+                        "{} runs {component} {newest}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newest}{undo}",
                         name(machine),
                         component.key()
                     ),
@@ -300,14 +290,6 @@ impl Planner<'_> {
             }
             _ => Ok(Some(target)),
         }
-    }
-
-    /// The rollback of the machines that are ahead of `target`, if it returns them to that version.
-    fn rollback_to(&self, target: &Version) -> Option<Command> {
-        let machines = self.members.iter().map(|member| member.machine);
-        let (ahead, others): (Vec<_>, Vec<_>) =
-            machines.partition(|m| running::talos(m).is_ok_and(|version| version > *target));
-        rollback::command(self.cluster, &ahead, &others, target)
     }
 
     /// The entries of `via` after `from`, then `target`.
@@ -399,11 +381,7 @@ impl Planner<'_> {
 
     /// The manifests follow the last kubelet, so the versions alone do not show that a hop is complete.
     fn is_unfinished(&self, version: &Version) -> bool {
-        let mut history = self
-            .cluster
-            .upgrade_status()
-            .into_iter()
-            .flat_map(|s| &s.history);
+        let mut history = self.cluster.upgrade_history().iter();
         let last = history.rfind(|record| {
             record.component == Component::Kubernetes
                 && record

@@ -14,7 +14,7 @@ fn ids(text: &str) -> String {
         .replace("OTHER", &"b".repeat(64))
 }
 
-fn merged<T: serde::de::DeserializeOwned>(mut base: Value, changes: &Value) -> T {
+pub(crate) fn merged<T: serde::de::DeserializeOwned>(mut base: Value, changes: &Value) -> T {
     fn merge(base: &mut Value, changes: &Value) {
         match changes.as_object() {
             Some(fields) => fields
@@ -27,7 +27,7 @@ fn merged<T: serde::de::DeserializeOwned>(mut base: Value, changes: &Value) -> T
     serde_json::from_str(&ids(&base.to_string())).unwrap()
 }
 
-fn machine(name: &str, status: &Value) -> TalosMachine {
+pub(crate) fn machine(name: &str, status: &Value) -> TalosMachine {
     let role = if name.starts_with("cp") {
         "controlplane"
     } else {
@@ -42,7 +42,7 @@ fn machine(name: &str, status: &Value) -> TalosMachine {
 }
 
 /// A cluster whose target is Talos v1.14.1, unless `spec` says otherwise.
-fn cluster(spec: &Value) -> TalosCluster {
+pub(crate) fn cluster(spec: &Value) -> TalosCluster {
     let base = json!({"metadata": {}, "spec": {
         "controlPlane": {"count": 1}, "upgrades": {"backup": "Skip"},
         "talos": {"credentialsSecretRef": {"name": "t"}, "version": "v1.14.1"},
@@ -284,42 +284,25 @@ fn the_etcd_conversion_is_announced_and_then_prevents_going_back() {
 }
 
 #[test]
-fn a_rollback_is_suggested_only_if_it_can_reach_the_target() {
-    let upgraded = |name: &str, storage: &str| {
-        let installation = json!({"state": "Booted", "image": "example.com/i:v1.14.1", "previousImage": "example.com/i:v1.13.9", "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
-        let status = json!({"talosVersion": "v1.14.1", "installation": installation, "installer": {"etcdStorageVersion": storage}});
-        machine(name, &status)
-    };
-    let suggested = |target: &str, machines: &[TalosMachine]| {
-        let mut cluster = cluster(&json!({"talos": {"version": target}}));
+fn a_lower_target_names_the_upgrade_to_undo() {
+    let suggested = |spec: Value, to: &str| {
+        let mut cluster = cluster(&spec);
         cluster.metadata = from_value(json!({"name": "demo", "namespace": "default"})).unwrap();
-        let plan = plan(&cluster, machines);
+        let record = json!({"operation": "up", "uid": "u", "component": "Talos", "to": to, "requestedAt": "2026-01-01T00:00:00Z"});
+        cluster.status = from_value(json!({"upgrade": {"history": [record]}})).unwrap();
+        let plan = plan(
+            &cluster,
+            &[machine("cp-1", &json!({"talosVersion": "v1.14.2"}))],
+        );
         assert_eq!(reasons(&plan), [Reason::Downgrade]);
-        let (_, arguments) = plan.blockers[0].message.split_once("ichor rollback")?;
+        let (_, arguments) = plan.blockers[0].message.split_once("ichor undo")?;
         Some(arguments.to_owned())
     };
-    let first = [upgraded("cp-1", "3.6.0"), machine("cp-2", &json!({}))];
-    assert_eq!(suggested("v1.13.9", &first).unwrap(), " cp-1 -n default");
-    assert_eq!(suggested("v1.13.7", &first), None);
-    assert_eq!(suggested("v1.13.9", &[upgraded("cp-1", "3.7.0")]), None);
-    let by_hand = machine("w-1", &json!({"talosVersion": "v1.14.1"}));
-    assert_eq!(
-        suggested("v1.13.9", &[upgraded("cp-1", "3.6.0"), by_hand]),
-        None
-    );
-    let many = ["cp-1", "w-1", "w-2", "w-3", "w-4", "w-5"].map(|name| upgraded(name, "3.6.0"));
-    assert_eq!(
-        suggested("v1.13.9", &many).unwrap(),
-        " --all --of demo -n default"
-    );
-    // `--all` would take this machine below the target.
-    let installation = json!({"state": "Booted", "image": "example.com/i:v1.13.9", "previousImage": "example.com/i:v1.13.8", "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
-    let on_target = machine("w-6", &json!({"installation": installation}));
-    let all = [&many[..], &[on_target]].concat();
-    assert_eq!(suggested("v1.13.9", &all), None);
-    let observed = cluster(&json!({"mode": "Observe", "talos": {"version": "v1.13.9"}}));
-    let blocker = &plan(&observed, &first).blockers[0];
-    assert!(blocker.message.ends_with("to v1.14.1"), "{blocker}");
+    assert_eq!(suggested(json!({}), "v1.14.2").unwrap(), " up -n default");
+    assert_eq!(suggested(json!({}), "v1.14.1"), None);
+    assert_eq!(suggested(json!({"mode": "Observe"}), "v1.14.2"), None);
+    let to = |version: &str| suggested(json!({"talos": {"version": version}}), "v1.14.2");
+    assert!(to("v1.13.9").is_some() && to("v1.12.9").is_none());
 }
 
 #[test]

@@ -151,6 +151,13 @@ impl WithPatch {
         })
     }
 
+    /// Also passes the health checks that fail now, and returns the lines that name them.
+    pub(crate) fn ignore_checks(&mut self) -> Vec<String> {
+        let lines;
+        (self.marker.ignored_checks, lines) = failing_checks(&self.cluster);
+        lines
+    }
+
     /// Stores the marker for this generation of the patch, or for its deletion.
     pub(crate) async fn store(&self, session: &Session, generation: Option<i64>) {
         let mut marker = self.marker.clone();

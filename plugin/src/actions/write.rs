@@ -111,7 +111,7 @@ pub fn wanted(
         Action::Approve | Action::Reject if versions.is_empty() => {
             judged(action, name, object, flags)
         }
-        Action::UpdatePatch => {
+        Action::UpdatePatch if versions.is_empty() => {
             let Some(content) = content else {
                 return Err(Error::usage("no patch content was provided; use -f FILE"));
             };
@@ -120,7 +120,11 @@ pub fn wanted(
         Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::refused(format!(
             "TalosCluster {name} cannot be upgraded because it is being deleted"
         ))),
-        Action::Upgrade | Action::Extensions | Action::Approve | Action::Reject => Ok(Wanted {
+        Action::Upgrade
+        | Action::Extensions
+        | Action::Approve
+        | Action::Reject
+        | Action::UpdatePatch => Ok(Wanted {
             write: Write::Fields(versions.to_vec()),
             is_live: versions.iter().all(|change| change.is_made(object)),
         }),

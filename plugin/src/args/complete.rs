@@ -191,6 +191,11 @@ pub fn complete_change(current: &OsStr) -> Vec<CompletionCandidate> {
     all
 }
 
+/// Completes the argument of `undo`.
+pub fn complete_undo_target(current: &OsStr) -> Vec<CompletionCandidate> {
+    names(current, &[Kind::Operation, Kind::Patch], kinds::UNDO)
+}
+
 /// Names of the unfinished rollouts.
 fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
     let operations =

@@ -57,6 +57,10 @@ pub fn parse_pause_target(text: &str) -> Result<Named, String> {
     parse_named(text, kinds::PAUSE)
 }
 
+pub fn parse_undo_target(text: &str) -> Result<Named, String> {
+    parse_named(text, kinds::UNDO)
+}
+
 pub fn parse_object(text: &str) -> Result<Object, String> {
     let Named { name, kind } = parse_named(text, kinds::DECLARED)?;
     let (plural, kind) = match kind {

@@ -23,7 +23,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Change the software",
-        &["upgrade", "rollback", "extensions", "config"],
+        &["upgrade", "undo", "rollback", "extensions", "config"],
     ),
     ("Maintain the cluster", &["reboot", "shutdown", "backup"]),
     ("Control a change", &["start", "pause", "resume", "cancel"]),

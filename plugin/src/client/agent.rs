@@ -17,6 +17,7 @@ pub enum Feature {
     ReplaceMember,
     WaitForStorage,
     Start,
+    ReturnTo,
 }
 
 impl Feature {
@@ -28,6 +29,7 @@ impl Feature {
             Self::ReplaceMember => ("--replace-member", "0.2.0"),
             Self::WaitForStorage => ("--wait-for-storage", "0.2.0"),
             Self::Start => ("a start or --ignore-checks", "0.2.0"),
+            Self::ReturnTo => ("this undo", "0.3.0"),
         }
     }
 

@@ -66,6 +66,8 @@ pub const PAUSE: &[Kind] = &[Kind::Operation, Kind::Cluster, Kind::Machine, Kind
 pub const DECLARED: &[Kind] = &[Kind::Machine, Kind::Cluster, Kind::Patch];
 /// A machine, by its own name or that of its Node.
 pub const MACHINE_OR_NODE: &[Kind] = &[Kind::Machine, Kind::Node];
+/// The types that name a change for `undo`.
+pub const UNDO: &[Kind] = &[Kind::Operation, Kind::Patch, Kind::Cluster];
 
 /// Checks that a name is a DNS subdomain, as Kubernetes requires, and therefore safe in a URL.
 pub fn check_name(name: &str) -> Result<String, String> {

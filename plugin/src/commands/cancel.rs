@@ -30,7 +30,7 @@ use crate::view::rollout::Machines;
 
 /// Cancel an operation, a removal or a join
 ///
-/// Machines that have already changed stay as they are. To undo a Talos upgrade, use rollback --revert.
+/// Machines that have already changed stay as they are. To return them too, use undo.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("cancel reboot-demo-x7k2p", "cancel worker-1"))]
 pub struct CancelArgs {

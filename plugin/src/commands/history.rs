@@ -31,6 +31,9 @@ pub struct HistoryArgs {
     /// Include unfinished changes in JSON and YAML. The table always has them
     #[arg(long)]
     pub unfinished: bool,
+    /// Include every type of change in JSON and YAML, such as ImageChange. The table always has them
+    #[arg(long)]
+    pub all_types: bool,
     /// Include all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
@@ -107,6 +110,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
             _ => args.unfinished || form.is_none(),
         };
         is_in_period
+            && (args.all_types || form.is_none() || entry.has_released_type())
             && (args.name.is_none()
                 || args
                     .name

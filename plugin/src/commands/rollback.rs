@@ -1,6 +1,5 @@
 //! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
 
-mod checks;
 mod revert;
 
 use clap::Args;
@@ -17,7 +16,7 @@ use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
 
-use self::checks::{Ignored, ignore, ignored_checks};
+use crate::actions::rollback::{MOST_NAMES, ignore, ignored_checks, warn_of_waits};
 use crate::actions::start;
 use crate::actions::submit::Submission;
 use crate::args::cluster::OfFlag;
@@ -30,21 +29,18 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::selection::Selection;
-use crate::plan::snapshot::Snapshot;
-use crate::plan::{gather, rollout};
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::view::render;
 
 /// Return machines to their previous Talos image
 ///
 /// Drains and reboots each machine. Requires the RBAC verb override.
 ///
-/// Each machine installs the image that it ran before its last upgrade. Without --revert, automatic upgrades are then held until the target version changes or the TalosCluster is resumed.
+/// Each machine installs the image that it ran before its last upgrade. Automatic upgrades are then held until the target version changes or the TalosCluster is resumed. To take back a whole upgrade, use undo.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = examples!("rollback --revert -w", "rollback worker-1", "rollback --all --dry-run")
+    after_help = examples!("rollback worker-1", "rollback --role worker --dry-run")
 )]
 #[command(mut_arg("of", |of| of.conflicts_with("machines")))]
 pub struct RollbackArgs {
@@ -53,7 +49,7 @@ pub struct RollbackArgs {
     /// A TalosCluster or its last upgrade selects all of its upgraded machines
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<crate::client::kinds::Named>,
-    /// Undo the whole upgrade: cancel it, roll back every upgraded machine, and set the target versions back
+    /// Undo the last Talos upgrade on every machine, and set the spec back, as undo does
     ///
     /// Opens a pull request if the cluster is managed from Git
     #[arg(long, conflicts_with_all = ["role", "selector"])]
@@ -92,8 +88,6 @@ impl RollbackArgs {
     }
 }
 
-/// How many machines an operation can name.
-const MOST_NAMES: usize = 256;
 const HOLD: &str = "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them.";
 
 /// Lists the machines and their images, asks for confirmation, and requests the operation.
@@ -107,7 +101,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         ));
     }
     let mut selection = args.selection();
-    let whole = Box::pin(named_cluster(session, &args.machines)).await?;
+    let whole = Box::pin(named_cluster(session, args)).await?;
     if whole.is_some() {
         (selection.machines, selection.all, selection.scope.of) = (Vec::new(), true, whole);
     }
@@ -119,21 +113,28 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     if args.revert {
         return Box::pin(revert::run(session, &cluster, &machines, args, io)).await;
     }
-    machines.retain(|m| is_selectable(&cluster, m) || (is_named && image(m).is_some()));
+    let all = resources::machines(
+        session,
+        Some(&session.namespace),
+        Some(name_of(&cluster.metadata)),
+    )
+    .await?;
+    let all = Vec::from_iter(&all);
+    machines.retain(|m| is_selectable(&cluster, m, &all) || (is_named && image(m).is_some()));
     let submission = submission(session, &cluster, &machines, selection, args);
     if let Some(existing) = submission.existing().await? {
         if session.is_dry() {
             io.out_lines(preview(&machines));
             io.out_lines([HOLD]);
         }
-        let ignored = ignored_checks(session, &cluster, args, io).await?;
+        let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
         if args.ignore_checks && session.is_dry() {
             start::check_unpaused(&existing)?;
         } else if args.ignore_checks {
             if asks {
                 start::confirm("Continue the rollback?", io)?;
             }
-            Box::pin(ignore(session, &cluster, &existing, ignored, io)).await?;
+            Box::pin(ignore(session, &cluster, &existing, &ignored, io)).await?;
             return Box::pin(submission.report(existing, "continues", io)).await;
         }
         return Box::pin(submission.attach(existing, io)).await;
@@ -154,8 +155,15 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     io.out_lines(preview(&machines));
     io.out_lines([HOLD]);
     warn_of_blockers(&machines, io);
-    let ignored = ignored_checks(session, &cluster, args, io).await?;
-    Box::pin(warn_of_waits(&submission, &cluster, &ignored, io)).await;
+    let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
+    Box::pin(warn_of_waits(
+        session,
+        submission.operation(),
+        (&cluster, &machines),
+        (&ignored, &[]),
+        io,
+    ))
+    .await;
     if asks {
         confirm(session, &cluster, &machines, io)?;
     }
@@ -163,12 +171,13 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         return Box::pin(submission.submit(std::future::ready(Ok(())), io)).await;
     }
     let operation = submission.request(io).await?;
-    Box::pin(ignore(session, &cluster, &operation, ignored, io)).await?;
+    Box::pin(ignore(session, &cluster, &operation, &ignored, io)).await?;
     Box::pin(submission.report(operation, "created", io)).await
 }
 
 /// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
-async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<String>, Error> {
+async fn named_cluster(session: &Session, args: &RollbackArgs) -> Result<Option<String>, Error> {
+    let names = &args.machines[..];
     let is_whole = |own: &Named| {
         matches!(
             own.kind,
@@ -191,13 +200,11 @@ async fn named_cluster(session: &Session, names: &[Named]) -> Result<Option<Stri
         Some(Found::Cluster(cluster)) => Ok(cluster.metadata.name),
         Some(Found::Operation(own)) => {
             let cluster = resources::cluster(session, &own.spec.cluster_ref.name).await?;
-            let mut history = cluster
-                .upgrade_status()
-                .into_iter()
-                .flat_map(|s| &s.history);
+            let mut history = cluster.upgrade_history().iter();
             let last =
                 history.rfind(|record| record.component == Component::Talos && record.to.is_some());
-            if last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
+            let is_revertible = args.revert && own.spec.upgrade.is_some() && own.installs_talos();
+            if !is_revertible && last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
                 return Err(Error::refused(format!(
                     "cannot roll back TalosOperation {}, because it is not the cluster's last Talos upgrade",
                     name_of(&own.metadata)
@@ -237,28 +244,6 @@ fn submission<'a>(
     }
 }
 
-/// Warns of the downtime, and of everything that would block the rollback.
-async fn warn_of_waits(
-    submission: &Submission<'_>,
-    cluster: &TalosCluster,
-    ignored: &Ignored,
-    io: &mut Io<'_>,
-) {
-    let (session, mut request) = (submission.session, submission.operation());
-    ignored.preview(session, cluster, &mut request);
-    let plans = async {
-        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
-        rollout::plans(session, &snapshot, submission.machines, &request).await
-    };
-    let Ok(plans) = tokio::time::timeout(gather::PATIENCE, Box::pin(plans)).await else {
-        return io.note("Not checked: downtime and what may block the rollback, for lack of time");
-    };
-    let downtime = plans.iter().flatten().filter_map(|p| p.downtime.clone());
-    for line in downtime.chain(render::warnings("rollback", plans.as_deref())) {
-        io.note(&line);
-    }
-}
-
 fn confirm(
     session: &Session,
     cluster: &TalosCluster,
@@ -266,14 +251,10 @@ fn confirm(
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let name = name_of(&cluster.metadata);
-    let action = if machines.is_empty() {
-        "Revert the upgrade".to_owned()
-    } else {
-        format!(
-            "Drain, roll back and reboot {}",
-            count(machines.len(), "machine")
-        )
-    };
+    let action = format!(
+        "Drain, roll back and reboot {}",
+        count(machines.len(), "machine")
+    );
     start::confirm(
         &format!(
             "{action} in TalosCluster {}/{name} ({})?",

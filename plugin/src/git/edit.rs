@@ -1,5 +1,7 @@
 //! Edits the checkout, and checks each edit against a second build.
 
+mod restore;
+
 use std::collections::BTreeSet;
 
 use ichor_text::printable;
@@ -14,7 +16,7 @@ use super::source::{self, Source};
 use super::{Cause, Change, Checkout, Error, Object, Work, items};
 
 /// How many patches, and how many manifests, are tried for one change. Each costs a build.
-const TRIES: usize = 8;
+pub(super) const TRIES: usize = 8;
 
 /// A change that is staged in the checkout and has been checked.
 #[derive(Debug, Default)]
@@ -60,10 +62,11 @@ impl Checkout {
 }
 
 impl<'e> Editor<'e> {
-    async fn run(mut self, work: &Work) -> Result<Prepared, Error> {
+    async fn run(mut self, work: &'e Work) -> Result<Prepared, Error> {
         let mut build = self.build(None).await?;
         let before = build.found().map(|(_, value)| value.clone());
         match (self.found(&build).map(drop), work) {
+            (_, Work::Restore(all)) => Box::pin(self.restore(all)).await?,
             (Ok(()), Work::Set(changes, _)) => {
                 // The fields can be set in different files.
                 for change in changes {

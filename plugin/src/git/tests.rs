@@ -2,6 +2,7 @@
 
 mod hosts;
 mod layouts;
+mod past;
 mod random;
 
 use ichor_api::cluster::GitProvider;

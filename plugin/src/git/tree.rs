@@ -383,7 +383,7 @@ impl Walk<'_> {
     }
 }
 
-fn is_kustomization(file: &str) -> bool {
+pub(super) fn is_kustomization(file: &str) -> bool {
     KUSTOMIZATIONS.contains(&file.rsplit('/').next().unwrap_or_default())
 }
 

@@ -234,6 +234,12 @@ impl Error {
         self
     }
 
+    /// Adds a step that comes before all others.
+    pub(crate) fn first_hint(mut self, text: &str, command: Command) -> Self {
+        self.hints.insert(0, Advice::run(text, command, ""));
+        self
+    }
+
     /// Adds a next step that needs no flags, unless `text` is empty.
     pub(crate) fn note(mut self, text: impl Into<String>) -> Self {
         self.hints

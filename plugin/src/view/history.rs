@@ -40,6 +40,8 @@ impl<'a> Timeline<'a> {
         let mut status = own.and_then(|own| own.status.clone()).unwrap_or_default();
         let patches: Option<Vec<_>> = patches.map(|all| all.iter().map(PatchSummary::of).collect());
         let present = history::update(&mut status, group, patches.as_deref(), clock.now);
+        status.changes.append(&mut status.image_changes);
+        status.changes.sort_by_key(|change| change.started_at.0);
         Self {
             namespace: group.namespace,
             cluster: group.name,
@@ -133,6 +135,10 @@ pub fn title(change: &ChangeRecord) -> String {
         ChangeType::TalosUpgrade => versions("Talos"),
         ChangeType::KubernetesUpgrade => versions("Kubernetes"),
         ChangeType::Rollback => versions("rollback"),
+        ChangeType::ImageChange if change.from == change.to => {
+            format!("image of {name}, outside Ichor")
+        }
+        ChangeType::ImageChange => format!("{} on {name}, outside Ichor", versions("Talos")),
         ChangeType::Reboot => on_machine("reboot"),
         ChangeType::Shutdown => on_machine("shutdown"),
         ChangeType::Reset => on_machine("reset"),

@@ -37,6 +37,7 @@ pub async fn run(
         .required::<TalosCluster>(Select::Name(name))
         .required::<TalosOperation>(Select::Cluster(name))
         .optional::<TalosMachine>(Select::Cluster(name));
+    let mut has_seen_versions = false;
     let followed = watch.follow(io, |store, format| {
         view.display.set_damaged(&store.damaged);
         let Some(cluster) = store.objects.clusters.first() else {
@@ -46,7 +47,13 @@ pub async fn run(
             .iter()
             .all(|(c, version)| cluster.target_version(*c) == Some(version))
         {
+            has_seen_versions = true;
             view.describe(cluster, store, format)
+        } else if has_seen_versions {
+            (
+                vec![format!("{name}: the target versions were changed")],
+                Some(exit::ERROR),
+            )
         } else {
             let line = format!("{name}: waiting for the versions to be merged and synced");
             (vec![line], None)

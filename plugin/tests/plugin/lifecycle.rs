@@ -16,7 +16,7 @@ pub fn upgraded(cluster: &Cluster, name: &str, version: &str) {
         &format!("talosmachines/{name}"),
         json!({"status": {"installation": installation}}),
     );
-    let record = json!({"operation": "o", "uid": "u", "component": "Talos", "to": version, "requestedAt": at});
+    let record = json!({"operation": "o", "uid": "u", "component": "Talos", "to": version, "requestedAt": at, "outcome": "Complete"});
     cluster.patch(
         "talosclusters/demo",
         json!({"status": {"upgrade": {"history": [record]}}}),
@@ -138,7 +138,7 @@ fn rollback_names_the_confirmed_machines_and_is_not_requested_twice() {
 }
 
 #[test]
-fn rollback_is_suggested_until_etcd_prevents_it_and_then_warns() {
+fn a_lower_version_suggests_the_undo_and_a_rollback_warns_of_etcd() {
     let cluster = Cluster::start();
     upgraded(&cluster, "cp-2", "v1.14.1");
     for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
@@ -148,18 +148,20 @@ fn rollback_is_suggested_until_etcd_prevents_it_and_then_warns() {
     }
     let plan = "plan upgrade --talos v1.13.9";
     let blocked = cluster.exits(4, plan).out;
-    let (_, advice) = blocked.split_once("roll back: kubectl ichor ").unwrap();
+    let (_, advice) = blocked
+        .split_once("undo that upgrade: kubectl ichor ")
+        .unwrap();
     let preview = format!("{} --dry-run", advice.lines().next().unwrap());
     let ran = cluster.exits(0, &preview);
-    assert!(ran.out.starts_with("cp-2 will return to:"), "{ran:?}");
+    assert!(ran.out.contains("\ncp-2 will return to:"), "{ran:?}");
     assert!(!ran.err.contains("be blocked"), "{ran:?}");
 
     cluster.patch(
         "talosmachines/cp-2",
         json!({"status": {"installer": {"etcdStorageVersion": "3.7.0"}}}),
     );
-    assert!(!cluster.exits(4, plan).out.contains("rollback"));
-    let warning = cluster.exits(0, &preview).err;
+    assert!(cluster.exits(3, &preview).err.contains("etcd downgrade"));
+    let warning = cluster.exits(0, "rollback cp-2 --dry-run").err;
     assert!(
         warning.contains("be blocked: cp-2 cannot return to Talos v1.13.9"),
         "{warning}"

@@ -88,6 +88,7 @@ pub const CASES: &[(&str, &[&str], bool)] = &[
         &["w-1 -y", "--all -w -y", "w-1 --dry-run=server"],
         true,
     ),
+    ("undo", &["o -y", "o -w -y", "o --dry-run"], true),
     ("report", &["--file FILE.report"], false),
     ("config update-patch", &["p1 -f FILE"], true),
     ("config delete-patch", &["p1"], true),
@@ -170,7 +171,7 @@ fn check_all(flags: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
                     .map(|role| json!({"target": {"role": role}, "repository": repository}));
                 cluster.patch("talosclusters/demo", json!({"spec": {"talos": {"version": "v1.14.1"}, "upgrades": {"installers": installers}}}));
             }
-            if *command == "rollback" {
+            if matches!(*command, "rollback" | "undo") {
                 crate::lifecycle::upgraded(&cluster, "w-1", "v1.14.1");
             }
             cluster.patch(

@@ -147,6 +147,8 @@ TalosOperation:
       - {talos: v1.14.2, target: *selector}
   - {field: automatic, needs: agent, values: [configuration]}
   - {field: only-pending, values: ["true"]}
+  - {field: return-to, values: [v1.14.1]}
+  - {field: undoes, values: [talos-v1.14.2]}
   - {field: pause, values: ["true"]}
   - {field: resume, values: [token]}
   - {field: skip, values: [a]}

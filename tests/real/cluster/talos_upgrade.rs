@@ -393,7 +393,7 @@ fn an_application_that_fails_on_the_new_version_stops_the_upgrade_until_the_roll
         );
         let rollback = why
             .lines()
-            .find(|line| line.trim().starts_with("kubectl ichor rollback"))
+            .find(|line| line.trim().starts_with("kubectl ichor undo"))
             .unwrap();
         run(cluster, &format!("{rollback} --yes")).await;
         let is_done = |all: &[TalosOperation]| {
@@ -409,5 +409,105 @@ fn an_application_that_fails_on_the_new_version_stops_the_upgrade_until_the_roll
         let mut boots = [1, 2, 3].map(|node| cluster.nodes.boots(node));
         boots.sort();
         assert_eq!(boots, [vec![OLD], vec![OLD], vec![OLD, NEW, OLD]]);
+    });
+}
+
+#[test]
+fn undo_returns_a_running_upgrade_and_a_complete_one() {
+    scenario_with(old_talos(3), async |cluster| {
+        install(cluster).await;
+        let upgrade = async || {
+            commit(cluster, |spec| {
+                (spec["talos"]["version"], spec["upgrades"]) =
+                    (json!(NEW), json!({"backup": "Skip"}));
+            })
+            .await;
+        };
+        let undo = "kubectl ichor undo $(kubectl get tcl main -o jsonpath='{.status.upgrade.history[-1].operation}') --yes";
+        let returned = async |count| {
+            let is_done = |all: &[TalosOperation]| {
+                let rollbacks = all.iter().filter(|o| o.spec.rollback.is_some());
+                rollbacks.filter(|o| o.phase() == Complete).count() == count
+            };
+            until_operations(cluster, "the return", 20 * MINUTE, is_done).await;
+            run(cluster, "kubectl wait tcl/main --for=condition=UpToDate --timeout=3m; kubectl ichor history").await;
+            assert_eq!(
+                run(
+                    cluster,
+                    "kubectl get tcl main -o jsonpath={.spec.talos.version}"
+                )
+                .await,
+                OLD
+            );
+            let mut boots = [1, 2, 3].map(|node| cluster.nodes.boots(node));
+            boots.sort();
+            boots
+        };
+
+        upgrade().await;
+        until_machines(cluster, "the second installation", 15 * MINUTE, |all| {
+            all.iter().filter(|m| m.installation().is_some()).count() == 2
+        })
+        .await;
+        run(cluster, undo).await;
+        assert_eq!(
+            returned(1).await,
+            [vec![OLD], vec![OLD, NEW, OLD], vec![OLD, NEW, OLD]]
+        );
+
+        let (client, home) = (cluster.client.clone(), cluster.terminal.home());
+        upgrade().await;
+        until_machines(cluster, "the upgrade", 20 * MINUTE, |all| {
+            let mut facts = all.iter().map(ichor_api::TalosMachine::installer_facts);
+            facts.all(|own| {
+                own.is_some_and(|own| own.etcd_storage_version.as_deref() == Some("3.7.0"))
+            })
+        })
+        .await;
+        run(
+            cluster,
+            "kubectl wait tcl/main --for=condition=UpToDate --timeout=5m",
+        )
+        .await;
+        let _bucket = Backups::start(
+            client,
+            CLUSTERS_NAMESPACE,
+            "main",
+            home,
+            [10, 77, 0, 1].into(),
+        )
+        .await
+        .unwrap();
+        let refusal = run(cluster, &format!("{undo} 2>&1 || echo exit $?")).await;
+        let printed: Vec<_> = refusal
+            .lines()
+            .filter_map(|line| line.strip_prefix("  "))
+            .collect();
+        assert!(
+            refusal.ends_with("exit 3") && printed[1].contains("etcd downgrade"),
+            "{refusal}"
+        );
+        run(
+            cluster,
+            &format!(
+                "{}; {}; sleep 60; {} --yes",
+                printed[0], printed[1], printed[2]
+            ),
+        )
+        .await;
+        let twice = vec![OLD, NEW, OLD, NEW, OLD];
+        assert_eq!(
+            returned(2).await,
+            [vec![OLD, NEW, OLD], twice.clone(), twice]
+        );
+        let etcd = cluster
+            .nodes
+            .client(1)
+            .unwrap()
+            .etcd_status()
+            .await
+            .unwrap();
+        assert_eq!(etcd.storage_version, "3.6.0");
+        run(cluster, "kubectl ichor why").await;
     });
 }

@@ -1,5 +1,5 @@
-//! Follows the override guide for a bad patch outside its window, and then reverts an upgrade, with the
-//! agent's default durations.
+//! Follows the override guide for a bad patch outside its window, and then undoes a release, an
+//! extension and a patch, with the agent's default durations.
 
 use std::time::{Duration, Instant};
 
@@ -247,7 +247,7 @@ async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>
         (2, changes)
     );
     assert!(env.calls_of("Upgrade").is_empty());
-    Box::pin(start_and_revert(env, controller)).await;
+    Box::pin(start_and_undo(env, controller)).await;
 }
 
 /// Commits the TalosCluster with a newer Talos version, and a window that is open one minute a year.
@@ -278,33 +278,109 @@ async fn until_reported(env: &TestEnv, kind: &str, reason: &str) {
     types(env, "admin", &wait, 0).await;
 }
 
-async fn start_and_revert(env: &TestEnv, controller: Controller) {
-    commit_upgrade(env, controller, "1h").await;
-    let overrides = env.overrides().await.len();
-    types(env, "editor", "kubectl ichor start --yes", 0).await;
-    until_reported(env, "top", "Delay").await;
-    assert_eq!(env.overrides().await.len(), overrides);
+/// Undoes `change` with one command and one merge, which leaves `file` as it was `before`.
+async fn undo(env: &TestEnv, controller: Controller, change: &str, (file, before): (&str, &str)) {
+    let gitea = env.real_git().gitea();
     let said = types(
         env,
         "editor",
-        "timeout 480 kubectl ichor rollback --revert --yes -w",
+        &format!("kubectl ichor undo {change} --yes"),
         0,
     )
     .await;
     assert!(said.contains("opened pull request"));
-    until_reported(env, "tcl", "RolledBack").await;
+    if !change.starts_with("tcp/") {
+        until_reported(env, "tcl", "RolledBack").await;
+    }
+    let pulls = gitea.pulls().await.unwrap();
+    gitea
+        .merge(pulls.iter().map(|pull| pull.number).max().unwrap())
+        .await
+        .unwrap();
+    controller.resume(env, &gitea.head().await.unwrap()).await;
+    let [now, before] = [&gitea.text(file).await.unwrap(), before].map(|text| {
+        let mut manifest: Value = serde_saphyr::from_str(text).unwrap();
+        manifest["spec"]["upgrades"]["installers"] = json!(
+            manifest["spec"]["upgrades"]["installers"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default()
+        );
+        manifest
+    });
+    assert_eq!(now, before);
+    until_reported(env, "tcl", "VersionsMatch").await;
+    let again = types(
+        env,
+        "editor",
+        &format!("timeout 480 kubectl ichor undo {change} --yes -w"),
+        0,
+    )
+    .await;
+    assert!(!again.contains("opened pull request"));
+    assert_eq!(gitea.pulls().await.unwrap().len(), pulls.len());
+}
+
+async fn start_and_undo(env: &TestEnv, controller: Controller) {
+    const CLUSTER: &str = "clusters/demo/cluster.yaml";
+    const PATCH: &str = "clusters/demo/kubelet.yaml";
     let gitea = env.real_git().gitea();
-    let last = gitea
-        .pulls()
+    let commit = async |file, text: String| {
+        gitea.write(file, &text).await.unwrap();
+        controller.resume(env, &gitea.head().await.unwrap()).await;
+    };
+    let start = async || {
+        types(env, "editor", "kubectl ichor start --yes", 0).await;
+        until_reported(env, "top", "Delay").await;
+        types(
+            env,
+            "editor",
+            "kubectl get tcl demo -o jsonpath={.status.upgrade.operation}",
+            0,
+        )
+        .await
+    };
+    commit_upgrade(env, controller, "1h").await;
+    let overrides = env.overrides().await.len();
+    let operation = start().await;
+    assert_eq!(env.overrides().await.len(), overrides);
+    let before = gitea
+        .text(CLUSTER)
         .await
         .unwrap()
-        .iter()
-        .map(|pull| pull.number)
-        .max();
-    gitea.merge(last.unwrap()).await.unwrap();
-    controller.resume(env, &gitea.head().await.unwrap()).await;
-    until_reported(env, "tcl", "VersionsMatch").await;
-    types(env, "editor", "kubectl ichor why", 0).await;
+        .replace("v1.14.2", "v1.14.1");
+    undo(env, controller, &operation, (CLUSTER, &before)).await;
     assert_eq!(env.machine_of("cp-1").system().version, "v1.14.1");
     assert_eq!(env.calls_of("Upgrade").len(), 2);
+
+    let systems = || WORKERS.map(|name| env.machine_of(name).system());
+    let (plain, mut manifest) = (systems(), serde_saphyr::from_str::<Value>(&before).unwrap());
+    let repository = format!("factory.talos.dev/metal-installer/{}", "e".repeat(64));
+    manifest["spec"]["upgrades"]["installers"] =
+        json!([{"target": {"role": "worker"}, "repository": repository}]);
+    commit(CLUSTER, serde_saphyr::to_string(&manifest).unwrap()).await;
+    until_reported(env, "top", "WindowClosed").await;
+    let operation = start().await;
+    assert_ne!(systems(), plain);
+    undo(env, controller, &operation, (CLUSTER, &before)).await;
+    assert_eq!((systems(), env.calls_of("Upgrade").len()), (plain, 4));
+
+    let before = gitea.text(PATCH).await.unwrap();
+    let bad = before.replace("machine: {", "machine: {sysctls: {user.bad: \"1\"}, ");
+    let has_setting = || {
+        WORKERS
+            .iter()
+            .any(|name| env.machine_of(name).active_config().contains("user.bad"))
+    };
+    manifest["spec"]["upgrades"]["installers"] = json!([]);
+    (
+        manifest["spec"]["rollout"],
+        manifest["spec"]["configuration"],
+    ) = (json!({}), json!({"settle": "1s"}));
+    commit(CLUSTER, serde_saphyr::to_string(&manifest).unwrap()).await;
+    commit(PATCH, bad).await;
+    eventually("the bad setting", async || has_setting()).await;
+    undo(env, controller, "tcp/kubelet", (PATCH, &before)).await;
+    eventually("the undo of the patch", async || !has_setting()).await;
+    types(env, "editor", "kubectl ichor why", 0).await;
 }

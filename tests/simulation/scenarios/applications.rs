@@ -107,7 +107,7 @@ fn the_only_node_is_judged_after_its_upgrade_and_the_loss_can_be_accepted() {
             world,
             "kubectl ichor why",
             4,
-            &["default/photos", "rollback --revert"],
+            &["default/photos", "ichor undo talos-"],
         )
         .await;
         assert!(
@@ -147,7 +147,7 @@ fn a_patch_stops_at_its_first_machine_until_it_is_reverted_or_corrected() {
                 world,
                 "kubectl ichor why",
                 4,
-                &["default/photos", "delete tcp bad"],
+                &["default/photos", "undo tcp/bad"],
             )
             .await;
             if is_corrected {

@@ -68,7 +68,7 @@ fn advice_for_a_lowered_target_rolls_the_machines_back() {
             .until(5, "the target is too low", || is("Downgrade"))
             .await;
         let why = world.run_command("kubectl ichor why").await.text();
-        let (_, advice) = why.split_once("roll back: ").expect(&why);
+        let (_, advice) = why.split_once("undo that upgrade: ").expect(&why);
         world.types(advice.lines().next().unwrap()).await;
         world
             .until(60, "the rollback has finished", || is("VersionsMatch"))

@@ -90,7 +90,7 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                     let status = on_one_screen(
                         world,
                         "status",
-                        &["Needs action:", "Last: patch tuning", "rollback --revert"],
+                        &["Needs action:", "Last: patch tuning", "ichor undo"],
                     )
                     .await;
                     assert_eq!(
@@ -103,7 +103,7 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                     on_one_screen(
                         world,
                         &format!("status {canary}"),
-                        &["kube-system/cni", "rollback --revert"],
+                        &["kube-system/cni", "ichor undo"],
                     )
                     .await;
                     let progress = world

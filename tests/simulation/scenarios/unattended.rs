@@ -206,12 +206,16 @@ fn an_untidy_year_needs_a_person_only_for_bad_changes_and_a_dead_machine() {
                 clock::minutes(1).await;
             }
             assert!(clock::now().duration_since(began).as_hours() >= 365 * 24);
-            let revert = "kubectl ichor rollback --revert --of demo";
+            // The name of an operation ends with a hash.
+            let revert = "kubectl ichor undo talos-";
+            for (_, command) in commands.iter_mut().filter(|own| own.1.starts_with(revert)) {
+                command.truncate(revert.len());
+            }
             let expected = [
                 (5, revert.to_owned()),
-                (8, "kubectl delete tcp bad".to_owned()),
+                (8, "kubectl ichor undo tcp/bad".to_owned()),
                 (9, revert.to_owned()),
-                (10, "kubectl delete tcp volumes".to_owned()),
+                (10, "kubectl ichor undo tcp/volumes".to_owned()),
                 (11, "kubectl ichor replace cp-2 --with cp-4".to_owned()),
                 (
                     11,

@@ -71,7 +71,7 @@ impl World {
             }
             ["kubectl", "get" | "describe" | "logs", ..] => Some(Ok(())),
             ["kubectl", arguments @ ..] => self.kubectl(user, arguments).await,
-            ["talosctl", "-n", address, arguments @ ..] => {
+            ["talosctl", "-n" | "--nodes", address, arguments @ ..] => {
                 self.talosctl(address, arguments).await.map(Ok)
             }
             _ => None,
@@ -293,6 +293,7 @@ impl World {
                 clock::seconds(1).await;
                 self.restore_power(&machine.name).await;
             }
+            ["etcd", "downgrade", "enable", "3.6"] => self.sim.downgrade_etcd(),
             ["etcd", "leave"] => Box::pin(self.call_as_user(machine, None)).await?,
             [
                 "reset",

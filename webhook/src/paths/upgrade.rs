@@ -69,7 +69,7 @@ pub(super) async fn cluster(
     Ok(admitted)
 }
 
-/// `rollback --revert` lowers the target while the machines still run the newer version.
+/// `undo` lowers the target while the machines still run the newer version.
 async fn is_rolling_back(judge: &Judge, request: &Request) -> bool {
     let of_cluster = format!("spec.clusterRef.name={}", request.name());
     let listed = judge
@@ -80,7 +80,7 @@ async fn is_rolling_back(judge: &Judge, request: &Request) -> bool {
         .iter()
         .flatten()
         .flatten()
-        .any(|o| o.spec.rollback.is_some() && !o.phase().is_over())
+        .any(|o| (o.spec.rollback.is_some() || o.undoes().is_some()) && !o.phase().is_over())
 }
 
 /// Labels that choose an installer require the permission to set that installer. This includes the

@@ -435,6 +435,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
         _ if let InstallFact::Failed(failure) = &s.install => {
             return Step::Install(InstallStep::Pause(failure.clone()));
         }
+        _ if s.install == InstallFact::Passed => return Step::Install(InstallStep::Requeue),
         _ if s.install == InstallFact::FellBack => {
             "the machine did not boot the installed image".to_owned()
         }

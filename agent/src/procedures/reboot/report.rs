@@ -22,10 +22,6 @@ pub(super) async fn report(
         message.to_owned()
     };
     let progress = Progress {
-        machine: &observed.snapshot.machine,
-        phase,
-        reason,
-        message,
         ended_boot,
         // Only those that a finished machine has lost stay on record.
         daemon_sets: phase.is_over().then_some(&observed.lost),
@@ -33,6 +29,7 @@ pub(super) async fn report(
             .blocking_pod
             .as_ref()
             .filter(|_| reason == Reason::DrainFailed),
+        ..Progress::new(&observed.snapshot.machine, phase, reason, message)
     };
     record(ctx, observed, progress).await
 }

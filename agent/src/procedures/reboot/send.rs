@@ -45,12 +45,11 @@ impl Request for EndBoot {
             record.boot_id.clone_from(&intent.boot_id);
             status.recovery = Some(record);
         }
-        // The operation that boots an image also verifies it.
-        if let Some(record) = status
-            .installation
-            .as_mut()
-            .filter(|record| intent.reboot && record.is_pending())
-        {
+        // The operation that boots an image also verifies it, unless it then returns from that image.
+        let is_return = before.operation.return_to().is_some();
+        if let Some(record) = status.installation.as_mut().filter(|record| {
+            intent.reboot && record.is_pending() && (record.rollback || !is_return)
+        }) {
             record.operation_uid = before.operation.metadata.uid.clone().unwrap_or_default();
         }
     }

@@ -140,7 +140,7 @@ impl Advisor<'_> {
 
     /// Warns that `Observe` mode refuses the command of `advice`, if it does.
     pub(super) fn in_mode(&self, mut advice: Advice) -> Advice {
-        const DISRUPTIVE: [&str; 5] = ["reboot", "remove", "replace", "reset", "rollback"];
+        const DISRUPTIVE: [&str; 6] = ["reboot", "remove", "replace", "reset", "rollback", "undo"];
         let command = advice.command.as_deref().unwrap_or_default();
         let verb = command
             .strip_prefix("kubectl ichor ")

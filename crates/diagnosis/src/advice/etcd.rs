@@ -130,7 +130,8 @@ impl Advisor<'_> {
                 };
                 let text =
                     format!("{name} runs, but its etcd is unhealthy. If the data is damaged, {fix}:");
-                self.run(text, ichor(command, name).words("--queue")).after(Some(super::inspect(machine)))
+                let first = [super::inspect(machine)].into_iter().chain(self.undo_last_changes(machine));
+                self.run(text, ichor(command, name).words("--queue")).after(first)
             })
     }
 

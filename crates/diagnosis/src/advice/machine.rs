@@ -12,6 +12,7 @@ use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
+use super::patch::undo_patch;
 use super::{
     AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, inspect, is_ready, talosctl,
 };
@@ -69,13 +70,13 @@ impl Advisor<'_> {
                 format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"),
                 talosctl(address, "service kubelet restart"),
                 "",
-            ),
+            ).after(self.undo_last_changes(machine)),
             Some(Ready::EtcdUnhealthy) if self.has_multiple_clusters() => self.multiple_clusters(),
             Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => self.rejoin(machine),
             Some(Ready::StaleEtcdData) => self.rejoin(machine),
             Some(Ready::EtcdUnhealthy) if let Some(advice) = self.renew_member(machine) => advice,
             Some(Ready::EtcdUnhealthy) => {
-                Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
+                Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "").or(self.undo_last_changes(machine))
             }
             Some(Ready::Maintenance) => self.maintenance(machine),
             Some(Ready::DuplicateAddress) => {
@@ -356,15 +357,19 @@ Some(ConfigurationReason::Waiting) => {
                 );
             }
         }
+        let only = reverted.first().filter(|_| reverted.len() == 1);
+        let undo = only.and_then(|name| undo_patch(self.group.patch(name)?, "", true, &self.here));
         if machine.boot_failure().is_none() {
-            return self.run(
-                format!("Correct or delete {patch}. To list the patches:"),
-                Command::new("kubectl get tcp"),
-            );
+            return self
+                .run(
+                    format!("Correct or delete {patch}. To list the patches:"),
+                    Command::new("kubectl get tcp"),
+                )
+                .after(undo);
         }
         self.run(
             format!("Correct or delete {patch}. If the patch did not cause the failure, retry the same value:"),
             ichor("resume", name),
-        )
+        ).after(undo)
     }
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{Advice, Advisor, ichor};
 use crate::Finding;
-use crate::objects::name_of;
+use crate::objects::{has_not_recovered, name_of};
 use crate::operation::{action, reset_machine};
 
 impl Advisor<'_> {
@@ -89,13 +89,29 @@ impl Advisor<'_> {
             name_of(&m.metadata) == machine
                 && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
         };
-        let fix = self.group.machines.iter().find(awaits_services).map(|_| {
+        let booting = self.group.machines.iter().find(awaits_services);
+        let is_suspect = (is_stopped || booting.is_some()) && has_not_recovered(operation, machine);
+        let undo = self
+            .undo_operation(operation, machine)
+            .filter(|_| is_suspect);
+        // Once the spec has dropped the extension, nobody wants its service configured.
+        let is_wanted = undo.is_none()
+            || self.group.cluster.is_some_and(|c| {
+                operation
+                    .planned_for()
+                    .is_none_or(|(component, id)| id == c.target_id(component))
+            });
+        let wait = booting.filter(|_| is_wanted).map(|_| {
             Advice::note(format!(
                 "{machine} finishes its boot when its extension services have started. If a service waits for its configuration, add a patch with its ExtensionServiceConfig, which the machine receives while it boots."
             ))
         });
-        let fix = fix.or_else(|| self.remedy(remedy?, operation, matter));
-        match (operation.phase(), fix) {
+        let fix = match booting {
+            Some(_) => undo.clone().map(|undo| undo.after(wait.clone())).or(wait),
+            None => remedy.and_then(|remedy| self.remedy(remedy, operation, matter)),
+        };
+        let undo = undo.filter(|_| booting.is_none());
+        let advice = match (operation.phase(), fix) {
             (OperationPhase::Complete, _) => {
                 Advice::note(format!("Power {machine} on to return it to service."))
             }
@@ -108,7 +124,8 @@ impl Advisor<'_> {
                 &format!("The {action} continues automatically. To cancel it"),
                 name,
             ),
-        }
+        };
+        advice.after(undo)
     }
 
     /// The step that removes the cause for which an operation has stopped, if a command can.

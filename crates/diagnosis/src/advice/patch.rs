@@ -51,22 +51,40 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
 
 /// How to revert the last change of `patch`, after `text`. `is_whole` means that none of its settings should stay.
 pub fn revert_patch(patch: &TalosConfigPatch, text: &str, is_whole: bool, here: &str) -> Advice {
-    let name = name_of(&patch.metadata);
-    let (purpose, command) = match &patch.spec.patch_from {
-        Some(source) => {
-            let secret = &source.secret_key_ref.name;
-            return Advice::note(format!("{text} Its settings are in Secret {secret}."));
-        }
-        None if is_from_git(patch) => (
-            "find its file in Git",
-            ichor("where", &format!("tcp/{name}")),
-        ),
-        // Deleting a patch that had an earlier version would also drop the settings of that version.
-        None if is_whole && patch.metadata.generation == Some(1) => (
-            "delete the patch, which is new",
-            Command::new("kubectl delete tcp").arg(name),
-        ),
-        None => ("edit the patch", ichor("config update-patch", name)),
+    if let Some(undo) = undo_patch(patch, text, is_whole, here) {
+        return undo;
+    }
+    if let Some(source) = &patch.spec.patch_from {
+        let secret = &source.secret_key_ref.name;
+        return Advice::note(format!("{text} Its settings are in Secret {secret}."));
+    }
+    let edit = ichor("config update-patch", name_of(&patch.metadata));
+    Advice::run(format!("{text} To edit the patch:"), edit, here)
+}
+
+/// Like [`revert_patch`], if `undo` knows the patch's earlier state.
+pub(super) fn undo_patch(
+    patch: &TalosConfigPatch,
+    text: &str,
+    is_whole: bool,
+    here: &str,
+) -> Option<Advice> {
+    let purpose = if is_from_git(patch) {
+        "The patch can reach further machines until the merge, unless you add --override. To open a pull request that undoes its last change"
+    } else if is_whole && is_unedited(patch) {
+        "To delete the patch, which is new"
+    } else {
+        return None;
     };
-    Advice::run(format!("{text} To {purpose}:"), command, here)
+    let undo = ichor("undo", &format!("tcp/{}", name_of(&patch.metadata)));
+    Some(Advice::run(
+        format!("{text} {purpose}:").trim_start(),
+        undo,
+        here,
+    ))
+}
+
+/// Whether deleting the patch drops no settings of an earlier version. A Secret has no generation.
+pub fn is_unedited(patch: &TalosConfigPatch) -> bool {
+    patch.metadata.generation == Some(1) && patch.spec.patch_from.is_none()
 }

@@ -12,7 +12,7 @@ use ichor_rollout::stored::undoes_at_boot;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::release::has_image;
+use super::undo::has_image;
 use super::{AUTOMATIC, Advice, Advisor, edit, ichor, revert_patch};
 use crate::Group;
 use crate::objects::name_of;
@@ -73,7 +73,7 @@ impl Advisor<'_> {
         // The version of etcd's data can block a control plane, and every machine after it.
         all.sort_by_key(|m| m.is_control_plane());
         let all: Vec<_> = all.iter().map(|m| name_of(&m.metadata)).collect();
-        let rollback = can_roll_back.then(|| self.roll_back(&all));
+        let rollback = can_roll_back.then(|| self.roll_back(machine, &all));
         let lost = machine.workload_losses();
         let wait = (record.losses.is_empty() && lost.iter().all(|loss| loss.starting))
             .then(|| Advice::note("The pods run without restarts, so they may still be starting."));
@@ -89,11 +89,6 @@ impl Advisor<'_> {
                     ichor("reboot", name).words("--allow-downtime"),
                 )
             });
-        let release = record.kubernetes_target.as_ref().map(|version| {
-            Advice::note(format!(
-                "If Kubernetes {version} is the cause, upgrade to a patch release that fixes it. The loss does not block that upgrade."
-            ))
-        });
         // Such a check, for example for running backups, can fail without any change.
         let is_late = !record.losses.is_empty()
             && record
@@ -108,9 +103,7 @@ impl Advisor<'_> {
         let mut steps: Vec<_> = inspect
             .or(wait)
             .into_iter()
-            .chain(rollback.or(boot))
-            .chain(release)
-            .chain(self.revert(machine))
+            .chain(self.undo_suspects(machine, rollback.or(boot)))
             .collect();
         if steps.iter().all(|step| step.command.is_none()) {
             steps.push(self.show_pods(machine));

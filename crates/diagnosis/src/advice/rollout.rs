@@ -146,7 +146,7 @@ impl Advisor<'_> {
         .after(self.if_unreachable(&down[0]))
     }
 
-    /// Offers the rollback if a Talos upgrade has broken a DaemonSet.
+    /// Offers the undo of the change that has broken a DaemonSet.
     fn daemon_set(&self, operation: &TalosOperation) -> Advice {
         let resume = self.run(
             "If you have fixed the pod, resume:",
@@ -164,7 +164,7 @@ impl Advisor<'_> {
             return self.resume(operation, Some(self.skip(operation, name)));
         }
         let undo = match operation.spec.upgrade {
-            Some(_) => Some(self.roll_back(&[name])),
+            Some(_) => self.undo_operation(operation, name),
             None => self.revert(machine),
         };
         resume
@@ -172,15 +172,9 @@ impl Advisor<'_> {
             .or([self.leave_out(operation, name)])
     }
 
-    /// Advice for a machine that stops a rollout. If it has booted the new image, the rollback comes first.
+    /// Advice for a machine that stops a rollout. If an upgrade has changed it, the undo comes first.
     pub(super) fn skip(&self, operation: &TalosOperation, name: &str) -> Advice {
-        let is_upgraded = self.group.machine(name).is_some_and(|m| {
-            super::release::has_image(m)
-                && !super::is_unreachable(m)
-                && m.installation().map(|last| &last.operation_uid)
-                    == operation.metadata.uid.as_ref()
-        });
-        let rollback = is_upgraded.then(|| self.roll_back(&[name]));
+        let rollback = self.undo_operation(operation, name);
         let skip = self.leave_out(operation, name);
         let log = self.group.machine(name).filter(|_| skip.risky).map(|m| {
             Advice::run(

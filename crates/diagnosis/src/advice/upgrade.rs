@@ -1,12 +1,13 @@
 //! Advice for an upgrade that is blocked or held.
 
-use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::conditions::{IMAGE_CHANGED, UpgradeReason as Reason};
 use ichor_api::upgrade::Component;
-use ichor_rules::availability::is_off;
-use ichor_rules::membership::is_member;
-use ichor_text::shell::Command;
+use ichor_text::abridged;
+use ichor_upgrade::undo::Subject;
+use ichor_upgrade::{Version, needs_install, running};
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
+use crate::objects::name_of;
 
 impl Advisor<'_> {
     pub(super) fn upgrade(&self, reason: Reason) -> Advice {
@@ -31,7 +32,8 @@ impl Advisor<'_> {
             Reason::MachineSkipped => {
                 "Remove the skipped machines, or repair them and then upgrade them"
             }
-            Reason::RolledBack => "To install the same image again",
+            Reason::RolledBack => return self.rolled_back(),
+            Reason::Downgrade if let Some(advice) = self.lower_spec() => return advice,
             Reason::UpgradeCanceled | Reason::ExplicitUpgrade => {
                 "Change the target version, or upgrade to the same target again"
             }
@@ -42,59 +44,84 @@ impl Advisor<'_> {
                 );
             }
         };
-        let text = format!("{text}, which requires the role ichor-admin:");
-        Advice {
-            risky: reason == Reason::RolledBack,
-            steps: Vec::from_iter(
-                self.keep_version()
-                    .or_else(|| self.keep_extensions())
-                    .filter(|_| reason == Reason::RolledBack),
-            ),
-            ..self.run(text, ichor("resume", &format!("tcl/{}", self.group.name)))
+        self.resume_upgrades(text)
+    }
+
+    fn resume_upgrades(&self, purpose: &str) -> Advice {
+        let text = format!("{purpose}, which requires the role ichor-admin:");
+        self.run(text, ichor("resume", &format!("tcl/{}", self.group.name)))
+    }
+
+    /// Advice for a target that is held because a machine has left it.
+    fn rolled_back(&self) -> Advice {
+        let target = self
+            .group
+            .cluster
+            .map(|c| (c, c.target_version(Component::Talos)));
+        let outside = self.group.machines.iter().filter(|m| {
+            let lacks_target = target.is_some_and(|(cluster, version)| {
+                let version = version
+                    .or(m.talos_version())
+                    .and_then(|v| v.parse::<Version>().ok());
+                version.is_some_and(|version| needs_install(cluster, m, &version))
+            });
+            m.is(IMAGE_CHANGED) && lacks_target
+        });
+        let outside: Vec<_> = outside.map(|m| name_of(&m.metadata)).collect();
+        let undo = |condition, change| self.undo(condition, Subject::Change(change));
+        if outside.is_empty() {
+            let undo = self
+                .returned_from()
+                .and_then(|own| undo("Wait for a corrected release or, to give this one up,", own));
+            return self
+                .resume_upgrades("To install the same version again")
+                .risky()
+                .after(undo);
         }
+        let last = self.last_upgrade(Component::Talos, None);
+        let undo = last.and_then(|own| undo("If the upgrade was the problem,", own));
+        let accident = self.resume_upgrades(&format!(
+            "The image of {} was changed outside Ichor. If that was a mistake, install the target again",
+            abridged(&outside, 5)
+        ));
+        if self.group.machines.iter().any(|m| m.damage().is_some()) {
+            return accident.risky().after(undo);
+        }
+        accident.or(undo)
     }
 
-    /// How to give up a new schematic that was rolled back.
-    fn keep_extensions(&self) -> Option<Advice> {
-        self.group.cluster?.installers().first()?;
-        let remove =
-            Command::new("kubectl ichor extensions remove EXTENSION").flag("--of", self.group.name);
-        Some(self.run("To keep the previous image, undo the change of spec.upgrades.installers. If you added an extension:", remove))
-    }
-
-    /// How to make the Talos version of the machines that were rolled back the target again.
-    fn keep_version(&self) -> Option<Advice> {
-        let cluster = self.group.cluster?;
-        let lowest = cluster.upgrade_status()?.talos_version.as_deref()?;
-        if cluster
-            .target_version(Component::Talos)?
-            .trim_start_matches('v')
-            == lowest.trim_start_matches('v')
+    /// Advice for a spec that is lower than the machines. It never begins by spreading a change outside Ichor.
+    fn lower_spec(&self) -> Option<Advice> {
+        const CONDITION: &str = "If the spec is right,";
+        let (cluster, facts) = self.group.cluster.zip(self.facts())?;
+        let reverted = Component::ALL
+            .into_iter()
+            .filter_map(|component| facts.reverted(component));
+        let mut reverted: Vec<_> = reverted.collect();
+        reverted.sort_by_key(|change| std::cmp::Reverse(&change.started_at));
+        let keep = self.run(
+            "To keep the machines as they are, raise the version in the spec. To see the versions:",
+            ichor("plan upgrade", self.group.name),
+        );
+        if let Some(undo) = reverted
+            .iter()
+            .find_map(|own| self.undo(CONDITION, Subject::Change(own)))
         {
-            return None;
+            return Some(undo.or([keep]));
         }
+        let undo = self.undo(CONDITION, Subject::Spec)?;
+        let target = cluster
+            .target_version(Component::Talos)
+            .and_then(|v| v.parse().ok());
         let versions = self
             .group
             .machines
             .iter()
-            .filter(|m| is_member(m) && !is_off(m));
-        let mut versions = versions.filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
-        Some(if versions.all(|version| version == lowest) {
-            self.run(
-                if super::is_from_git(cluster) {
-                    format!(
-                        "To stay on Talos {lowest}, merge the pull request. To find or open it:"
-                    )
-                } else {
-                    format!("To stay on Talos {lowest}:")
-                },
-                ichor("upgrade", self.group.name).flag("--talos", lowest),
-            )
-        } else if let Some(revert) = self.revert_release("Wait for a corrected release, or", &[]) {
-            revert
+            .filter_map(|m| running::talos(m).ok());
+        Some(if target.is_some() && versions.min() > target {
+            keep.or([undo])
         } else {
-            let all = Command::new("kubectl ichor rollback --all").flag("--of", self.group.name);
-            self.run(format!("Wait for a corrected release, or return the other machines to Talos {lowest} too, which reboots them:"), all)
+            undo.or([keep])
         })
     }
 }

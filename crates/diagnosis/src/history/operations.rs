@@ -45,6 +45,7 @@ pub fn request(operation: &TalosOperation, group: &Group<'_>) -> Option<ChangeRe
     let mut change = ChangeRecord::new(id, type_of(operation)?, KIND, name_of(meta), at.clone());
     (change.from, change.to) = progress::versions(operation, group);
     change.extensions = progress::extensions(operation, group);
+    change.undoes = operation.undoes().map(str::to_owned);
     if let Some(machine) = single_machine(operation) {
         (change.machines, change.total) = (vec![machine.to_owned()], 1);
     }
@@ -81,6 +82,7 @@ impl<'g> Log<'_, 'g> {
         let (new, status) = (request(operation, self.group)?, operation.status.as_ref());
         let finished_at = status.and_then(|s| s.finished_at.as_ref());
         let mut change = self.recorded(new.clone());
+        change.undoes.clone_from(&new.undoes);
         if change.user.is_none() {
             change.user = self
                 .version_setter(operation)

@@ -43,7 +43,7 @@ pub struct Call<'a> {
     pub content: Option<&'a Content>,
     /// For [`Action::Approve`]: the consent for a machine in maintenance mode.
     pub joining: Option<super::Joining<'a>>,
-    /// For [`Action::Upgrade`] and [`Action::Extensions`]: the new versions or installers.
+    /// The fields to set, such as new versions or installers.
     pub versions: &'a [Change],
     /// The value from which the new one was computed. The object must still have it.
     pub base: Option<&'a Change>,
@@ -55,6 +55,10 @@ pub struct Call<'a> {
     pub start: Option<&'a crate::actions::start::WithPatch>,
     /// The change in the user's terms, for the pull request. Empty if the fields say it all.
     pub summary: &'a str,
+    /// Whether the change takes back an earlier one.
+    pub is_undo: bool,
+    /// The edit in Git, if it restores earlier text instead of setting the fields.
+    pub restore: Option<&'a crate::git::Work>,
     /// Whether Git's credential helper may prompt the user.
     pub interactive: bool,
     /// Whether to skip prompts.
@@ -78,6 +82,8 @@ impl<'a> Call<'a> {
             now: false,
             start: None,
             summary: "",
+            is_undo: false,
+            restore: None,
             interactive: false,
             silent: false,
             fingerprint_only: false,

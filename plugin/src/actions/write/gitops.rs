@@ -251,6 +251,7 @@ pub fn by_hand(gathered: &Gathered, write: &Write, edit: Option<Edit>) -> String
             patch["$patch"] = "delete".into();
             "Delete"
         }
+        Work::Restore(_) => "Restore",
         Work::Set(changes, _) => {
             // After an override the cluster has the change, but the source still needs it.
             for change in &changes {

@@ -24,6 +24,8 @@ pub(crate) struct Ended {
     pub completed: bool,
     /// The API server's message, if the write failed because the content was rejected.
     pub content_refused: Option<String>,
+    /// The record of a completed write.
+    pub written: Option<(AuditRecord, GitOpsReport)>,
 }
 
 /// The document for `-o json` and `-o yaml`.
@@ -82,6 +84,9 @@ impl Call<'_> {
             code,
             completed: ended.is_ok(),
             content_refused,
+            written: ended
+                .ok()
+                .map(|finished| (finished.record, finished.report)),
         })
     }
 

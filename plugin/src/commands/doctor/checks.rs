@@ -245,6 +245,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend(bases::rebuilds(found));
     checks.extend(storage::checks(found));
     checks.extend(versions::newer(found));
+    checks.extend(versions::lost_extensions(found));
     checks.extend(older_builds::checks(found));
     checks.extend_from_slice(&found.evidence.changes);
     checks.extend(tuppr::conflict(found));

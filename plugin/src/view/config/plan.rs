@@ -61,6 +61,11 @@ enum Effect {
 }
 
 impl Change {
+    pub fn needs_reboot(&self) -> bool {
+        self.effect == Effect::Reboot
+            && matches!(self.action, Action::Set | Action::Delete | Action::Revert)
+    }
+
     pub fn new(entry: &Entry, action: Action, risk: &Risk) -> Self {
         let effect = match risk.class {
             Class::Live => Effect::Live,
@@ -151,6 +156,16 @@ impl Patch {
 }
 
 impl Report {
+    /// The paths of the changes for which `which` is true.
+    pub fn paths(&self, which: impl Fn(&Change) -> bool) -> Vec<&str> {
+        let groups = self.patches.iter().flat_map(|patch| &patch.groups);
+        let changes = groups
+            .flat_map(|group| &group.changes)
+            .filter(|own| which(own));
+        let paths: std::collections::BTreeSet<_> = changes.map(|own| own.path.as_str()).collect();
+        paths.into_iter().collect()
+    }
+
     pub fn lines(&self, width: Option<usize>) -> Vec<String> {
         let mut paragraphs: Vec<_> = self
             .patches

@@ -239,6 +239,7 @@ fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'
             | ChangeType::Reset
             | ChangeType::Join
             | ChangeType::Removal
+            | ChangeType::ImageChange
     );
     let mut reached = change
         .machines
@@ -305,6 +306,11 @@ impl Entry<'_> {
     /// Whether this is a backup that no user requested.
     pub fn is_routine(&self) -> bool {
         self.type_ == BACKUP && self.requested_by == Some(AUTOMATIC_USER)
+    }
+
+    /// Whether the first releases of `history -o json` had this type.
+    pub fn has_released_type(&self) -> bool {
+        self.type_ != ChangeType::ImageChange.as_str()
     }
 
     /// Whether the object requested the change, or is its cluster or one of its machines.

@@ -133,6 +133,11 @@ fn details(entry: &Entry<'_>, wide: bool) -> Vec<String> {
     details.extend(
         entry
             .change
+            .and_then(|change| Some(format!("undoes {}", change.undoes.as_ref()?))),
+    );
+    details.extend(
+        entry
+            .change
             .iter()
             .flat_map(|change| change.actions.clone()),
     );

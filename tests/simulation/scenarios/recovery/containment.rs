@@ -175,7 +175,7 @@ fn a_harmless_patch_does_not_join_an_existing_loss() {
             world
                 .follow_advice("NotRecovered")
                 .await
-                .contains("delete tcp bad")
+                .contains("undo tcp/bad")
         );
         world
             .until(10, "the patch is undone", || broken_pods(world) == 0)
@@ -198,9 +198,9 @@ fn the_next_release_waits_for_a_check_that_has_passed_since_the_last_one() {
         assert_eq!(world.calls("Upgrade").len(), 1);
         alerts(world, "NotRecovered").await;
         assert_eq!(world.calls("Upgrade").len(), 1);
-        prints(world, "kubectl ichor why", 4, &["ichor rollback"]).await;
+        prints(world, "kubectl ichor why", 4, &["ichor undo"]).await;
         for reason in ["NotRecovered", "HealthCheckFailed"] {
-            assert!(!world.follow_advice(reason).await.contains("rollback"));
+            assert!(!world.follow_advice(reason).await.contains("undo"));
         }
         set_check(world, true);
         world.settle().await;

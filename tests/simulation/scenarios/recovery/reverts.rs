@@ -28,7 +28,7 @@ async fn is_reverted(world: &World) {
     assert_eq!(cluster["spec"]["talos"]["version"], GOOD);
     assert_eq!(cluster["status"]["upgrade"]["hold"], Value::Null);
     world.types("kubectl ichor why").await;
-    prints(world, REVERT, 0, &["Nothing to revert"]).await;
+    prints(world, REVERT, 0, &["Nothing is left to undo"]).await;
 }
 
 #[test]
@@ -39,6 +39,7 @@ fn the_first_command_of_every_view_restores_the_machines_and_the_spec() {
             upgrade(world, BAD);
             let operation = world.operation_with("DaemonSetNotReady").await;
             let [canary] = world.calls("Upgrade").try_into().unwrap();
+            let undo = format!("kubectl ichor undo {}", operation.name());
             for view in [
                 "why",
                 "why demo",
@@ -49,12 +50,12 @@ fn the_first_command_of_every_view_restores_the_machines_and_the_spec() {
                 &format!("why {canary}"),
             ] {
                 let output = world.run_command(&format!("kubectl ichor {view}")).await;
-                assert_eq!(first_command(&output.text()), Some(REVERT), "{view}");
+                assert_eq!(first_command(&output.text()), Some(&*undo), "{view}");
             }
             let advice = &world.why().await.1[0]["advice"]["alternatives"][0];
             assert!(advice["risky"] == true && advice["command"].to_string().contains("--skip"));
             assert!(!operation["status"].to_string().contains("kubectl"));
-            world.types(&format!("{REVERT} --context responder")).await;
+            world.types(&format!("{undo} --context responder")).await;
             is_reverted(world).await;
             assert_eq!(world.calls("Upgrade"), [canary.as_str(); 2]);
         });
@@ -67,11 +68,12 @@ fn a_watch_offers_the_revert_before_the_upgrade_pauses() {
         break_network(world, Some(BAD));
         world
             .edit_cluster(json!({"talos": {"version": BAD}, "kubernetes": {"version": "v1.37.0"}}));
-        world.operation_with("AwaitingDaemonSets").await;
+        let operation = world.operation_with("AwaitingDaemonSets").await;
+        let undo = format!("kubectl ichor undo {}", operation.name());
         let output = world
             .run_for("kubectl ichor upgrade -w", Some(Duration::from_mins(4)))
             .await;
-        assert_eq!(first_command(&output.stdout), Some(REVERT), "{output:?}");
+        assert_eq!(first_command(&output.stdout), Some(&*undo), "{output:?}");
         prints(
             world,
             REVERT,
@@ -138,7 +140,10 @@ fn the_revert_of_an_upgrade_that_has_not_begun_keeps_the_one_before() {
             prints(world, REVERT, code, &[BAD]).await;
             let repeated = world.run_command(REVERT).await;
             assert_eq!(repeated.code, code);
-            if let Some(advice) = first_command(&repeated.stderr) {
+            let advice = first_command(&repeated.stderr).unwrap();
+            if code == 0 {
+                assert_mentions(advice, &[&format!("undo talos-{BAD}")]);
+            } else {
                 world.types(advice).await;
             }
             world.up_to_date("VersionsMatch").await;
@@ -149,7 +154,24 @@ fn the_revert_of_an_upgrade_that_has_not_begun_keeps_the_one_before() {
 }
 
 #[test]
-fn a_machine_that_cannot_return_refuses_the_revert_before_any_write() {
+fn the_revert_of_a_named_release_also_withdraws_the_next_one() {
+    for next in ["v1.14.3", "v1.19.0"] {
+        on_workers(0, async |world| {
+            upgrade(world, BAD);
+            world.settle().await;
+            let installed = crate::scenarios::undo::last_upgrade(world);
+            let revert = format!("kubectl ichor rollback {installed} --revert");
+            world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": next}}));
+            clock::minutes(2).await;
+            prints(world, &revert, 0, &["Talos v1.14.1 to v1.14.2"]).await;
+            is_reverted(world).await;
+            assert_eq!(world.calls("Upgrade").len(), 2);
+        });
+    }
+}
+
+#[test]
+fn a_machine_without_a_recorded_image_returns_with_its_running_schematic() {
     without_workers(async |world| {
         upgrade(world, BAD);
         world.settle().await;
@@ -158,11 +180,8 @@ fn a_machine_that_cannot_return_refuses_the_revert_before_any_write() {
             "cp-2",
             json!({"status": {"installation": null}}),
         );
-        prints(world, REVERT, 3, &["cp-2 has no recorded image"]).await;
-        assert!(
-            world.unfinished_operations().is_empty()
-                && world.cluster()["spec"]["talos"]["version"] == BAD
-        );
+        prints(world, REVERT, 0, &["cp-1, cp-2, cp-3 will return to"]).await;
+        is_reverted(world).await;
     });
 }
 
@@ -204,14 +223,14 @@ fn a_loss_shows_at_once_and_its_acceptance_names_the_next_machine() {
         ] {
             let output = world.types(&format!("kubectl ichor {view}")).await;
             assert_mentions(&output, &[&format!("{canary}: NotRecovered")]);
-            assert_eq!(first_command(&output), Some("kubectl delete tcp bad"));
+            assert_eq!(first_command(&output), Some("kubectl ichor undo tcp/bad"));
         }
         let doctor = world
             .run_command("kubectl ichor doctor --timeout 0")
             .await
             .text();
         assert!(
-            doctor.contains("kubectl delete tcp bad")
+            doctor.contains("kubectl ichor undo tcp/bad")
                 && !doctor.contains("all reachable and healthy")
         );
         let next = if canary == "worker-1" {

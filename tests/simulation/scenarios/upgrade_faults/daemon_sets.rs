@@ -44,7 +44,7 @@ fn a_broken_network_pod_stops_the_upgrade_and_the_advised_rollback_repairs_it() 
             .types(
                 why.stdout
                     .lines()
-                    .find(|line| line.contains("ichor rollback"))
+                    .find(|line| line.contains("ichor undo"))
                     .unwrap(),
             )
             .await;

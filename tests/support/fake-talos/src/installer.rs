@@ -60,6 +60,11 @@ impl Registry {
 }
 
 impl SimCluster {
+    /// Does what `talosctl etcd downgrade enable 3.6` does: the storage version drops without a restart.
+    pub fn downgrade_etcd(&self) {
+        self.shared.etcd_downgrading.store(true, Ordering::Relaxed);
+    }
+
     /// The registry from which the machines pull.
     pub fn registry(&self) -> &Registry {
         &self.shared.registry
@@ -237,11 +242,21 @@ impl Node {
         lock(&self.boot).log.iter().map(String::as_str).collect()
     }
 
-    /// etcd raises its storage version permanently once every member runs Talos 1.14's etcd.
+    /// etcd raises its storage version once every member runs Talos 1.14's etcd, until it is downgraded.
     pub(super) fn etcd_storage_version(&self) -> String {
         let is_raised = self.cluster().is_some_and(|cluster| {
             let mut members = cluster.nodes.iter().filter(|node| node.is_control_plane());
             let is_new = members.all(|node| node.version() >= TalosVersion::V1_14);
+            // The downgrade ends when all members run the older etcd.
+            let mut members = cluster.nodes.iter().filter(|node| node.is_control_plane());
+            let has_new = members.any(|node| node.version() >= TalosVersion::V1_14);
+            if cluster
+                .etcd_downgrading
+                .fetch_and(has_new, Ordering::Relaxed)
+            {
+                cluster.etcd_upgraded.store(false, Ordering::Relaxed);
+                return false;
+            }
             cluster.etcd_upgraded.fetch_or(is_new, Ordering::Relaxed) || is_new
         });
         if is_raised { "3.7.0" } else { "3.6.0" }.to_owned()

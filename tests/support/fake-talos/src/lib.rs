@@ -87,6 +87,7 @@ struct Shared {
     calls: CallLog,
     registry: installer::Registry,
     etcd_upgraded: std::sync::atomic::AtomicBool,
+    etcd_downgrading: std::sync::atomic::AtomicBool,
     etcd: EtcdClient,
     /// Replaces TCP in an in-memory cluster.
     switch: Option<wire::Switch>,
@@ -184,6 +185,7 @@ impl SimCluster {
             calls: CallLog::default(),
             registry: installer::Registry::default(),
             etcd_upgraded: false.into(),
+            etcd_downgrading: false.into(),
             etcd: model.map_or_else(EtcdClient::new, EtcdClient::of_model),
             switch: is_in_memory.then(wire::Switch::default),
             servers: Mutex::default(),

@@ -29,6 +29,8 @@ pub enum InstallFact {
     Booted(String),
     /// The operation has paused, because the machine booted another image.
     FellBack,
+    /// A return has booted the image of the undone upgrade, and has yet to install its own.
+    Passed,
 }
 
 /// What the machine shows of a call whose response was lost.
@@ -52,6 +54,8 @@ pub enum InstallStep {
     Expire(Blocked),
     /// Pause for a failed installation, and record that on the machine.
     Pause(Blocked),
+    /// Give the machine a second turn in the rollout.
+    Requeue,
     Pull,
     Pin,
     Install,

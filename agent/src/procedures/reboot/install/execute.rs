@@ -12,6 +12,7 @@ use super::prepare::{installer_pull, pull_installer};
 use super::send::{Install, PinImages};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
+use crate::engine::rollout::Progress;
 use crate::engine::send::send;
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::error::PassError;
@@ -19,7 +20,7 @@ use crate::procedures::reboot::State;
 use crate::procedures::reboot::drain::undo_cordon;
 use crate::procedures::reboot::execute::{block, not_sent};
 use crate::procedures::reboot::observe::Observed;
-use crate::procedures::reboot::report::report;
+use crate::procedures::reboot::report::{record, report};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::status::events;
@@ -62,6 +63,17 @@ pub async fn execute(
             block(ctx, run, observed, Paused, refusal.reason, &refusal.message).await
         }
         InstallStep::Pause(failure) => Box::pin(pause(ctx, run, observed, &failure)).await,
+        InstallStep::Requeue => {
+            let message =
+                "the machine has booted the image of the undone upgrade, and returns next";
+            let mut progress =
+                Progress::new(&observed.snapshot.machine, Pending, installing, message);
+            progress.requeues = true;
+            run.state.drained = false;
+            run.state.drain.restart();
+            run.block(ctx, record(ctx, observed, progress)).await?;
+            Ok(Outcome::Again)
+        }
         InstallStep::Pull => Ok(pull(ctx, run, observed).await?.unwrap_or(Outcome::Again)),
         InstallStep::Pin | InstallStep::Install if observed.orders.call_waits.is_some() => {
             Ok(Outcome::After(ctx.settings.retry / 6))

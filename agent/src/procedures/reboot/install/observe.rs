@@ -1,8 +1,9 @@
 //! Determines how far a machine's installation has got.
 
-use ichor_api::conditions::{IntentStep, UpgradeReason};
+use ichor_api::conditions::{IntentStep, NODE_READY, READY, UpgradeReason};
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
 use ichor_api::operation::NodeOperation;
+use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::InstallerRun;
@@ -22,6 +23,7 @@ use crate::probe::installation::{System, bounded};
 use crate::procedures::reboot::decide::Seen;
 use crate::procedures::reboot::observe::Observed;
 use crate::runtime::context::Context;
+use crate::runtime::time::elapsed;
 
 /// What the installation's steps act on.
 #[derive(Default)]
@@ -103,6 +105,46 @@ fn own_record<'m>(observed: &Observed, machine: &'m TalosMachine) -> Option<&'m 
         .filter(|record| Some(&record.operation_uid) == observed.operation.metadata.uid.as_ref())
 }
 
+/// The installation that the operation undoes, if it is a return to a version.
+fn undone<'m>(observed: &Observed, machine: &'m TalosMachine) -> Option<&'m Installation> {
+    observed.operation.return_to()?;
+    ichor_upgrade::rollback::upgrade_of(machine)
+}
+
+/// Whether the machine has just rebooted, and may still become healthy. Its etcd may be converting its data.
+fn is_starting(ctx: &Context, observed: &Observed) -> bool {
+    let snapshot = &observed.snapshot;
+    let is_up = matches!(&snapshot.seen, Seen::Machine(answer) if answer.running)
+        && snapshot.node_ready == Some(true)
+        && snapshot.member.is_ok();
+    let record = observed.machine.as_ref().and_then(TalosMachine::recovery);
+    let is_recent =
+        |record: &Recovery| elapsed(&record.changed_at) < ctx.settings.configuration_boot;
+    !is_up && !snapshot.started && record.is_some_and(is_recent)
+}
+
+/// A worker that the canceled upgrade has just rebooted, and for which the return of a control plane waits.
+fn rebooting_worker(ctx: &Context, observed: &Observed, cluster: &TalosCluster) -> Option<String> {
+    let machine = observed.machine.as_ref()?;
+    if observed.snapshot.started
+        || !machine.is_control_plane()
+        || observed.operation.return_to().is_none()
+    {
+        return None;
+    }
+    let is_recent =
+        |record: &Recovery| elapsed(&record.changed_at) < ctx.settings.configuration_boot;
+    let is_rebooting = |m: &TalosMachine| {
+        let is_up = m.pending_installation().is_none() && m.is(READY) && m.is(NODE_READY);
+        !m.is_control_plane()
+            && !is_up
+            && undone(observed, m).is_some()
+            && m.recovery().is_some_and(is_recent)
+    };
+    let all = ctx.watched_in(cluster);
+    all.iter().find(|m| is_rebooting(m)).map(|m| m.name_any())
+}
+
 /// Booting a pending image is an upgrade, so it takes a user's `override` unless it is a repair.
 async fn before_reboot(
     observed: &Observed,
@@ -132,10 +174,19 @@ async fn before_upgrade(
     live: &mut Live,
     details: &mut Details,
 ) -> Result<InstallFact, Blocked> {
+    let undone = undone(observed, &live.machine);
+    if undone.is_some_and(|record| !record.is_pending()) && is_starting(ctx, observed) {
+        let message = "waiting for the machine to finish its boot".to_owned();
+        return Err(refusal(InstallReason::Installing, message));
+    }
+    if let Some(other) = rebooting_worker(ctx, observed, cluster) {
+        let message = format!("waiting for {other} to finish its boot");
+        return Err(refusal(InstallReason::Installing, message));
+    }
     let unreported = live
         .machine
         .installation()
-        .filter(|record| !record.reported);
+        .filter(|record| !record.reported && undone.is_none());
     if let Some(failure) = unreported.and_then(|record| failure(&live.machine, record)) {
         return Ok(InstallFact::Failed(failure));
     }
@@ -263,6 +314,9 @@ async fn verify(
                 InstallReason::Installing,
                 "another operation has started an installation on the machine".to_owned(),
             ));
+        }
+        if undone(observed, machine).is_some() {
+            return Ok(InstallFact::Passed);
         }
         let failure = fell_back(machine);
         let is_reported = observed.is_paused_for(failure.reason)

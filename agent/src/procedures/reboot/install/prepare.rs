@@ -7,7 +7,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
 use ichor_talos::TalosClient;
 use ichor_upgrade::{
-    Blocker, Installer, Version, check_install, check_planned, extensions, running,
+    Blocker, Installer, Version, check_install, check_planned, extensions, rollback, running,
 };
 use kube::ResourceExt as _;
 
@@ -64,6 +64,18 @@ impl Live {
             Some(record)
                 if Some(&record.operation_uid) == subject.operation.metadata.uid.as_ref() =>
             {
+                Some(Installer::parse(&record.image))
+            }
+            // A second installation could erase the working boot entry, so a return boots the image first.
+            Some(record)
+                if let Some(version) =
+                    subject.operation.return_to().filter(|_| !record.rollback) =>
+            {
+                let mut members = ctx.watched_in(cluster);
+                members.retain(|m| may_be_member(m) && m.name_any() != subject.name);
+                let all = members.iter().map(AsRef::as_ref).chain([&self.machine]);
+                let version = version.parse().map_err(Blocker::from)?;
+                rollback::check_boot(&self.machine, &all.collect::<Vec<_>>(), &version)?;
                 Some(Installer::parse(&record.image))
             }
             Some(record) if !matches!(&target, Ok(Some(target)) if target.image == record.image) => {

@@ -5,10 +5,8 @@ use ichor_api::installation::{InstallReason, Installation, InstallationState};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::legacy::Capability;
-use ichor_upgrade::rollback::running_image;
-use ichor_upgrade::{
-    Blocker, Installer, Version, installer, needs_install, predates_last_upgrade, running,
-};
+use ichor_upgrade::rollback::{destination, running_image};
+use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, running};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
@@ -38,6 +36,10 @@ pub fn resolve(
             return Ok(Some(installer(cluster, machine, &version)?));
         }
         Some(UpgradeRequest::Image(image)) => image,
+        Some(UpgradeRequest::Rollback) if let Some(version) = operation.return_to() => {
+            let version = version.parse::<Version>().map_err(Blocker::from)?;
+            return Ok(destination(cluster, machine, &version, operation.undoes())?);
+        }
         Some(UpgradeRequest::Rollback) => last.and_then(Installation::rollback_image).ok_or_else(|| {
             let message = format!(
                 "{} has no recorded image to roll back to, because Ichor did not install its current image. Create an operation with upgrade.talos or upgrade.image instead",
@@ -64,9 +66,6 @@ pub fn has_work(
     cluster: &TalosCluster,
     machine: &TalosMachine,
 ) -> bool {
-    if operation.spec.rollback.is_some() && predates_last_upgrade(cluster, machine) {
-        return false;
-    }
     match resolve(operation, cluster, machine) {
         Ok(target) => target.is_some(),
         Err(refusal) => refusal.reason != Reason::NoPreviousImage,
@@ -85,48 +84,4 @@ pub fn last_good_image(machine: &TalosMachine) -> Option<String> {
     earlier
         .map(str::to_owned)
         .or_else(|| running_image(machine))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{from_value, json};
-
-    use super::*;
-
-    #[test]
-    fn a_rollback_selects_only_the_machines_that_the_last_upgrade_reached() {
-        let spec =
-            json!({"clusterRef": {"name": "demo"}, "rollback": {"target": {"role": "worker"}}});
-        let operation = from_value(json!({"metadata": {}, "spec": spec})).unwrap();
-        let machines = ["registry.test/i:v1.14.1", "registry.test/i:v1.14.2"].map(|image| {
-            let installation = Installation {
-                image: image.to_owned(),
-                previous_image: Some("registry.test/i:v1.14.0".to_owned()),
-                state: InstallationState::Booted,
-                ..Installation::default()
-            };
-            let spec =
-                json!({"clusterRef": {"name": "demo"}, "role": "worker", "address": "node.test"});
-            let machine =
-                json!({"metadata": {}, "spec": spec, "status": {"installation": installation}});
-            from_value::<TalosMachine>(machine).unwrap()
-        });
-        for last in ["1.14.2", "registry.test/i:v1.14.2"] {
-            let history = [
-                ("Talos", Some("v1.14.1")),
-                ("Talos", Some(last)),
-                ("Kubernetes", Some("v1.37.0")),
-                ("Talos", None),
-            ];
-            let history = history.map(|(component, to)| json!({"operation": "o", "uid": "1", "component": component, "to": to, "requestedAt": "2026-01-01T00:00:00Z"}));
-            let spec = json!({"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}});
-            let cluster =
-                json!({"metadata": {}, "spec": spec, "status": {"upgrade": {"history": history}}});
-            let cluster = from_value(cluster).unwrap();
-            let selected = machines
-                .each_ref()
-                .map(|m| has_work(&operation, &cluster, m));
-            assert_eq!(selected, [false, true], "{last}");
-        }
-    }
 }

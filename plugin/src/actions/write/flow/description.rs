@@ -56,8 +56,18 @@ impl Run<'_> {
                 "{user} proposes to {verb} {subject} in cluster {cluster}. The cluster does not change until this pull request is merged and synced."
             )
         };
-        let changes = match work {
-            Work::Remove => vec![format!("- Delete the manifest of {subject}.")],
+        let summary = Some(self.call.summary)
+            .filter(|text| !text.is_empty())
+            .map(|text| format!("- {}", escape(text)));
+        let changes: Vec<_> = match work {
+            Work::Remove => summary
+                .into_iter()
+                .chain([format!("- Delete the manifest of {subject}.")])
+                .collect(),
+            Work::Restore(_) => summary
+                .into_iter()
+                .chain(self.wanted.write.changes().iter().map(field))
+                .collect(),
             // The diff is against Git, which can differ from the cluster.
             Work::Set(changes, _) => {
                 let added = in_git
@@ -65,9 +75,6 @@ impl Run<'_> {
                     .then(|| format!("- Add the manifest of {subject}."));
                 let before = in_git.unwrap_or(live);
                 let pending = changes.iter().filter(|change| !change.is_made(before));
-                let summary = Some(self.call.summary)
-                    .filter(|text| !text.is_empty())
-                    .map(|text| format!("- {}", escape(text)));
                 added
                     .into_iter()
                     .chain(summary)
@@ -111,7 +118,7 @@ impl Run<'_> {
             (Action::Pause, _) => " (pause automatic rollouts)",
             (Action::Resume, _) => " (resume automatic rollouts)",
             (Action::Extensions, _) => " (system extensions)",
-            _ if self.is_revert() => " (revert)",
+            _ if self.call.is_undo => crate::git::UNDO,
             _ if overridden => "",
             (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
             (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
@@ -124,11 +131,6 @@ impl Run<'_> {
             body,
             overridden,
         }
-    }
-
-    /// Of the commands that set versions, only `rollback --revert` has a summary.
-    fn is_revert(&self) -> bool {
-        self.call.action == Action::Upgrade && !self.call.summary.is_empty()
     }
 
     /// With `--as`, the user name is that flag's value, so only the cluster's records have it.
@@ -159,7 +161,7 @@ impl Run<'_> {
             Action::UpdatePatch => {
                 format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
             }
-            Action::Upgrade if self.is_revert() => "The upgrade is canceled, and a rollback has been requested for any upgraded machine. Merging ends the hold on automatic upgrades.".to_owned(),
+            Action::Upgrade if self.call.is_undo => "The upgrade is canceled, and any upgraded machine has been asked to return. Merging ends the hold on automatic upgrades.".to_owned(),
 Action::Upgrade | Action::Extensions => return None,
             Action::Pause => format!(
                 "Automatic upgrades and reboots of cluster {cluster} start no further machine."

@@ -92,7 +92,10 @@ impl Run<'_> {
             &opened
         };
         let (sources, object) = (gitops::sources(gathered, request), gitops::object(gathered));
-        let work = gitops::work(gathered, &self.wanted.write, request.edit);
+        let work = call
+            .restore
+            .cloned()
+            .unwrap_or_else(|| gitops::work(gathered, &self.wanted.write, request.edit));
         let prepared = checkout.prepare(&sources, &object, &work).await;
         let prepared = prepared.map_err(|error| (error, None))?;
         gitops::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
@@ -270,7 +273,7 @@ impl Run<'_> {
 fn in_git(prepared: &Prepared, work: &Work) -> InGit {
     let has = |object: &Value| match work {
         Work::Set(changes, _) => changes.iter().any(|change| !change.read(object).is_null()),
-        Work::Remove => true,
+        Work::Remove | Work::Restore(_) => true,
     };
     if prepared.before.as_ref().is_some_and(has) {
         InGit::Yes

@@ -1,18 +1,23 @@
-//! `rollback --ignore-checks`: lets the rollback pass the health checks that fail.
+//! The steps that `rollback` and `undo` share: warnings, and `--ignore-checks`.
 
 use std::time::Duration;
 
 use ichor_api::names::START;
 use ichor_api::start::Start;
-use ichor_api::{TalosCluster, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 
 use crate::actions::start;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::commands::rollback::RollbackArgs;
+use crate::plan::snapshot::Snapshot;
+use crate::plan::{gather, rollout};
 use crate::ui::error::Error;
 use crate::ui::io::Io;
+use crate::view::render;
 use crate::watch::wait;
+
+/// How many machines an operation can name.
+pub const MOST_NAMES: usize = 256;
 
 pub enum Ignored {
     None,
@@ -23,7 +28,7 @@ pub enum Ignored {
 
 impl Ignored {
     /// Adds the marker to a `request` that is only assessed.
-    pub fn preview(&self, session: &Session, cluster: &TalosCluster, request: &mut TalosOperation) {
+    fn preview(&self, session: &Session, cluster: &TalosCluster, request: &mut TalosOperation) {
         if let Self::Checks(digests) = self {
             request.metadata.uid = Some(String::new());
             let marker = serde_json::json!(marker(session, cluster, request, digests.clone()));
@@ -48,10 +53,10 @@ fn marker(
 pub async fn ignored_checks(
     session: &Session,
     cluster: &TalosCluster,
-    args: &RollbackArgs,
+    is_asked: bool,
     io: &mut Io<'_>,
 ) -> Result<Ignored, Error> {
-    if !args.ignore_checks || cluster.rollout().health_checks.is_empty() {
+    if !is_asked || cluster.rollout().health_checks.is_empty() {
         return Ok(Ignored::None);
     }
     start::require(session, cluster, "talosoperations", "").await?;
@@ -69,12 +74,12 @@ pub async fn ignore(
     session: &Session,
     cluster: &TalosCluster,
     rollback: &TalosOperation,
-    ignored: Ignored,
+    ignored: &Ignored,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let checks = match ignored {
         Ignored::None => return Ok(()),
-        Ignored::Checks(digests) => digests,
+        Ignored::Checks(digests) => digests.clone(),
         Ignored::Unevaluated => {
             let (digests, lines) = start::failing_checks(&evaluated(session, rollback).await?);
             io.out_lines(lines);
@@ -107,5 +112,36 @@ async fn evaluated(session: &Session, rollback: &TalosOperation) -> Result<Talos
     match wait::until(Duration::from_secs(1), Duration::from_secs(45), check).await? {
         Some(cluster) => Ok(cluster),
         None => read().await,
+    }
+}
+
+/// Warns of the downtime, and of everything that would block the rollback `request`.
+pub async fn warn_of_waits(
+    session: &Session,
+    mut request: TalosOperation,
+    (cluster, machines): (&TalosCluster, &[TalosMachine]),
+    (ignored, canceled): (&Ignored, &[TalosOperation]),
+    io: &mut Io<'_>,
+) {
+    ignored.preview(session, cluster, &mut request);
+    let plans = async {
+        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        rollout::plans(session, &snapshot, machines, &request).await
+    };
+    let Ok(mut plans) = tokio::time::timeout(gather::PATIENCE, Box::pin(plans)).await else {
+        return io.note("Not checked: downtime and what may block the rollback, for lack of time");
+    };
+    // An upgrade that is about to be canceled releases the lock.
+    for plan in plans.iter_mut().flatten() {
+        let is_ending = |message: &str| {
+            canceled
+                .iter()
+                .any(|o| message.contains(name_of(&o.metadata)))
+        };
+        plan.checks.retain(|check| !is_ending(&check.message));
+    }
+    let downtime = plans.iter().flatten().filter_map(|p| p.downtime.clone());
+    for line in downtime.chain(render::warnings("rollback", plans.as_deref())) {
+        io.note(&line);
     }
 }

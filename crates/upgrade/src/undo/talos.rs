@@ -1,0 +1,287 @@
+//! Plans the return of Talos versions and schematics.
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::{READY, UpgradeReason};
+use ichor_api::history::{ChangeRecord, ChangeType};
+use ichor_api::installation::InstallationState::Booted;
+use ichor_api::upgrade::Component::Talos;
+use ichor_rules::availability::is_off;
+
+use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject, parse};
+use crate::checks::{check_minor, check_storage, downgrade_command, older_etcd};
+use crate::rollback::{check_boot, destination, is_rolled_back, unbooted, upgrade_of};
+use crate::running::{self, name};
+use crate::{Blocker, Installer, Version};
+
+/// Whether the machine runs the image that `change` installed, or may at its next boot.
+pub(super) fn runs(machine: &TalosMachine, change: &ChangeRecord) -> bool {
+    upgrade_of(machine).is_some_and(|own| {
+        own.operation_uid == change.id && (own.state == Booted || own.is_pending())
+    })
+}
+
+fn is_by_ichor(machine: &TalosMachine) -> bool {
+    let facts = machine.installer_facts();
+    facts.is_some_and(|facts| facts.installed_image.is_some())
+        || machine.pending_installation().is_some()
+        || machine
+            .installation()
+            .is_some_and(|own| own.state == Booted)
+}
+
+fn has_previous(machine: &TalosMachine, version: &Version) -> bool {
+    let previous = upgrade_of(machine).and_then(|own| own.previous_image.as_deref());
+    previous.is_some_and(|image| Installer::parse(image).installs(version))
+}
+
+/// The higher of the machine's version and that of its next boot.
+fn newest(machine: &TalosMachine) -> Option<Version> {
+    let next = unbooted(machine).and_then(|own| Installer::parse(&own.image).version);
+    running::talos(machine).ok().max(next)
+}
+
+/// Whether the recorded earlier spec already requested the image that the machine got from `change`.
+fn lacked_target(machine: &TalosMachine, change: &ChangeRecord) -> bool {
+    let mut entries = change.before.iter().flat_map(|before| &before.installers);
+    let entry = entries.find(|entry| entry.target.includes(machine));
+    let installed = upgrade_of(machine).map(|own| Installer::parse(&own.image).repository);
+    change.from != change.to || entry.map(|entry| &entry.repository) == installed.as_ref()
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn talos(&self, subject: Subject<'a>) -> Result<Part, Refusal> {
+        let target = self.target(Talos);
+        let Subject::Change(change) = subject else {
+            let Some(version) = target else {
+                return Ok(Part::default());
+            };
+            let is_outside =
+                |m: &TalosMachine| !is_by_ichor(m) && newest(m).as_ref() > Some(&version);
+            let mut part = self.returning(&version, None, |m| is_outside(m).then_some(Ok(())))?;
+            part.has_reached_machines = part.returns.is_some();
+            return Ok(part);
+        };
+        let attempts = self.attempts(change);
+        let (first, to) = (
+            attempts[0],
+            parse(change.to.as_ref()).ok_or(Refusal::Unrecorded)?,
+        );
+        let is_reached = |m: &TalosMachine| attempts.iter().any(|own| runs(m, own));
+        let has_reached_machines = self.members.iter().any(|m| is_reached(m))
+            || attempts
+                .iter()
+                .any(|own| own.done > 0 || self.undo_of(own).is_some());
+        let previous = self
+            .members
+            .iter()
+            .filter(|m| is_reached(m))
+            .filter_map(|m| Installer::parse(upgrade_of(m)?.previous_image.as_ref()?).version);
+        // No machine goes below the version that it ran, although a late one may have been older.
+        let returned = self.undo_of(first).and_then(|undo| parse(undo.to.as_ref()));
+        let from = returned.or(previous.max()).or(parse(first.from.as_ref()));
+        let from = from
+            .or_else(|| Some(self.range(Talos)?.0))
+            .ok_or(Refusal::Unrecorded)?;
+        if from > to {
+            return Err(Refusal::IsReturn);
+        }
+        let reverted = target.clone().filter(|target| *target < to);
+        let all = self.later(&attempts).into_iter();
+        let (extending, replacing): (Vec<_>, Vec<_>) =
+            all.partition(|own| self.extends(own, first));
+        let later = replacing.first();
+        if let Some(later) = later.filter(|_| reverted.is_none()) {
+            return Err(Refusal::Replaced(later.name.clone()));
+        }
+        let before = first.before.as_ref();
+        let is_catch_up = reverted.is_none() && self.is_catch_up(&attempts, &from, &to);
+        let version = reverted.unwrap_or(from);
+        let undone = self
+            .upgrades(Talos)
+            .filter(|own| parse(own.to.as_ref()).as_ref() > Some(&version));
+        let since = undone
+            .chain([first])
+            .map(|own| &own.started_at)
+            .min()
+            .unwrap_or(&first.started_at);
+        let has_joined = |m: &TalosMachine| {
+            let is_join = |own: &ChangeRecord| own.type_ == ChangeType::Join && own.name == name(m);
+            m.metadata.creation_timestamp.as_ref() > Some(since)
+                || self
+                    .changes
+                    .iter()
+                    .any(|own| is_join(own) && own.started_at >= *since)
+        };
+        let mut part = self.returning(&version, Some(&first.name), |m| {
+            let is_ahead = newest(m).as_ref() > Some(&version);
+            // A rollback that is still installing, or whose installer failed, is repeated.
+            let is_returning = m
+                .installation()
+                .is_some_and(|own| own.rollback && own.state != Booted);
+            match () {
+                () if is_reached(m) => Some(Ok(())),
+                () if is_catch_up || !has_reached_machines => None,
+                () if extending.iter().any(|own| runs(m, own)) && has_previous(m, &version) => {
+                    Some(Ok(()))
+                }
+                () if is_returning || (is_ahead && (is_by_ichor(m) || has_joined(m))) => {
+                    Some(Ok(()))
+                }
+                () if is_ahead => Some(Err(StayCause::NotByIchor)),
+                () if newest(m).is_none() => Some(Err(StayCause::Unknown)),
+                () if !self.keeps_schematic(m, first) => None,
+                () if has_joined(m) => Some(Err(StayCause::JoinedLater)),
+                () => is_rolled_back(m).then_some(Err(StayCause::NoPreviousImage)),
+            }
+        })?;
+        let outside = self
+            .members
+            .iter()
+            .find(|m| !is_by_ichor(m) && newest(m).as_ref() > Some(&to));
+        if let Some(machine) = outside.filter(|_| {
+            has_reached_machines && part.returns.is_none() && self.undo_of(first).is_none()
+        }) {
+            let running = newest(machine).unwrap_or(to);
+            return Err(Refusal::ReplacedOutside(name(machine).to_owned(), running));
+        }
+        part.undoes = Some(first.name.clone());
+        part.has_reached_machines = has_reached_machines;
+        if !is_catch_up {
+            part.version = Some(version);
+            let kept = later.map(|_| self.cluster.installers());
+            part.installers = kept
+                .or(before.map(|before| &before.installers[..]))
+                .map(<[_]>::to_vec);
+        }
+        Ok(part)
+    }
+
+    /// Whether the machine has the schematic that `change` introduced, and no earlier entry replaces it.
+    fn keeps_schematic(&self, machine: &TalosMachine, change: &ChangeRecord) -> bool {
+        let earlier = change.before.as_ref().map(|before| &before.installers);
+        let entry = self.cluster.installer_entry(machine);
+        entry.is_some_and(|entry| crate::extensions::has_booted(machine, entry))
+            && earlier.is_some_and(|all| !all.iter().any(|e| e.target.includes(machine)))
+    }
+
+    /// Whether the other machines already had the target, and `attempts` upgraded one that was off or joined.
+    fn is_catch_up(&self, attempts: &[&ChangeRecord], from: &Version, to: &Version) -> bool {
+        let first = attempts[0];
+        let members = self.members.iter();
+        let (reached, others): (Vec<&TalosMachine>, Vec<_>) =
+            members.partition(|m| attempts.iter().any(|own| runs(m, own)));
+        let was_requested = if let Some(before) = &first.before {
+            parse(before.version.as_ref()).as_ref() == Some(to)
+                && (from < to || before.installers == self.cluster.installers())
+        } else {
+            let mut earlier = self.upgrades(Talos).take_while(|own| own.id != first.id);
+            from < to
+                && earlier.any(|own| own.to == first.to && others.iter().any(|m| runs(m, own)))
+        };
+        was_requested
+            && others.iter().any(|m| running::talos(m).as_ref() == Ok(to))
+            && reached.iter().all(|m| lacked_target(m, first))
+    }
+
+    /// The last rollback that `undo` has requested for `change`.
+    fn undo_of(&self, change: &ChangeRecord) -> Option<&'a ChangeRecord> {
+        self.changes.iter().rfind(|own| {
+            own.type_ == ChangeType::Rollback
+                && own.undoes.as_ref() == Some(&change.name)
+                && own.started_at >= change.started_at
+        })
+    }
+
+    /// The upgrades after `attempts` that some machine runs, newest first.
+    fn later(&self, attempts: &[&'a ChangeRecord]) -> Vec<&'a ChangeRecord> {
+        let last = attempts.last().map(|own| &own.id);
+        let later = self
+            .upgrades(Talos)
+            .rev()
+            .take_while(|own| Some(&own.id) != last);
+        later
+            .filter(|own| self.members.iter().any(|m| runs(m, own)))
+            .collect()
+    }
+
+    /// Whether `later` only brought a late or new machine to the target of `change`, and so replaces nothing.
+    fn extends(&self, later: &ChangeRecord, change: &ChangeRecord) -> bool {
+        let mut reached = self.members.iter().filter(|m| runs(m, later));
+        let is_new =
+            |m: &&TalosMachine| m.metadata.creation_timestamp.as_ref() > Some(&change.started_at);
+        let was_requested = later
+            .before
+            .as_ref()
+            .is_some_and(|own| own.installers == self.cluster.installers());
+        later.to == change.to
+            && self
+                .undo_of(change)
+                .is_none_or(|undo| later.started_at <= undo.started_at)
+            && (later.from != later.to || was_requested || reached.all(is_new))
+    }
+
+    /// The rollback to `version` of the machines for which `select` returns `Ok`.
+    fn returning(
+        &self,
+        version: &Version,
+        undoes: Option<&str>,
+        select: impl Fn(&TalosMachine) -> Option<Result<(), StayCause>>,
+    ) -> Result<Part, Refusal> {
+        let (mut part, mut machines) = (Part::default(), Vec::new());
+        for &machine in &self.members {
+            let image = select(machine).map(|selected| {
+                selected?;
+                match destination(self.cluster, machine, version, undoes) {
+                    Ok(Some(_)) if is_off(machine) => Err(StayCause::PoweredOff),
+                    found => found.map_err(|_| StayCause::Unknown),
+                }
+            });
+            match image {
+                Some(Ok(Some(image))) => machines.push((machine, image)),
+                Some(Err(cause)) => part.staying.push(Stay {
+                    name: name(machine).to_owned(),
+                    component: Talos,
+                    cause,
+                }),
+                Some(Ok(None)) | None => {}
+            }
+        }
+        self.check(&machines, version)?;
+        let machines = machines.into_iter().map(|(machine, image)| Returning {
+            name: name(machine).to_owned(),
+            image: Some(image.image),
+            boots_first: unbooted(machine).map(|own| own.image.clone()),
+        });
+        let (machines, version) = (machines.collect::<Vec<_>>(), version.clone());
+        part.returns = (!machines.is_empty()).then_some(Return { version, machines });
+        Ok(part)
+    }
+
+    /// Reports the permanent obstacle first. The agent waits for a fact that is unknown now.
+    fn check(&self, machines: &[(&TalosMachine, Installer)], to: &Version) -> Result<(), Refusal> {
+        // A member that is down has an outdated version, or none.
+        let healthy = self.members.iter().filter(|m| m.is(READY));
+        let storage =
+            healthy.filter_map(|m| parse(m.installer_facts()?.etcd_storage_version.as_ref()));
+        let storage = storage.max();
+        let all = || machines.iter().filter_map(|(m, _)| Some((*m, newest(m)?)));
+        let is_known = |blocker: &Blocker| blocker.reason != UpgradeReason::MachineUnknown;
+        let first = |checks: &mut dyn Iterator<Item = Result<(), Blocker>>| {
+            let blocker = checks.filter_map(Result::err).find(is_known);
+            blocker.map_or(Ok(()), |blocker| Err(Refusal::Blocked(blocker)))
+        };
+        first(&mut all().map(|(m, from)| check_minor(m, &from, to)))?;
+        let converted = all().find(|(m, from)| {
+            check_storage(m, from, to, storage.as_ref()).is_err_and(|own| is_known(&own))
+        });
+        if let Some((member, etcd)) =
+            converted.and_then(|(m, from)| Some((m, older_etcd(&from, to)?)))
+        {
+            return Err(Refusal::EtcdStorage(
+                to.clone(),
+                downgrade_command(member, etcd),
+            ));
+        }
+        first(&mut all().map(|(m, _)| check_boot(m, &self.members, to)))
+    }
+}

@@ -1,0 +1,139 @@
+//! Takes back one change, for `undo` and `rollback --revert`.
+
+pub mod patch;
+pub mod select;
+pub mod upgrade;
+
+use ichor_api::history::TalosHistoryStatus;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_diagnosis::history::{self, PatchSummary};
+use ichor_text::printable;
+use ichor_upgrade::undo::Facts;
+
+use super::audit::{AuditRecord, GitOpsReport};
+use crate::client::objects::Objects;
+use crate::client::resources::{self, name_of};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+use crate::view::undo::Report;
+
+/// The flags of the command.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
+pub struct Options {
+    pub yes: bool,
+    pub watch: bool,
+    pub ignore_checks: bool,
+    pub keep_spec: bool,
+    pub overridden: bool,
+}
+
+/// The result of an undo.
+#[derive(Default)]
+pub struct Done {
+    pub code: u8,
+    pub report: Report,
+    /// The operations that return the machines.
+    pub operations: Vec<TalosOperation>,
+    /// The write of the spec or the patch.
+    pub written: Option<(AuditRecord, GitOpsReport)>,
+    /// Why nothing was changed.
+    pub notice: String,
+}
+
+impl Done {
+    fn unchanged(report: Report, notice: String, io: &mut Io<'_>) -> Self {
+        io.out_lines([&notice]);
+        Self {
+            report,
+            notice,
+            ..Self::default()
+        }
+    }
+}
+
+/// A cluster with its objects and its past.
+pub struct Scene {
+    pub cluster: TalosCluster,
+    /// In the order of a rollback.
+    pub machines: Vec<TalosMachine>,
+    pub operations: Vec<TalosOperation>,
+    pub patches: Vec<TalosConfigPatch>,
+    pub history: TalosHistoryStatus,
+}
+
+impl Scene {
+    pub async fn read(session: &Session, cluster: &str) -> Result<Self, Error> {
+        let found = Self::read_all(session, Some(cluster)).await?.pop();
+        found.ok_or_else(|| Error::not_found(format!("TalosCluster {cluster}"), &session.namespace))
+    }
+
+    pub async fn read_all(session: &Session, cluster: Option<&str>) -> Result<Vec<Self>, Error> {
+        let namespace = Some(session.namespace.as_str());
+        // Read first: in objects that are older than the history, work would seem to start again.
+        let stored = match resources::histories(session, namespace, cluster).await {
+            Err(error) if error.is_forbidden() => {
+                session.warn("you cannot list TalosHistories, so the earlier state is inferred from the machines".to_owned());
+                Vec::new()
+            }
+            Err(error) if error.is_not_found() => Vec::new(),
+            stored => stored?,
+        };
+        let mut objects = Box::pin(Objects::read(session, namespace, cluster)).await?;
+        objects.unread.take().map_or(Ok(()), Err)?;
+        let summaries: Vec<_> = objects.patches.iter().map(PatchSummary::of).collect();
+        let scenes = objects.groups(cluster).into_iter().filter_map(|group| {
+            let own = stored
+                .iter()
+                .find(|own| name_of(&own.metadata) == group.name);
+            let mut history = own.and_then(|own| own.status.clone()).unwrap_or_default();
+            let summaries = objects.has_patches.then_some(&summaries[..]);
+            history::update(&mut history, &group, summaries, session.clock().now);
+            let mut machines: Vec<_> = group.machines.iter().copied().cloned().collect();
+            machines.sort_by_key(TalosMachine::is_control_plane);
+            let patches = objects
+                .patches
+                .iter()
+                .filter(|p| p.spec.cluster_ref.name == group.name);
+            Some(Self {
+                cluster: group.cluster?.clone(),
+                machines,
+                operations: group.operations.iter().copied().cloned().collect(),
+                patches: patches.cloned().collect(),
+                history,
+            })
+        });
+        Ok(scenes.collect())
+    }
+
+    pub fn name(&self) -> &str {
+        name_of(&self.cluster.metadata)
+    }
+
+    pub fn facts(&self) -> Facts<'_> {
+        Facts::new(&self.cluster, &self.machines, &self.history)
+    }
+
+    fn confirm(
+        &self,
+        session: &Session,
+        title: &str,
+        options: Options,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        if options.yes || session.is_dry() {
+            return Ok(());
+        }
+        if !io.in_is_terminal {
+            return Err(Error::usage(
+                "nothing was changed, because the confirmation needs a terminal. To skip the prompt, name the change and add --yes",
+            ));
+        }
+        let (namespace, place) = (&session.namespace, printable(&session.place));
+        io.require(&format!(
+            "Undo {title} in TalosCluster {namespace}/{} ({place})?",
+            self.name()
+        ))
+    }
+}

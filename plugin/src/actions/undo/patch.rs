@@ -1,0 +1,481 @@
+//! Undoes the last change of a TalosConfigPatch. Git is the only record of its earlier settings.
+
+mod deleted;
+mod source;
+
+use ichor_api::history::{ChangeRecord, ChangeType};
+use ichor_api::{TalosConfigPatch, names};
+use ichor_diagnosis::advice::is_unedited;
+use ichor_diagnosis::findings::patch::pending;
+use ichor_machine_config::{ParsedPatch, on_record};
+use ichor_text::{abridged, printable};
+use serde_json::Value;
+
+use self::source::Found;
+use super::{Done, Options, Scene};
+use crate::actions::patch::parsed_patches;
+use crate::actions::predict::{check, predict};
+use crate::actions::start::WithPatch;
+use crate::actions::write::flow::Call;
+use crate::client::resources::name_of;
+use crate::client::session::{DryRun, Session};
+use crate::git::{Change, Past, Work};
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit, ichor};
+use crate::ui::interrupt;
+use crate::ui::io::Io;
+use crate::view::config::plan;
+use crate::view::undo::{Report, headline};
+use crate::watch::wait;
+use crate::watch::work::Released;
+
+const UNTIL_THE_MERGE: &str = "The machines return after the merge. Until then the change can reach further machines, unless you add --override.";
+
+struct Run<'a> {
+    session: &'a Session,
+    scene: &'a Scene,
+    name: &'a str,
+    live: Option<&'a TalosConfigPatch>,
+    /// The recorded changes of the patch, newest first.
+    records: Vec<&'a ChangeRecord>,
+    options: Options,
+}
+
+pub async fn run(
+    session: &Session,
+    scene: &Scene,
+    name: &str,
+    options: Options,
+    io: &mut Io<'_>,
+) -> Result<Done, Error> {
+    if options.keep_spec {
+        return Err(Error::usage("--keep-spec applies only to an upgrade"));
+    }
+    let is_own = |own: &&ChangeRecord| {
+        own.name == name && matches!(own.type_, ChangeType::Patch | ChangeType::PatchDeletion)
+    };
+    let run = Run {
+        session,
+        scene,
+        name,
+        live: scene.patches.iter().find(|p| name_of(&p.metadata) == name),
+        records: scene.history.changes.iter().rev().filter(is_own).collect(),
+        options,
+    };
+    let mut report = Report {
+        change: run.records.first().map(|own| (*own).clone()),
+        ..Report::default()
+    };
+    io.out_lines(
+        run.records
+            .first()
+            .map(|own| headline(own, session.clock())),
+    );
+    let found = Box::pin(run.source(io.is_interactive()))
+        .await
+        .map_err(|error| run.pause_first(error))?;
+    let past = found.as_ref().map(|found| &found.past);
+    if let Some(past) = past {
+        report.commit = Some(past.commit.clone());
+        io.out_lines([format!("Commit: {}", past.commit)]);
+    }
+    run.check(past).map_err(|error| run.pause_first(error))?;
+    if past.is_some_and(|past| past.is_undo) {
+        let notice = format!(
+            "Nothing is left to undo, because that commit restored the earlier state of patch {name}. To apply the change again, revert the commit in Git."
+        );
+        let mut done = Done::unchanged(report, notice, io);
+        let released = Released::Patch(scene.name().to_owned(), name.to_owned());
+        done.code = released.follow(session, options.watch, io).await?;
+        return Ok(done);
+    }
+    let checked = run.preview(past, io);
+    report.patch = checked.await.map_err(|error| run.pause_first(error))?;
+    if past.is_some() && !options.overridden {
+        io.out_lines([UNTIL_THE_MERGE]);
+    }
+    let mut done = match &found {
+        Some(found) if found.past.after.is_none() => {
+            Box::pin(run.restore_deleted(found, io)).await?
+        }
+        _ => Box::pin(run.write(found.as_ref(), io)).await?,
+    };
+    done.report = report;
+    if session.dry_run == DryRun::Client {
+        "Nothing was changed (dry run).".clone_into(&mut done.notice);
+        io.out_lines([&done.notice]);
+    }
+    if done.code == exit::DONE && !session.is_dry() {
+        done.code = Box::pin(run.follow(past, io)).await?;
+    }
+    Ok(done)
+}
+
+fn decode(manifest: &Value) -> Option<TalosConfigPatch> {
+    ichor_import::decode_patch(manifest).ok()
+}
+
+/// Whether the manifest alone does not tell the settings.
+fn is_opaque(past: &Past) -> bool {
+    let mut manifests = past.before.iter().chain(&past.after);
+    past.has_variables
+        || manifests.any(|own| own["sops"].is_object() || own["spec"]["patchFrom"].is_object())
+}
+
+impl Run<'_> {
+    fn refused(&self, cause: impl std::fmt::Display) -> Error {
+        Error::refused(format!(
+            "nothing was changed, because patch {} cannot be undone: {cause}.",
+            self.name
+        ))
+    }
+
+    /// A refusal must not leave the patch spreading.
+    fn pause_first(&self, error: Error) -> Error {
+        if !pending(&self.scene.patches, &Vec::from_iter(&self.scene.machines)).contains(self.name)
+            || self.scene.cluster.rollout().paused
+        {
+            return error;
+        }
+        error.first_hint(
+            "The patch continues to roll out. To hold its restarts:",
+            ichor("pause", format!("tcl/{}", self.scene.name())),
+        )
+    }
+
+    /// Refuses unless the earlier state is known, and the difference in Git is the change that the cluster has received.
+    fn check(&self, past: Option<&Past>) -> Result<(), Error> {
+        let Some(past) = past else {
+            return self.check_without_git();
+        };
+        let spec =
+            |manifest: &Option<Value>| manifest.as_ref().and_then(decode).map(|own| own.spec);
+        let live = self.live.map(|own| own.spec.clone());
+        let is_new = self
+            .live
+            .is_some_and(|own| own.metadata.generation == Some(1));
+        // An override of this command has already restored the patch.
+        let is_restored = past.before.is_some() == live.is_some()
+            && spec(&past.before) == live
+            && spec(&past.after) != live;
+        let started = |at: usize| {
+            self.records
+                .get(at)
+                .map(|own| own.started_at.0.duration_since(past.commit.time).as_secs())
+        };
+        let is_recorded = match (&past.before, &past.after) {
+            _ if is_restored => true,
+            (_, after) if after.is_some() != live.is_some() => false,
+            (None, _) if !is_new => false,
+            // Only the time tells a change in Git from one of a variable or of a Secret elsewhere.
+            _ if is_opaque(past) => {
+                started(0).is_none_or(|delay| delay > -CLOCKS)
+                    && started(1).is_none_or(|delay| delay <= 0)
+            }
+            (before, after) => spec(after) == live && !(is_new && before.is_some()),
+        };
+        if !is_recorded {
+            let cause = format!(
+                "its last change in the cluster does not come from commit {}. An override, a variable or a Secret outside Git may have made it",
+                past.commit
+            );
+            return Err(self.refused(cause).hint(
+                "To find the manifest:",
+                ichor("where", format!("tcp/{}", self.name)),
+            ));
+        }
+        let without_text = |manifest| {
+            spec(manifest).map(|own| ichor_api::TalosConfigPatchSpec {
+                patch: String::new(),
+                ..own
+            })
+        };
+        let is_text =
+            past.after.is_none() || without_text(&past.before) == without_text(&past.after);
+        if self.options.overridden
+            && !past.is_undo
+            && past.before.is_some()
+            && (is_opaque(past) || !is_text)
+        {
+            let cause = "--override restores only spec.patch, from a manifest without variables, encryption or a Secret";
+            return Err(self.refused(cause).hint(
+                "To open the pull request:",
+                ichor("undo", format!("tcp/{}", self.name)),
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_without_git(&self) -> Result<(), Error> {
+        let Some(live) = self.live else {
+            return Err(self
+                .refused("it is deleted, and only Git keeps the settings of a deleted patch")
+                .note("If you want the patch back, create it again from its manifest."));
+        };
+        if is_unedited(live) {
+            return Ok(());
+        }
+        let error = self.refused(
+            "it is not managed from Git, and Ichor does not keep the earlier text of a patch",
+        );
+        let entries = self
+            .scene
+            .machines
+            .iter()
+            .flat_map(on_record)
+            .filter(|own| own.patch == self.name);
+        let changed = self
+            .scene
+            .machines
+            .iter()
+            .filter_map(|m| m.recovery())
+            .flat_map(|own| &own.entries);
+        let titles: std::collections::BTreeSet<_> = entries
+            .map(|own| ichor_machine_config::title(&own.map, &own.key))
+            .collect();
+        let recent: Vec<_> = titles
+            .iter()
+            .filter(|own| changed.clone().any(|title| title == *own))
+            .map(String::as_str)
+            .collect();
+        let settings = match &recent[..] {
+            [] => format!(
+                "The patch sets {}.",
+                abridged(&titles.iter().map(String::as_str).collect::<Vec<_>>(), 10)
+            ),
+            recent => format!("The last change set {}.", abridged(recent, 10)),
+        };
+        let settings = if titles.is_empty() {
+            String::new()
+        } else {
+            printable(&settings).into_owned()
+        };
+        Err(match &live.spec.patch_from {
+            Some(source) => error.hint(
+                format!("{settings} To edit its Secret:").trim_start(),
+                ichor_text::shell::Command::new("kubectl edit secret")
+                    .arg(&source.secret_key_ref.name),
+            ),
+            None => error.hint(
+                format!("{settings} To edit the patch:").trim_start(),
+                ichor("config update-patch", self.name),
+            ),
+        })
+    }
+
+    /// Shows how each machine returns, and refuses to drop an adopted value.
+    async fn preview(
+        &self,
+        past: Option<&Past>,
+        io: &mut Io<'_>,
+    ) -> Result<Option<plan::Patch>, Error> {
+        let (scene, name) = (self.scene, self.name);
+        let before = past.and_then(|past| past.before.as_ref());
+        let mut report = plan::Report::default();
+        let proposed = match (before.map(decode), self.live) {
+            (Some(None), _) | (None, None) => None,
+            (Some(Some(mut patch)), _) => {
+                patch
+                    .metadata
+                    .namespace
+                    .clone_from(&scene.cluster.metadata.namespace);
+                Some(ParsedPatch::new(patch))
+            }
+            (None, Some(live)) => {
+                let mut deleted = ParsedPatch::new(live.clone());
+                deleted.patch.spec.target = ichor_api::target::MachineTarget {
+                    machines: Some(Vec::new()),
+                    ..Default::default()
+                };
+                Some(deleted)
+            }
+        };
+        io.out_lines([
+            match (before, past.is_some_and(|own| own.after.is_none())) {
+                (None, _) => format!("TalosConfigPatch {name} is new, and will be deleted."),
+                (_, true) => format!("TalosConfigPatch {name} will be restored."),
+                (_, false) => {
+                    format!("TalosConfigPatch {name} will return to its state before that commit.")
+                }
+            },
+        ]);
+        let is_hidden = before.is_some() && past.is_some_and(is_opaque);
+        if let Some(proposed) = proposed.filter(|own| !is_hidden || own.entries.is_ok()) {
+            report.patches.push(match before {
+                Some(_) if !is_hidden => check(&proposed, true, &scene.cluster, &scene.machines),
+                _ => plan::Patch {
+                    name: name.to_owned(),
+                    ..plan::Patch::default()
+                },
+            });
+            predict(
+                &mut report,
+                vec![proposed],
+                parsed_patches(self.session).await?,
+                &scene.machines,
+            );
+        }
+        let dropped = report.paths(|own| own.action == plan::Action::Remove);
+        if !dropped.is_empty() {
+            let cause = format!(
+                "that would remove {}, which the patch has adopted from the machines",
+                printable(&abridged(&dropped, 10))
+            );
+            return Err(self.refused(cause).hint(
+                "To edit the patch instead:",
+                ichor("config update-patch", name),
+            ));
+        }
+        if before.is_some() || report.patches.iter().any(|own| !own.groups.is_empty()) {
+            io.out_lines(report.lines(self.session.format(io).width));
+        }
+        let mut others = pending(&scene.patches, &Vec::from_iter(&scene.machines));
+        // With --override, the start names them.
+        others.retain(|own| *own != name && !self.options.overridden);
+        let notes = [
+            (
+                "These values stay on the machines",
+                report.paths(|own| own.action == plan::Action::Release),
+            ),
+            (
+                "These settings return only with a reboot",
+                report.paths(plan::Change::needs_reboot),
+            ),
+            (
+                "These pending patches go along, because a machine receives its patches together",
+                Vec::from_iter(others),
+            ),
+        ];
+        let notes = notes.iter().filter(|(_, names)| !names.is_empty());
+        io.out_lines(
+            notes.map(|(text, names)| format!("{text}: {}.", printable(&abridged(names, 10)))),
+        );
+        if is_hidden {
+            io.out_lines([
+                "Not checked: the values that come from variables, encryption or a Secret.",
+            ]);
+        }
+        Ok(report.patches.pop())
+    }
+
+    /// Restores an edited patch, or deletes a new one.
+    async fn write(&self, found: Option<&Found>, io: &mut Io<'_>) -> Result<Done, Error> {
+        let (session, options) = (self.session, self.options);
+        let past = found.map(|found| &found.past);
+        let before = past.and_then(|past| past.before.as_ref());
+        let text = before.map(|own| Change {
+            path: &["spec", "patch"],
+            value: own["spec"]["patch"].clone(),
+        });
+        let restore = past
+            .filter(|_| before.is_some())
+            .map(|past| Work::Restore(past.earlier.clone()));
+        let summary = past
+            .map(|past| format!("Undo commit {}", past.commit.id))
+            .unwrap_or_default();
+        let action = if before.is_some() {
+            Action::UpdatePatch
+        } else {
+            Action::DeletePatch
+        };
+        if self.live.is_none() {
+            // An override has deleted the patch, and its pull request may be missing.
+            return Box::pin(self.propose_alone(found, &Work::Remove, io)).await;
+        }
+        let start = Box::pin(self.start(io)).await?;
+        let mut call = Call {
+            versions: text.as_slice(),
+            restore: restore.as_ref(),
+            summary: &summary,
+            is_undo: true,
+            override_asked: options.overridden,
+            start: start.as_ref(),
+            silent: true,
+            interactive: io.is_interactive(),
+            ..Call::new(session, action, self.name)
+        };
+        call.preflight().await?;
+        self.scene.confirm(
+            session,
+            &format!("the last change of patch {}", self.name),
+            options,
+            io,
+        )?;
+        let ended = call
+            .perform(io, std::pin::pin!(interrupt::pressed()))
+            .await?;
+        Ok(Done {
+            code: ended.code,
+            written: ended.written,
+            ..Done::default()
+        })
+    }
+
+    /// With `--override` or `--ignore-checks`, the marker that starts the restored patch.
+    async fn start(&self, io: &mut Io<'_>) -> Result<Option<WithPatch>, Error> {
+        let Options {
+            overridden,
+            ignore_checks,
+            ..
+        } = self.options;
+        if !overridden && !ignore_checks {
+            return Ok(None);
+        }
+        if !overridden {
+            return Err(Error::usage(
+                "for a patch, --ignore-checks requires --override",
+            ));
+        }
+        let mut start =
+            WithPatch::prepare(self.session, self.name, &[self.name.to_owned()], false, io).await?;
+        if ignore_checks {
+            io.out_lines(start.ignore_checks());
+        }
+        Ok(Some(start))
+    }
+
+    async fn follow(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<u8, Error> {
+        if !self.options.watch {
+            return Ok(exit::DONE);
+        }
+        let before = past.and_then(|past| past.before.as_ref());
+        let live = self
+            .live
+            .map(|own| serde_json::json!(own))
+            .unwrap_or_default();
+        let is_restored = |object: &Value| match before {
+            None => object.is_null(),
+            Some(_) if past.is_some_and(is_opaque) => {
+                !object.is_null()
+                    && (object["spec"] != live["spec"] || object["status"] != live["status"])
+            }
+            Some(before) => {
+                decode(object).map(|own| own.spec) == decode(before).map(|own| own.spec)
+            }
+        };
+        wait::for_sync(
+            self.session,
+            Action::UpdatePatch,
+            self.name,
+            is_restored,
+            io,
+        )
+        .await?;
+        Released::Patch(self.scene.name().to_owned(), self.name.to_owned())
+            .follow(self.session, true, io)
+            .await
+    }
+
+    /// Whether `undo --override` has created the patch, and no sync has changed it since.
+    fn is_recreated(&self) -> bool {
+        let mut annotations = self
+            .live
+            .filter(|own| is_unedited(own))
+            .into_iter()
+            .flat_map(|own| &own.metadata.annotations);
+        annotations.any(|own| own.contains_key(names::UNDOES))
+    }
+}
+
+/// The seconds by which the clocks of a committer and of the cluster may differ.
+const CLOCKS: i64 = 120;

@@ -1,0 +1,136 @@
+//! Proposes the undo of a patch that the cluster or Git no longer has.
+
+use ichor_api::{TalosConfigPatch, names};
+
+use super::source::Found;
+use super::{Run, decode};
+use crate::actions::audit::{self, GitOpsReport, GitResult, PullRequestReference};
+use crate::actions::start;
+use crate::actions::undo::Done;
+use crate::actions::write::gitops::declared;
+use crate::client::access;
+use crate::git::{Description, Proposal, UNDO, Work};
+use crate::ui::error::Error;
+use crate::ui::io::Io;
+
+impl Run<'_> {
+    pub(super) async fn restore_deleted(
+        &self,
+        found: &Found,
+        io: &mut Io<'_>,
+    ) -> Result<Done, Error> {
+        let (session, scene) = (self.session, self.scene);
+        let manifest = found
+            .past
+            .before
+            .as_ref()
+            .and_then(|own| decode(&declared(own)));
+        let created = manifest.filter(|_| self.options.overridden && self.live.is_none());
+        if self.options.overridden {
+            start::require(session, &scene.cluster, "talosclusters", scene.name()).await?;
+            access::preflight(
+                session,
+                &access::needs(session, "talosconfigpatches", "", &["create"]),
+            )
+            .await?;
+        }
+        scene.confirm(
+            session,
+            &format!("the deletion of patch {}", self.name),
+            self.options,
+            io,
+        )?;
+        let mut live = self.live.cloned();
+        if let Some(mut patch) = created.filter(|_| !session.is_dry()) {
+            patch.metadata.namespace = Some(session.namespace.clone());
+            let annotations = patch.metadata.annotations.get_or_insert_default();
+            annotations.insert(names::UNDOES.to_owned(), found.past.commit.id.clone());
+            live = Some(session.create::<TalosConfigPatch>(&patch, None).await?);
+            io.out_lines([format!("TalosConfigPatch {} created.", self.name)]);
+        }
+        if let Some(live) = live
+            && let Some(start) = self.start(io).await?
+        {
+            start.store(session, live.metadata.generation).await;
+            start.result(self.name)?;
+        }
+        self.propose(found, &Work::Restore(found.past.earlier.clone()), io)
+            .await
+    }
+
+    pub(super) async fn propose_alone(
+        &self,
+        found: Option<&Found>,
+        work: &Work,
+        io: &mut Io<'_>,
+    ) -> Result<Done, Error> {
+        let Some(found) = found else {
+            return Ok(Done::default());
+        };
+        self.scene.confirm(
+            self.session,
+            &format!("the last change of patch {}", self.name),
+            self.options,
+            io,
+        )?;
+        self.propose(found, work, io).await
+    }
+
+    async fn propose(&self, found: &Found, work: &Work, io: &mut Io<'_>) -> Result<Done, Error> {
+        let Found {
+            checkout,
+            sources,
+            object,
+            past,
+        } = found;
+        let prepared = checkout
+            .prepare(sources, object, work)
+            .await
+            .map_err(|error| self.git_error(&error))?;
+        if self.session.is_dry() {
+            io.out_verbatim(&prepared.patch);
+            return Ok(Done::default());
+        }
+        let verb = if *work == Work::Remove {
+            "delete"
+        } else {
+            "add"
+        };
+        let description = Description {
+            verb,
+            title: format!("{verb} {object}{UNDO}"),
+            body: format!(
+                "Undoes commit {} for TalosConfigPatch `{}`.",
+                past.commit.id, object.name
+            ),
+            overridden: self.options.overridden,
+        };
+        let proposal = Proposal {
+            prepared: &prepared,
+            sources,
+            object,
+            work,
+            description: &description,
+        };
+        let published = Box::pin(checkout.propose(proposal)).await;
+        let published = published.map_err(|error| {
+            Error::failed(format!("no pull request was opened: {error}")).note(error.next())
+        })?;
+        io.out_lines([published.outcome.to_string()]);
+        prepared
+            .notes
+            .iter()
+            .chain(&published.warnings)
+            .for_each(|note| io.note(note));
+        let mut record = audit::record(self.session, "undo", &object.kind, &object.name).await;
+        record.pull_request = published.outcome.request().map(PullRequestReference::from);
+        let report = GitOpsReport {
+            git: Some(GitResult::from(&published.outcome)),
+            ..GitOpsReport::default()
+        };
+        Ok(Done {
+            written: Some((record, report)),
+            ..Done::default()
+        })
+    }
+}

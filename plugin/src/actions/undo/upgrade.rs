@@ -1,0 +1,411 @@
+//! Undoes an upgrade: requests the return of the machines, cancels the upgrade, and sets the spec back.
+//!
+//! The return comes first, so that Git cannot delay it. Repeating the command completes the other steps.
+
+mod requests;
+
+use std::time::Duration;
+
+use ichor_api::history::ChangeRecord;
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_diagnosis::objects::is_paused_by_user;
+use ichor_text::shell::Command;
+use ichor_upgrade::undo::{Refusal, SpecEdit, Subject, Undo, plan};
+
+use self::requests::Requests;
+use super::select::{Chosen, previous};
+use super::{Done, Options, Scene};
+use crate::actions::rollback::{self, Ignored};
+use crate::actions::submit::Submission;
+use crate::actions::upgrade::change;
+use crate::actions::write::flow::Call;
+use crate::client::access;
+use crate::client::agent::Feature;
+use crate::client::resources::{self, is_active_rollout, name_of};
+use crate::client::session::{DryRun, Session};
+use crate::git::Change;
+use crate::plan::write::Action;
+use crate::ui::error::{Error, exit, ichor};
+use crate::ui::interrupt;
+use crate::ui::io::Io;
+use crate::view::undo::{Preview, Report};
+use crate::watch::wait;
+
+/// How long the agent may take to stop the upgrade.
+const REACTION: Duration = Duration::from_secs(15);
+
+/// Limits an undo.
+#[derive(Clone, Copy)]
+pub enum Only<'a> {
+    /// Both versions follow a lower spec.
+    All,
+    /// Only Talos returns, and only if these machines include all that have the upgrade.
+    Talos(&'a [TalosMachine]),
+}
+
+struct Run<'a> {
+    session: &'a Session,
+    scene: &'a Scene,
+    change: Option<&'a ChangeRecord>,
+    only: Only<'a>,
+    options: Options,
+}
+
+/// `change` is `None` for the part of the spec that no operation records.
+pub async fn run(
+    session: &Session,
+    scene: &Scene,
+    change: Option<&ChangeRecord>,
+    only: Only<'_>,
+    options: Options,
+    io: &mut Io<'_>,
+) -> Result<Done, Error> {
+    let run = Run {
+        session,
+        scene,
+        change,
+        only,
+        options,
+    };
+    let mut undo = run.plan(scene)?;
+    let chosen = Chosen::Upgrade(change);
+    let spec = run.spec(&mut undo)?;
+    let (mut requests, changes) = (Requests::new(scene, &undo, change), fields(&spec));
+    let summary = format!("Undo {}", chosen.title());
+    let base = spec
+        .installers
+        .as_ref()
+        .map(|_| installers(scene.cluster.installers()));
+    let mut call = Call {
+        versions: &changes,
+        base: base.as_ref(),
+        summary: &summary,
+        is_undo: true,
+        override_asked: options.overridden,
+        silent: true,
+        interactive: io.is_interactive(),
+        ..Call::new(session, Action::Upgrade, scene.name())
+    };
+    let is_idle = requests.is_empty() && changes.is_empty();
+    let preview = Preview {
+        changes: &scene.history.changes,
+        change,
+        undo: &undo,
+        spec: &spec,
+        canceled: &requests.canceled,
+    };
+    io.out_lines(preview.lines(session.clock()));
+    if undo.is_withdrawal
+        && (change.is_some() || !is_idle)
+        && let Some(earlier) = previous(scene, change)
+    {
+        io.hint(
+            format!("To undo the change before it, {}:", earlier.title()),
+            earlier.command(scene),
+        );
+    }
+    let canceled = requests
+        .canceled
+        .iter()
+        .map(|o| name_of(&o.metadata).to_owned())
+        .collect();
+    let mut done = Done::default();
+    if is_idle {
+        done = Done::unchanged(Report::default(), "Nothing is left to undo.".to_owned(), io);
+    } else {
+        Box::pin(run.check(&undo, &requests, &call, io))
+            .await
+            .map_err(|error| run.pause_first(error))?;
+        let ignored =
+            rollback::ignored_checks(session, &scene.cluster, options.ignore_checks, io).await?;
+        if let Some((request, machines)) = requests.first_rollback() {
+            Box::pin(rollback::warn_of_waits(
+                session,
+                request.clone(),
+                (&scene.cluster, machines),
+                (&ignored, &requests.canceled),
+                io,
+            ))
+            .await;
+        }
+        scene.confirm(session, &chosen.title(), options, io)?;
+        if !options.yes && !session.is_dry() {
+            run.plan(&Scene::read(session, scene.name()).await?)?;
+        }
+        if session.dry_run != DryRun::Client {
+            let returned = Box::pin(run.return_machines(&mut requests, &ignored, io)).await;
+            returned.map_err(|error| error.hint("To finish the undo:", chosen.command(scene)))?;
+        }
+        if !changes.is_empty() && session.dry_run != DryRun::Client {
+            match call.perform(io, std::pin::pin!(interrupt::pressed())).await {
+                Ok(ended) => (done.code, done.written) = (ended.code, ended.written),
+                Err(error) => done.code = io.fail(&error),
+            }
+        }
+        Box::pin(run.report(requests, &mut done, io)).await?;
+    }
+    done.report = Report::of_upgrade(change, undo, spec, canceled);
+    Ok(done)
+}
+
+impl Run<'_> {
+    fn plan(&self, scene: &Scene) -> Result<Undo, Error> {
+        let current = self.change.map(|change| {
+            let mut all = scene.history.changes.iter();
+            all.find(|own| own.id == change.id).unwrap_or(change)
+        });
+        let subject = current.map_or(Subject::Spec, Subject::Change);
+        let undo = plan(&scene.facts(), subject, matches!(self.only, Only::All));
+        let undo = undo.map_err(|refusal| self.pause_first(self.refused(&refusal)))?;
+        let mut returning = undo.talos.iter().flat_map(|talos| &talos.machines);
+        if let Only::Talos(named) = self.only
+            && let Some(other) =
+                returning.find(|own| named.iter().all(|m| name_of(&m.metadata) != own.name))
+        {
+            let message = format!(
+                "nothing was changed, because {} runs the upgrade too.",
+                other.name
+            );
+            return Err(Error::refused(message).hint(
+                "To revert it on every machine:",
+                ichor("rollback --revert --of", scene.name()),
+            ));
+        }
+        Ok(undo)
+    }
+
+    fn command(&self) -> Command {
+        Chosen::Upgrade(self.change).command(self.scene)
+    }
+
+    fn refused(&self, refusal: &Refusal) -> Error {
+        let title = Chosen::Upgrade(self.change).title();
+        let error = Error::refused(format!(
+            "nothing was changed, because {title} cannot be undone: {refusal}"
+        ));
+        match refusal {
+            Refusal::Replaced(later) => error.hint("To undo that upgrade first:", ichor("undo", later)),
+            Refusal::EtcdStorage(_, downgrade) => error
+                .hint("To return anyway, take a backup:", ichor("backup create", self.scene.name()).words("-w"))
+                .note(format!("Then downgrade etcd:\n  {downgrade}"))
+                .hint("Wait a minute, and repeat the undo:", self.command())
+                .hint("To return only the workers:", ichor("rollback --role worker --of", self.scene.name())),
+            Refusal::KubernetesMinor => error.note("Upgrade to a patch release that fixes the problem, or restore the backup that was taken before the upgrade."),
+            _ => error.hint("To list the changes:", ichor("history", self.scene.name()).words("-o wide")),
+        }
+    }
+
+    /// A refusal must not leave the upgrade spreading.
+    fn pause_first(&self, error: Error) -> Error {
+        let mut all = self
+            .scene
+            .operations
+            .iter()
+            .filter(|o| o.spec.upgrade.is_some() && o.undoes().is_none());
+        match all.find(|o| is_active_rollout(o) && !is_paused_by_user(o)) {
+            Some(running) => error.first_hint(
+                "The upgrade continues. To stop it before the next machine:",
+                ichor("pause", name_of(&running.metadata)),
+            ),
+            None => error,
+        }
+    }
+
+    fn without_spec(&self, error: Error) -> Error {
+        let command = match self.change {
+            Some(change) if change.name.is_empty() => {
+                ichor("rollback --all --of", self.scene.name())
+            }
+            _ => self.command().words("--keep-spec"),
+        };
+        error.hint("To return the machines without changing the spec:", command)
+    }
+
+    fn spec(&self, undo: &mut Undo) -> Result<SpecEdit, Error> {
+        match std::mem::replace(&mut undo.spec, Ok(SpecEdit::default())) {
+            _ if self.options.keep_spec => Ok(SpecEdit {
+                is_held: true,
+                ..SpecEdit::default()
+            }),
+            Ok(edit) => Ok(edit),
+            Err(unknown) => {
+                let error = Error::refused(format!(
+                    "nothing was changed, because the spec cannot be set back: {unknown}."
+                ));
+                Err(self.pause_first(self.without_spec(error)))
+            }
+        }
+    }
+
+    /// Checks the agent and every permission, so that no step is left out after the first write.
+    async fn check(
+        &self,
+        undo: &Undo,
+        requests: &Requests,
+        call: &Call<'_>,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let session = self.session;
+        if requests.needs_return_to(undo) {
+            Feature::ReturnTo
+                .require(session, &self.scene.cluster)
+                .await?;
+        }
+        if session.dry_run != DryRun::Client {
+            requests.check_admission(session, io).await?;
+        }
+        let canceled = requests.canceled.iter().map(|o| name_of(&o.metadata));
+        access::preflight_each(session, "talosoperations", "delete", canceled).await?;
+        if call.versions.is_empty() {
+            return Ok(());
+        }
+        let has_returns = undo.talos.is_some() || undo.kubernetes.is_some();
+        call.preflight().await.map_err(|denied| {
+            if has_returns {
+                self.without_spec(denied)
+            } else {
+                denied
+            }
+        })
+    }
+
+    async fn return_machines(
+        &self,
+        requests: &mut Requests,
+        ignored: &Ignored,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let session = self.session;
+        if !session.is_dry() {
+            requests.create(session, io).await?;
+        }
+        for upgrade in &requests.canceled {
+            resources::delete(session, upgrade).await?;
+        }
+        if session.is_dry() {
+            return Ok(());
+        }
+        self.await_agent(requests).await?;
+        // The upgrade may have reached another machine since the preview.
+        let scene = Scene::read(session, self.scene.name()).await?;
+        let again = Run {
+            only: if let Only::Talos(_) = self.only {
+                Only::Talos(&scene.machines)
+            } else {
+                Only::All
+            },
+            ..*self
+        };
+        let undo = again.plan(&scene).map_err(|refusal| {
+            io.fail(&refusal);
+            Error::would_wait("the upgrade has reached a machine that cannot return. The other machines return, and the spec is unchanged.")
+        })?;
+        let mut late = Requests::new(&scene, &undo, self.change);
+        for name in late.keep_new(requests) {
+            io.out_lines([format!(
+                "The upgrade has reached {name} meanwhile, which returns too."
+            )]);
+        }
+        late.create(session, io).await?;
+        requests.returns.append(&mut late.returns);
+        for upgrade in &late.canceled {
+            resources::delete(session, upgrade).await?;
+        }
+        for own in &requests.returns {
+            Box::pin(rollback::ignore(
+                session,
+                &scene.cluster,
+                &own.operation,
+                ignored,
+                io,
+            ))
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// The agent holds the target that the spec has when it records a return. That must still be the undone one.
+    async fn await_agent(&self, requests: &Requests) -> Result<(), Error> {
+        let session = self.session;
+        let has_stopped = async || {
+            if requests.returns.is_empty() {
+                let all = resources::operations(session, Some(&session.namespace)).await?;
+                let is_gone =
+                    |own: &TalosOperation| all.iter().all(|o| o.metadata.uid != own.metadata.uid);
+                return Ok(requests.canceled.iter().all(is_gone).then_some(()));
+            }
+            let cluster = resources::cluster(session, self.scene.name()).await?;
+            let recorded = || {
+                cluster
+                    .upgrade_history()
+                    .iter()
+                    .map(|record| Some(&record.uid))
+            };
+            let mut all = requests
+                .returns
+                .iter()
+                .map(|own| own.operation.metadata.uid.as_ref());
+            Ok(
+                (cluster.status.is_none() || all.all(|uid| recorded().any(|own| own == uid)))
+                    .then_some(()),
+            )
+        };
+        wait::until(Duration::from_millis(250), REACTION, has_stopped)
+            .await
+            .map(drop)
+    }
+
+    async fn report(
+        &self,
+        requests: Requests,
+        done: &mut Done,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let session = self.session;
+        if session.is_dry() {
+            "Nothing was changed (dry run).".clone_into(&mut done.notice);
+            io.out_lines([&done.notice]);
+            return Ok(());
+        }
+        if done.code != exit::DONE {
+            io.hint("The spec may still request the upgrade. The machines return anyway. To finish the undo:", self.command());
+        }
+        let mut has_stopped = done.code == exit::INTERRUPTED;
+        for own in requests.returns {
+            done.operations.push(own.operation.clone());
+            let submission = Submission {
+                session,
+                spec: own.operation.spec.clone(),
+                machines: &own.machines,
+                watch: self.options.watch,
+            };
+            if !has_stopped {
+                let result = if own.is_new {
+                    "created"
+                } else {
+                    "already exists"
+                };
+                let code = Box::pin(submission.report(own.operation, result, io)).await?;
+                (has_stopped, done.code) = (code != exit::DONE, done.code.max(code));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn installers(list: &[ichor_api::upgrade::InstallerChoice]) -> Change {
+    Change {
+        path: &["spec", "upgrades", "installers"],
+        value: serde_json::json!(list),
+    }
+}
+
+fn fields(spec: &SpecEdit) -> Vec<Change> {
+    let versions = spec
+        .versions
+        .iter()
+        .map(|(component, version)| change((*component, version.to_string())));
+    versions
+        .chain(spec.installers.as_deref().map(installers))
+        .collect()
+}

@@ -1,0 +1,159 @@
+//! `kubectl ichor undo`: takes back one upgrade or patch.
+
+use clap::Args;
+use clap_complete::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::actions::audit::{self, AuditRecord, GitOpsReport};
+use crate::actions::undo::select::{self, Chosen};
+use crate::actions::undo::upgrade::{self, Only};
+use crate::actions::undo::{Done, Options, Scene, patch};
+use crate::args::cluster::OfFlag;
+use crate::args::complete::complete_undo_target;
+use crate::args::examples;
+use crate::args::parse::parse_undo_target;
+use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::client::kinds::Named;
+use crate::client::resources::{name_of, no_cluster};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::format::Output;
+use crate::ui::io::Io;
+use crate::ui::output;
+use crate::view::undo::Report;
+
+/// Take back an upgrade, a change of extensions, or a patch
+///
+/// Shows the change, what each machine returns to and what stays, and asks. The machines of an upgrade return at once, which requires the RBAC verb override. The spec or the patch changes last, by a pull request if it is managed from Git.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("undo", "undo talos-v1.14.2-624d88 -w", "undo tcp/kubelet --dry-run"))]
+pub struct UndoArgs {
+    /// The TalosOperation of an upgrade, even if it was deleted, tcp/NAME or tcl/NAME. Defaults to the newest change
+    ///
+    /// tcl/NAME stands for a target in the spec that no operation has begun to apply
+    #[arg(value_name = "CHANGE", value_parser = parse_undo_target, add = ArgValueCompleter::new(complete_undo_target))]
+    pub change: Option<Named>,
+    /// Pass the health checks that fail now
+    #[arg(long)]
+    pub ignore_checks: bool,
+    /// Only return the machines of an upgrade. The spec keeps its target, which is then held
+    #[arg(long, conflicts_with = "override_")]
+    pub keep_spec: bool,
+    #[command(flatten)]
+    pub scope: OfFlag,
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
+}
+
+/// The output of `-o json` and `-o yaml`.
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    record: AuditRecord,
+    #[serde(flatten)]
+    git: GitOpsReport,
+    #[serde(flatten)]
+    report: &'a Report,
+    operations: Vec<&'a str>,
+}
+
+pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::CHANGES, "undo")?;
+    let scenes = Box::pin(scenes(session, args)).await?;
+    session.tell(io);
+    let (scene, chosen) = select::choose(session, &scenes, args.change.as_ref())?;
+    if args.change.is_none() && args.write.yes && !session.is_dry() {
+        let message = "--yes requires the name of a change, because the newest one can differ from the one that you mean.";
+        return Err(Error::usage(message).hint(
+            format!("To undo {}:", chosen.title()),
+            chosen.command(scene).words("--yes"),
+        ));
+    }
+    let options = Options {
+        yes: args.write.yes,
+        watch: args.follow.watch,
+        ignore_checks: args.ignore_checks,
+        keep_spec: args.keep_spec,
+        overridden: args.git.override_,
+    };
+    // The steps print text, so that the whole undo is one document.
+    let form = io.output.take();
+    io.lines_to_stderr = form.is_some();
+    let done = match chosen {
+        Chosen::Patch(name) => Box::pin(patch::run(session, scene, name, options, io)).await,
+        Chosen::Upgrade(change) => {
+            Box::pin(upgrade::run(session, scene, change, Only::All, options, io)).await
+        }
+    };
+    io.output = form;
+    let done = done?;
+    print(session, scene, chosen, &done, io).await?;
+    Ok(done.code)
+}
+
+/// The clusters in which the change may be.
+async fn scenes(session: &Session, args: &UndoArgs) -> Result<Vec<Scene>, Error> {
+    if args.change.is_none() || args.scope.of.is_some() {
+        let cluster = args.scope.read(session, "undo").await?;
+        return Ok(vec![
+            Scene::read(session, name_of(&cluster.metadata)).await?,
+        ]);
+    }
+    let scenes = Scene::read_all(session, None).await?;
+    if scenes.is_empty() {
+        return Err(no_cluster(session, "history").await);
+    }
+    Ok(scenes)
+}
+
+async fn print(
+    session: &Session,
+    scene: &Scene,
+    chosen: Chosen<'_>,
+    done: &Done,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let (kind, name) = match chosen {
+        Chosen::Patch(name) => ("TalosConfigPatch", name),
+        Chosen::Upgrade(_) => ("TalosCluster", name_of(&scene.cluster.metadata)),
+    };
+    io.lines_to_stderr = false;
+    match io.output {
+        Some(form @ (Output::Json | Output::Yaml)) => {
+            let mut record = audit::record(session, "undo", kind, name).await;
+            let (written, git) = done.written.clone().unzip();
+            let (request, notice) = written
+                .map(|own| (own.pull_request, own.notice))
+                .unwrap_or_default();
+            record.pull_request = request;
+            record.notice = notice
+                .or(Some(done.notice.clone()))
+                .filter(|text| !text.is_empty());
+            let document = Document {
+                record,
+                git: git.unwrap_or_default(),
+                report: &done.report,
+                operations: done
+                    .operations
+                    .iter()
+                    .map(|o| name_of(&o.metadata))
+                    .collect(),
+            };
+            output::document(io, form, &document)?;
+        }
+        Some(Output::Name) if done.operations.is_empty() => {
+            io.out_lines([format!(
+                "{}.{}/{name}",
+                kind.to_lowercase(),
+                ichor_api::names::GROUP
+            )]);
+        }
+        Some(Output::Name) => done.operations.iter().for_each(|own| output::name(io, own)),
+        Some(Output::Wide) | None => {}
+    }
+    Ok(())
+}
