@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use ichor_api::cluster::EtcdStatus;
 use ichor_api::conditions::{ClusterReason, READY};
+use ichor_api::history::TalosHistoryStatus;
 use ichor_api::restore::HeldWork;
 use ichor_api::rollout::natural_order;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Given;
@@ -34,6 +35,8 @@ pub struct Group<'a> {
     pub operations: Vec<&'a TalosOperation>,
     /// The patches that have been read, also of other clusters.
     pub patches: &'a [TalosConfigPatch],
+    /// The histories that have been read, also of other clusters.
+    pub histories: &'a [TalosHistory],
     /// Since when no agent has been the leader, if that is known.
     pub leaderless_since: Option<Time>,
 }
@@ -73,6 +76,17 @@ impl<'a> Group<'a> {
         let mut patches = self.patches.iter();
         patches
             .find(|p| namespace_of(&p.metadata) == self.namespace && name_of(&p.metadata) == name)
+    }
+
+    /// The cluster's history as the agent has stored it. Empty if it has not been read.
+    pub fn stored_history(&self) -> TalosHistoryStatus {
+        let found = self.histories.iter().find(|history| {
+            let metadata = &history.metadata;
+            (namespace_of(metadata), name_of(metadata)) == (self.namespace, self.name)
+        });
+        found
+            .and_then(|history| history.status.clone())
+            .unwrap_or_default()
     }
 
     /// The machine called `name`.

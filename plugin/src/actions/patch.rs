@@ -70,7 +70,8 @@ pub async fn show(
     // The patch's own status is shown even if nothing else can be read.
     let stored = resources::histories(session, namespace, cluster).await;
     let objects = Objects::read(session, namespace, cluster).await;
-    let (stored, objects) = (stored.unwrap_or_default(), objects.unwrap_or_default());
+    let mut objects = objects.unwrap_or_default();
+    objects.histories = stored.unwrap_or_default();
     session.tell(io);
     let group = objects.groups(cluster).pop().unwrap_or_default();
     let has_warned = warn_if_stale(session, &objects.machines, io).await
@@ -80,7 +81,7 @@ pub async fn show(
     }
     let (format, here) = (session.format(io), session.here());
     let patches = objects.has_patches.then_some(group.patches);
-    let timeline = Timeline::of(&group, &stored, patches, format.clock);
+    let timeline = Timeline::of(&group, patches, format.clock);
     let mut report = Report::new(patch, &objects.machines, &here);
     if let Some(present) = timeline.present(patch) {
         report.add_state(present, &group, &format);

@@ -82,12 +82,10 @@ impl Scene {
         };
         let mut objects = Box::pin(Objects::read(session, namespace, cluster)).await?;
         objects.unread.take().map_or(Ok(()), Err)?;
+        objects.histories = stored;
         let summaries: Vec<_> = objects.patches.iter().map(PatchSummary::of).collect();
         let scenes = objects.groups(cluster).into_iter().filter_map(|group| {
-            let own = stored
-                .iter()
-                .find(|own| name_of(&own.metadata) == group.name);
-            let mut history = own.and_then(|own| own.status.clone()).unwrap_or_default();
+            let mut history = group.stored_history();
             let summaries = objects.has_patches.then_some(&summaries[..]);
             history::update(&mut history, &group, summaries, session.clock().now);
             let mut machines: Vec<_> = group.machines.iter().copied().cloned().collect();

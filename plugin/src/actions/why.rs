@@ -56,7 +56,7 @@ pub async fn run(
     let machine = machine.as_ref();
     let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
     let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let objects = Objects::read(session, namespace, None).await;
+    let objects = Objects::with_histories(session, namespace, None).await;
     session.tell(io);
     let objects = objects?;
     let (clusters, machines) = (&objects.clusters, &objects.machines);
@@ -89,7 +89,7 @@ pub async fn run(
         };
         if let Some(operation) = named {
             // Such as a loss of which the operation is a possible cause.
-            let timeline = Timeline::of(&group, &[], None, format.clock);
+            let timeline = Timeline::of(&group, None, format.clock);
             let cause = timeline.present(operation).and_then(|p| p.finding.clone());
             if !matters.iter().any(|matter| matter.is_urgent(&group)) {
                 matters.extend(cause.filter(|cause| cause.is_urgent(&group)));

@@ -21,7 +21,7 @@ pub struct Objects {
     pub leaderless_since: Option<Time>,
     /// Whether the clusters could not be listed.
     pub is_cluster_unknown: bool,
-    /// Only the commands that show past changes read these.
+    /// Only the commands that show past changes, or advise an undo, read these.
     pub histories: Vec<TalosHistory>,
 }
 
@@ -58,6 +58,22 @@ impl Objects {
         Ok(objects)
     }
 
+    /// Like [`Self::read`], with the histories if the caller can read them.
+    pub async fn with_histories(
+        session: &Session,
+        namespace: Option<&str>,
+        cluster: Option<&str>,
+    ) -> Result<Self, Error> {
+        let (histories, objects) = tokio::join!(
+            resources::histories(session, namespace, cluster),
+            Box::pin(Self::read(session, namespace, cluster)),
+        );
+        Ok(Self {
+            histories: histories.unwrap_or_default(),
+            ..objects?
+        })
+    }
+
     /// Reads the objects that are related to `machine`, as far as the caller can.
     pub async fn around(session: &Session, machine: &TalosMachine) -> Self {
         let namespace = Some(namespace_of(&machine.metadata));
@@ -67,11 +83,15 @@ impl Objects {
             resources::machines(session, namespace, cluster),
             resources::operations(session, namespace),
         );
-        let patches = match ichor_diagnosis::findings::damage(machine) {
-            Some(_) => resources::patches(session, namespace).await.ok(),
-            None => None,
+        let (patches, histories) = match ichor_diagnosis::findings::damage(machine) {
+            Some(_) => tokio::join!(
+                resources::patches(session, namespace),
+                resources::histories(session, namespace, cluster),
+            ),
+            None => (Ok(Vec::new()), Ok(Vec::new())),
         };
         Self {
+            histories: histories.unwrap_or_default(),
             patches: patches.unwrap_or_default(),
             is_cluster_unknown: clusters.is_err(),
             clusters: clusters.unwrap_or_default(),
@@ -91,6 +111,7 @@ impl Objects {
         Group {
             is_cluster_unknown: self.is_cluster_unknown && self.clusters.is_empty(),
             patches: &self.patches,
+            histories: &self.histories,
             ..group_all(&self.clusters, machines, &self.operations, None).swap_remove(0)
         }
     }
@@ -100,6 +121,7 @@ impl Objects {
         let mut groups = group_all(&self.clusters, &self.machines, &self.operations, only);
         for group in &mut groups {
             group.patches = &self.patches;
+            group.histories = &self.histories;
             group.leaderless_since.clone_from(&self.leaderless_since);
         }
         groups

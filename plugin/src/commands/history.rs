@@ -84,13 +84,14 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
         }
     }
     let (machines, operations) = (machines.unwrap_or_default(), operations.unwrap_or_default());
-    let (format, groups) = (
-        session.format(io),
-        group_all(&clusters, &machines, &operations, None),
-    );
+    let format = session.format(io);
+    let mut groups = group_all(&clusters, &machines, &operations, None);
+    for group in &mut groups {
+        group.histories = &stored;
+    }
     let timelines: Vec<_> = groups
         .iter()
-        .map(|group| Timeline::of(group, &stored, patches.as_deref(), format.clock))
+        .map(|group| Timeline::of(group, patches.as_deref(), format.clock))
         .collect();
     let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
     let machine = args

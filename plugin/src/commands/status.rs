@@ -88,7 +88,10 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         Objects::read(session, namespace.as_deref(), only),
     );
     session.tell(io);
-    let objects = objects?;
+    let objects = Objects {
+        histories,
+        ..objects?
+    };
     let groups = objects.groups(only);
     match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => {
@@ -105,12 +108,7 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         }
         _ => {
             let wide = io.output == Some(Output::Wide);
-            io.out_lines(status::lines(
-                &groups,
-                &histories,
-                &session.format(io),
-                wide,
-            ));
+            io.out_lines(status::lines(&groups, &session.format(io), wide));
         }
     }
     Ok(exit::DONE)
@@ -177,7 +175,7 @@ async fn watch(
         Frame::lines(match only {
             Some(name) if groups.is_empty() => vec![format!("TalosCluster {name} not found.")],
             None if groups.is_empty() => vec![none_found(namespace)],
-            _ => status::lines(&groups, &objects.histories, format, output.is_some()),
+            _ => status::lines(&groups, format, output.is_some()),
         })
     });
     followed.await

@@ -21,7 +21,7 @@ pub async fn cluster<T>(
     is_shown: impl Fn(&Finding<'_>, &Group<'_>) -> bool,
     render: impl FnOnce(&[(Finding<'_>, Advice)], &Group<'_>) -> Vec<T>,
 ) -> Vec<T> {
-    let objects = Objects::read(session, Some(namespace), Some(name)).await;
+    let objects = Objects::with_histories(session, Some(namespace), Some(name)).await;
     let objects = objects.unwrap_or_default();
     let Some(group) = objects.groups(Some(name)).pop() else {
         return Vec::new();

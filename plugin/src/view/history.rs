@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use ichor_api::conditions::RestoredReason;
 use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus};
-use ichor_api::{TalosConfigPatch, TalosHistory, TalosOperation};
+use ichor_api::{TalosConfigPatch, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::history::{self, PatchSummary, Present};
 use ichor_diagnosis::operation::action;
 use ichor_diagnosis::{Group, State};
 use kube::Resource;
 
-use crate::client::resources::{name_of, namespace_of};
+use crate::client::resources::name_of;
 
 /// The changes of one cluster, oldest first.
 #[derive(Debug)]
@@ -28,16 +28,8 @@ pub struct Timeline<'a> {
 
 impl<'a> Timeline<'a> {
     /// Works without a stored history, and without `patches`.
-    pub fn of(
-        group: &Group<'a>,
-        stored: &[TalosHistory],
-        patches: Option<&[TalosConfigPatch]>,
-        clock: Clock,
-    ) -> Self {
-        let own = stored.iter().find(|own| {
-            (namespace_of(&own.metadata), name_of(&own.metadata)) == (group.namespace, group.name)
-        });
-        let mut status = own.and_then(|own| own.status.clone()).unwrap_or_default();
+    pub fn of(group: &Group<'a>, patches: Option<&[TalosConfigPatch]>, clock: Clock) -> Self {
+        let mut status = group.stored_history();
         let patches: Option<Vec<_>> = patches.map(|all| all.iter().map(PatchSummary::of).collect());
         let present = history::update(&mut status, group, patches.as_deref(), clock.now);
         status.changes.append(&mut status.image_changes);

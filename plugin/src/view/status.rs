@@ -10,9 +10,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::operation::NodeAction;
 use ichor_api::upgrade::Component;
-use ichor_api::{
-    ConditionStatus, MachineRole, TalosCluster, TalosHistory, TalosMachine, TalosOperation,
-};
+use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::age::{Clock, seconds_between};
 use ichor_diagnosis::objects::member_of;
@@ -488,12 +486,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
 }
 
 /// Renders each group: the summary, the issues, the machines, and the commands to run next.
-pub fn lines(
-    groups: &[Group<'_>],
-    histories: &[TalosHistory],
-    format: &Format,
-    wide: bool,
-) -> Vec<String> {
+pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut trouble_in: Vec<&str> = Vec::new();
     let mut is_agent_silent = false;
@@ -517,13 +510,7 @@ pub fn lines(
         if !is_filler {
             lines.push(verdict(group, &matters, format));
         }
-        lines.extend(summary::lines(
-            group,
-            histories,
-            &matters,
-            format.clock,
-            wide,
-        ));
+        lines.extend(summary::lines(group, &matters, format.clock, wide));
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
         if silent || matters.iter().any(|matter| matter.is_urgent(group)) {

@@ -114,7 +114,7 @@ fn busy_cluster_status_fits_each_width() {
         ..format()
     };
     for width in [80, 120, 200] {
-        let lines = status::lines(&groups, &[], &at(width, false), false);
+        let lines = status::lines(&groups, &at(width, false), false);
         let text = ichor_text::wrap::wrap(&joined(&lines), width);
         assert!(
             text.lines().all(|line| line.chars().count() <= width),
@@ -122,7 +122,7 @@ fn busy_cluster_status_fits_each_width() {
         );
         insta::assert_snapshot!(text);
     }
-    let coloured = joined(&status::lines(&groups, &[], &at(80, true), false));
+    let coloured = joined(&status::lines(&groups, &at(80, true), false));
     assert!(
         coloured.starts_with("\u{1b}[1m\u{1b}[33mdemo: needs action\u{1b}[0m"),
         "{coloured:?}"
@@ -137,7 +137,7 @@ fn healthy_workers_take_one_line_however_many_there_are() {
         let mut machines = names.map(control_plane).to_vec();
         machines.extend((1..=workers).map(|n| worker(&format!("worker-{n}"))));
         let groups = ichor_diagnosis::group(&clusters, &machines, None);
-        let lines = status::lines(&groups, &[], &format(), false);
+        let lines = status::lines(&groups, &format(), false);
         assert_eq!(lines.len(), 11, "{lines:#?}");
         assert!(
             lines[0].starts_with("demo: healthy, 3 control planes, "),
@@ -181,7 +181,7 @@ fn first_line_reports_the_most_severe_problem() {
         change(&mut cluster, &mut machines);
         let clusters = [cluster];
         let groups = ichor_diagnosis::group(&clusters, &machines, None);
-        status::lines(&groups, &[], &format(), false).swap_remove(0)
+        status::lines(&groups, &format(), false).swap_remove(0)
     };
     let one_down = first(&|_, machines| silent(&mut machines[0]));
     let two_down = first(&|cluster, machines| {
@@ -221,7 +221,7 @@ fn problem_shared_by_all_machines_is_reported_once() {
     }
     let clusters = [cluster];
     let groups = ichor_diagnosis::group(&clusters, &machines, None);
-    let said = joined(&status::lines(&groups, &[], &format(), false));
+    let said = joined(&status::lines(&groups, &format(), false));
     assert_eq!(said.matches("has expired").count(), 1, "{said}");
     assert!(
         said.starts_with("demo: needs action: CredentialsInvalid\n"),
@@ -286,7 +286,7 @@ fn wide_status_of_a_healthy_cluster() {
     let clusters = [cluster(&names)];
     let machines = names.map(control_plane);
     let groups = ichor_diagnosis::group(&clusters, &machines, Some("demo"));
-    insta::assert_snapshot!(joined(&status::lines(&groups, &[], &format(), true)));
+    insta::assert_snapshot!(joined(&status::lines(&groups, &format(), true)));
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn wide_status_moves_columns_below_their_row_on_a_narrow_terminal() {
         width: Some(30),
         ..format()
     };
-    let lines = status::lines(&groups, &[], &narrow, true);
+    let lines = status::lines(&groups, &narrow, true);
     let header = lines.iter().find(|line| line.starts_with("NAME")).unwrap();
     assert!(header.len() <= 30, "{header}");
     assert!(joined(&lines).contains("address: 192.0.2.1"), "{lines:?}");
@@ -324,7 +324,7 @@ fn status_reports_unhealthy_etcd() {
     let clusters = [cluster];
     let machines = names.map(control_plane);
     let groups = ichor_diagnosis::group(&clusters, &machines, None);
-    insta::assert_snapshot!(joined(&status::lines(&groups, &[], &format(), false)));
+    insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn status_shows_the_size_of_etcd_when_it_nears_the_quota() {
             quota: Some(1000 << 20),
         });
         let groups = ichor_diagnosis::group([&cluster], [], None);
-        let text = joined(&status::lines(&groups, &[], format, wide));
+        let text = joined(&status::lines(&groups, format, wide));
         let sizes = format!("cp-1: {mebibytes}Mi (100Mi in use), {}%", mebibytes / 10);
         (text.contains(&sizes), text.contains("close to its quota"))
     };
@@ -372,7 +372,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
         ..format()
     };
     let groups = ichor_diagnosis::group_all([&cluster], &machines, [&operation], None);
-    let text = joined(&status::lines(&groups, &[], &log, false));
+    let text = joined(&status::lines(&groups, &log, false));
     assert!(
         text.starts_with("Versions:")
             && text.contains("] 50%, 1 of 2 machines done")
@@ -393,7 +393,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
 fn machines_of_a_missing_cluster_are_shown() {
     let machines = [control_plane("cp-1")];
     let groups = ichor_diagnosis::group(&[], &machines, None);
-    insta::assert_snapshot!(joined(&status::lines(&groups, &[], &format(), false)));
+    insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
 }
 
 #[test]
@@ -418,7 +418,7 @@ fn piped_output_does_not_change_as_time_passes() {
     let at = |seconds| {
         let later = crate::testing::now() + k8s_openapi::jiff::SignedDuration::from_secs(seconds);
         let clock = ichor_diagnosis::age::Clock::relative(later).for_lines();
-        status::lines(&groups, &[], &Format { clock, ..format() }, false)
+        status::lines(&groups, &Format { clock, ..format() }, false)
     };
     assert_eq!(at(0), at(60));
 }
@@ -622,7 +622,7 @@ fn finished_removals_are_listed_most_recent_first() {
     let groups = ichor_diagnosis::group(&clusters, [], None);
     let timelines: Vec<_> = groups
         .iter()
-        .map(|group| history::Timeline::of(group, &[], None, clock()))
+        .map(|group| history::Timeline::of(group, None, clock()))
         .collect();
     let removals = history::report::entries(&clusters, &[], &timelines);
     let zone = k8s_openapi::jiff::tz::TimeZone::get("Europe/Berlin").unwrap();
@@ -691,7 +691,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
         let machines = names.map(control_plane).into_iter().chain([machine]);
         let machines: Vec<TalosMachine> = machines.collect();
         let groups = ichor_diagnosis::group(&clusters, &machines, None);
-        let lines = status::lines(&groups, &[], &format(), false);
+        let lines = status::lines(&groups, &format(), false);
         assert!(lines[0].starts_with(says), "{lines:#?}");
         let story = joined(&removal::lines(&machines[3], &groups[0], &format()));
         assert!(story.contains("a word") && story.contains(does), "{story}");
@@ -731,7 +731,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
         let mut machines = names.map(control_plane).to_vec();
         machines.push(machine.clone());
         let groups = ichor_diagnosis::group_all(&clusters, &machines, [&operation], None);
-        let lines = status::lines(&groups, &[], &format(), false);
+        let lines = status::lines(&groups, &format(), false);
         assert!(lines[0].starts_with(says), "{lines:#?}");
         let story = joined(&removal::lines(&machines[3], &groups[0], &format()));
         assert!(story.contains(does), "{story}");

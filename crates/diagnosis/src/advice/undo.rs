@@ -19,10 +19,10 @@ use crate::suspects::suspected;
 const IMAGE_IS_CAUSE: &str = "If the new Talos image is the cause,";
 
 impl Advisor<'_> {
-    /// The changes that the objects show. The stored history, which `undo` also reads, has more details.
+    /// The same history from which `undo` plans.
     fn past(&self) -> &TalosHistoryStatus {
         self.past.get_or_init(|| {
-            let mut history = TalosHistoryStatus::default();
+            let mut history = self.group.stored_history();
             crate::history::update(&mut history, self.group, None, self.reader.clock.now);
             history
         })

@@ -4,7 +4,7 @@ use ichor_api::history::{ChangeResult, ChangeType};
 use ichor_api::reason::Reason;
 use ichor_api::start::Start;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosHistory, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::findings::patch::awaits_schedule;
 use ichor_diagnosis::history::Pace;
@@ -24,7 +24,6 @@ use crate::view::{backup, progress, rollout};
 
 pub(super) fn lines(
     group: &Group<'_>,
-    histories: &[TalosHistory],
     matters: &[Finding<'_>],
     clock: Clock,
     wide: bool,
@@ -32,7 +31,7 @@ pub(super) fn lines(
     let mut rows = Vec::new();
     if let Some(cluster) = group.cluster {
         let patches = Some(group.patches).filter(|read| !read.is_empty());
-        let timeline = Timeline::of(group, histories, patches, clock);
+        let timeline = Timeline::of(group, patches, clock);
         rows.extend([
             ("Versions", versions(group)),
             ("Next", next(cluster, group, &timeline, clock)),
