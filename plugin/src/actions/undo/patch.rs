@@ -4,7 +4,7 @@ mod deleted;
 mod source;
 
 use ichor_api::history::{ChangeRecord, ChangeType};
-use ichor_api::{TalosConfigPatch, names};
+use ichor_api::{TalosConfigPatch, TalosConfigPatchSpec, names};
 use ichor_diagnosis::advice::is_unedited;
 use ichor_diagnosis::findings::patch::pending;
 use ichor_machine_config::{ParsedPatch, on_record};
@@ -89,10 +89,16 @@ pub async fn run(
         done.code = released.follow(session, options.watch, io).await?;
         return Ok(done);
     }
-    let checked = run.preview(past, io);
-    report.patch = checked.await.map_err(|error| run.pause_first(error))?;
-    if past.is_some() && !options.overridden {
-        io.out_lines([UNTIL_THE_MERGE]);
+    if past.is_some_and(|past| run.is_restored(past)) {
+        io.out_lines([format!(
+            "TalosConfigPatch {name} already has its earlier state in the cluster. Git still has the change until the pull request is merged."
+        )]);
+    } else {
+        let checked = run.preview(past, io);
+        report.patch = checked.await.map_err(|error| run.pause_first(error))?;
+        if past.is_some() && !options.overridden {
+            io.out_lines([UNTIL_THE_MERGE]);
+        }
     }
     let mut done = match &found {
         Some(found) if found.past.after.is_none() => {
@@ -113,6 +119,10 @@ pub async fn run(
 
 fn decode(manifest: &Value) -> Option<TalosConfigPatch> {
     ichor_import::decode_patch(manifest).ok()
+}
+
+fn spec_of(manifest: Option<&Value>) -> Option<TalosConfigPatchSpec> {
+    Some(decode(manifest?)?.spec)
 }
 
 /// Whether the manifest alone does not tell the settings.
@@ -143,28 +153,31 @@ impl Run<'_> {
         )
     }
 
+    /// Whether an override has already restored the patch in the cluster.
+    fn is_restored(&self, past: &Past) -> bool {
+        let live = self.live.map(|patch| patch.spec.clone());
+        past.before.is_some() == live.is_some()
+            && spec_of(past.before.as_ref()) == live
+            && spec_of(past.after.as_ref()) != live
+    }
+
     /// Refuses unless the earlier state is known, and the difference in Git is the change that the cluster has received.
     fn check(&self, past: Option<&Past>) -> Result<(), Error> {
         let Some(past) = past else {
             return self.check_without_git();
         };
-        let spec =
-            |manifest: &Option<Value>| manifest.as_ref().and_then(decode).map(|own| own.spec);
+        let spec = |manifest: &Option<Value>| spec_of(manifest.as_ref());
         let live = self.live.map(|own| own.spec.clone());
         let is_new = self
             .live
             .is_some_and(|own| own.metadata.generation == Some(1));
-        // An override of this command has already restored the patch.
-        let is_restored = past.before.is_some() == live.is_some()
-            && spec(&past.before) == live
-            && spec(&past.after) != live;
         let started = |at: usize| {
             self.records
                 .get(at)
                 .map(|own| own.started_at.0.duration_since(past.commit.time).as_secs())
         };
         let is_recorded = match (&past.before, &past.after) {
-            _ if is_restored => true,
+            _ if self.is_restored(past) => true,
             (_, after) if after.is_some() != live.is_some() => false,
             (None, _) if !is_new => false,
             // Only the time tells a change in Git from one of a variable or of a Secret elsewhere.
@@ -185,7 +198,7 @@ impl Run<'_> {
             ));
         }
         let without_text = |manifest| {
-            spec(manifest).map(|own| ichor_api::TalosConfigPatchSpec {
+            spec(manifest).map(|own| TalosConfigPatchSpec {
                 patch: String::new(),
                 ..own
             })
@@ -449,9 +462,7 @@ impl Run<'_> {
                 !object.is_null()
                     && (object["spec"] != live["spec"] || object["status"] != live["status"])
             }
-            Some(before) => {
-                decode(object).map(|own| own.spec) == decode(before).map(|own| own.spec)
-            }
+            Some(before) => spec_of(Some(object)) == spec_of(Some(before)),
         };
         wait::for_sync(
             self.session,

@@ -125,7 +125,12 @@ pub fn choose<'a>(
     if let Some(scene) = scenes.iter().find(is_cluster) {
         return Ok((scene, Chosen::Upgrade(reverted(scene))));
     }
-    let missing = Error::not_found(format!("change {name}"), &session.namespace);
+    let subject = match kind {
+        Some(Kind::Patch) => "TalosConfigPatch",
+        Some(Kind::Cluster) => "TalosCluster",
+        _ => "change",
+    };
+    let missing = Error::not_found(format!("{subject} {name}"), &session.namespace);
     if scenes
         .iter()
         .flat_map(|scene| &scene.machines)
