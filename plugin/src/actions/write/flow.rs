@@ -267,10 +267,14 @@ impl<'a> Run<'a> {
     /// # Errors
     /// If the object cannot be read, or its state does not allow the action.
     pub async fn begin(call: &'a Call<'a>) -> Result<Self, Box<Failed>> {
-        let boxed = |error: Error| Box::new(Failed::from(error));
         let gathered = Gathered::read(call.session, call.action, call.name, call.override_asked)
             .await
-            .map_err(boxed)?;
+            .map_err(Failed::from)?;
+        Self::new(call, gathered)
+    }
+
+    fn new(call: &'a Call<'a>, gathered: Gathered) -> Result<Self, Box<Failed>> {
+        let boxed = |error: Error| Box::new(Failed::from(error));
         let flags = call.session.given.at(&gathered.namespace);
         let wanted = wanted(
             call.action,

@@ -1,7 +1,7 @@
 //! Checks the permissions and the agent that a change needs, before anything is written.
 
 use super::{Call, Run};
-use crate::actions::write::gather::Cluster;
+use crate::actions::write::gather::{Cluster, Gathered};
 use crate::client::access;
 use crate::client::agent::Feature;
 use crate::plan::write::{Action, WritePlan};
@@ -10,13 +10,15 @@ use crate::ui::error::Error;
 impl Call<'_> {
     /// For a command that makes other writes before this one. The write itself reports other errors.
     pub async fn preflight(&self) -> Result<(), Error> {
-        match Box::pin(Run::begin(self)).await {
-            Ok(run) => {
+        let reading = Gathered::read(self.session, self.action, self.name, self.override_asked);
+        match Box::pin(reading).await.map(|read| Run::new(self, read)) {
+            Ok(Ok(run)) => {
                 run.check_permissions().await?;
                 run.check_direct().await
             }
-            Err(failed) if failed.error.is_forbidden() => Err(failed.error),
-            Err(_) => Ok(()),
+            // For a caller who cannot read the GitOps objects, the read includes a dry run of the write.
+            Err(denied) if denied.is_forbidden() || denied.is_refused() => Err(denied),
+            Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
 }
