@@ -226,6 +226,8 @@ struct Part {
     /// The installers that the spec is set to, if they are known.
     installers: Option<Vec<InstallerChoice>>,
     has_reached_machines: bool,
+    /// Whether a later upgrade installs the earlier images, and so must continue.
+    is_restoring: bool,
 }
 
 impl<'a> Facts<'a> {
@@ -419,7 +421,7 @@ pub fn plan<'a>(
     }
     let canceled = Component::ALL.into_iter().zip(&parts);
     let canceled = canceled
-        .filter_map(|(c, part)| part.as_ref().map(|_| c))
+        .filter_map(|(c, part)| (!part.as_ref()?.is_restoring).then_some(c))
         .collect();
     let [mut talos, mut kubernetes] = parts.map(Option::unwrap_or_default);
     let spec = facts.spec_edit(&talos, &kubernetes, own);

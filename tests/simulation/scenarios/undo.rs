@@ -287,6 +287,8 @@ fn overlapping_changes_are_listed_and_an_edited_patch_needs_git() {
         clock::minutes(2).await;
         let choices = ["undo tcp/tune", &format!("undo {}", last_upgrade(world))];
         prints(world, "kubectl ichor undo --dry-run", 2, &choices).await;
+        let missing = ["TalosConfigPatch typo"];
+        prints(world, "kubectl ichor undo tcp/typo", 1, &missing).await;
         prints(
             world,
             "kubectl ichor undo tcp/tune",
@@ -528,5 +530,67 @@ fn an_extension_after_an_upgrade_with_a_skipped_machine_is_undone_alone() {
         world.settle().await;
         assert_eq!(versions(world), ["v1.14.2"; 3]);
         assert_eq!(world.machine("cp-1").system().extensions, [""; 0]);
+    });
+}
+
+#[test]
+fn the_advice_knows_the_earlier_version_after_the_operation_was_deleted() {
+    for (bad, can_return) in [("kubelet:v1.36.4", true), ("kubelet:v1.37.0", false)] {
+        on_workers(1, async |world| {
+            world.faults().network_fails_with = Some(bad);
+            let version = bad.trim_start_matches("kubelet:");
+            world.edit_cluster(json!({"kubernetes": {"version": version}}));
+            world.operation_with("NotRecovered").await;
+            delete(world, OPERATION, &last_upgrade(world));
+            clock::minutes(5).await;
+            let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+            let preview = world.run_command(&format!("{undo} --dry-run")).await;
+            assert_eq!(preview.code == 0, can_return);
+            let why = world.run_command("kubectl ichor why -o json").await.stdout;
+            assert_eq!(why.contains(&undo), can_return);
+            assert_eq!(why.contains("to Kubernetes v1.36.3"), can_return);
+        });
+    }
+}
+
+#[test]
+fn an_editor_who_cannot_set_the_spec_back_cancels_nothing() {
+    on_workers(0, async |world| {
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        let waiting = world.operation_with("WindowClosed").await;
+        let undo = format!("kubectl ichor undo {} --context editor", waiting.name());
+        prints(world, &undo, 3, &["cannot patch talosclusters"]).await;
+        clock::minutes(1).await;
+        assert!(world.object(OPERATION, waiting.name()).is_some());
+    });
+}
+
+#[test]
+fn a_revert_that_was_canceled_halfway_is_finished_by_a_rollback() {
+    on_workers(3, async |world| {
+        let install = |extension| {
+            let installers = [entry(world, "worker", &[extension])];
+            world.edit_cluster(json!({"upgrades": {"installers": installers}}));
+        };
+        let extensions = || {
+            ["worker-1", "worker-2", "worker-3"].map(|name| world.machine(name).system().extensions)
+        };
+        install("siderolabs/iscsi-tools");
+        clock::minutes(30).await;
+        world.settle().await;
+        let before = extensions();
+        install("siderolabs/zfs");
+        clock::minutes(30).await;
+        world.settle().await;
+        let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+        install("siderolabs/iscsi-tools");
+        let has_begun = || extensions().contains(&before[0]);
+        world.until(30, "a worker has returned", has_begun).await;
+        delete(world, OPERATION, &last_upgrade(world));
+        clock::minutes(15).await;
+        assert_ne!(extensions(), before);
+        world.types(&undo).await;
+        clock::minutes(30).await;
+        assert_eq!(extensions(), before);
     });
 }

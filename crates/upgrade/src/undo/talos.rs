@@ -40,12 +40,16 @@ fn newest(machine: &TalosMachine) -> Option<Version> {
     running::talos(machine).ok().max(next)
 }
 
+/// The installer repository of the machine's last upgrade.
+fn repository(machine: &TalosMachine) -> Option<String> {
+    upgrade_of(machine).map(|upgrade| Installer::parse(&upgrade.image).repository)
+}
+
 /// Whether the recorded earlier spec already requested the image that the machine got from `change`.
 fn lacked_target(machine: &TalosMachine, change: &ChangeRecord) -> bool {
     let mut entries = change.before.iter().flat_map(|before| &before.installers);
     let entry = entries.find(|entry| entry.target.includes(machine));
-    let installed = upgrade_of(machine).map(|own| Installer::parse(&own.image).repository);
-    change.from != change.to || entry.map(|entry| &entry.repository) == installed.as_ref()
+    change.from != change.to || entry.map(|entry| &entry.repository) == repository(machine).as_ref()
 }
 
 impl<'a> Facts<'a> {
@@ -91,7 +95,14 @@ impl<'a> Facts<'a> {
             all.partition(|own| self.extends(own, first));
         let later = replacing.first();
         if let Some(later) = later.filter(|_| reverted.is_none()) {
-            return Err(Refusal::Replaced(later.name.clone()));
+            if from != to || !self.restores(later, first) {
+                return Err(Refusal::Replaced(later.name.clone()));
+            }
+            // If that upgrade ended early, a rollback returns the remaining machines.
+            let is_restoring = later.result.is_none();
+            if is_restoring || !self.members.iter().any(|m| is_reached(m)) {
+                return Ok(self.restored(first, from, is_restoring));
+            }
         }
         let before = first.before.as_ref();
         let is_catch_up = reverted.is_none() && self.is_catch_up(&attempts, &from, &to);
@@ -218,6 +229,33 @@ impl<'a> Facts<'a> {
                 .undo_of(change)
                 .is_none_or(|undo| later.started_at <= undo.started_at)
             && (later.from != later.to || was_requested || reached.all(is_new))
+    }
+
+    /// The plan when a later upgrade takes `change` back, so that no machine needs a rollback.
+    fn restored(&self, change: &ChangeRecord, version: Version, is_restoring: bool) -> Part {
+        Part {
+            undoes: Some(change.name.clone()),
+            version: Some(version),
+            installers: Some(self.cluster.installers().to_vec()),
+            has_reached_machines: true,
+            is_restoring,
+            ..Part::default()
+        }
+    }
+
+    /// Whether `later` installs the images from before `change`, as after the revert of an edited entry.
+    fn restores(&self, later: &ChangeRecord, change: &ChangeRecord) -> bool {
+        let mut reached = self
+            .members
+            .iter()
+            .filter(|m| runs(m, later) || runs(m, change));
+        let earlier = change.before.as_ref().map(|before| &before.installers[..]);
+        later.to == change.to
+            && earlier == Some(self.cluster.installers())
+            && reached.all(|m| {
+                let wanted = self.cluster.installer_for(m);
+                wanted.is_some() && (runs(m, change) || wanted == repository(m).as_deref())
+            })
     }
 
     /// The rollback to `version` of the machines for which `select` returns `Ok`.

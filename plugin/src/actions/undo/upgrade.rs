@@ -111,7 +111,12 @@ pub async fn run(
         .collect();
     let mut done = Done::default();
     if is_idle {
-        done = Done::unchanged(Report::default(), "Nothing is left to undo.".to_owned(), io);
+        let notice = if spec.following.is_empty() {
+            "Nothing is left to undo."
+        } else {
+            "Nothing was changed, because the spec already has the earlier target."
+        };
+        done = Done::unchanged(Report::default(), notice.to_owned(), io);
     } else {
         Box::pin(run.check(&undo, &requests, &call, io))
             .await
@@ -368,7 +373,15 @@ impl Run<'_> {
             return Ok(());
         }
         if done.code != exit::DONE {
-            io.hint("The spec may still request the upgrade. The machines return anyway. To finish the undo:", self.command());
+            let machines = if requests.returns.is_empty() {
+                ""
+            } else {
+                " The machines return anyway."
+            };
+            io.hint(
+                format!("The spec may still request the upgrade.{machines} To finish the undo:"),
+                self.command(),
+            );
         }
         let mut has_stopped = done.code == exit::INTERRUPTED;
         for own in requests.returns {

@@ -319,12 +319,26 @@ impl Run<'_> {
         end_request_faults(self.world);
     }
 
+    /// The undo of a Kubernetes upgrade that has reached no machine names the change before it.
+    async fn after_withdrawal(&self, name: String, before: &Note) -> String {
+        let world = self.world;
+        let preview = format!("kubectl ichor undo {name} --dry-run");
+        let preview = world.run_command(&preview).await.text();
+        let Some((_, hint)) = preview.split_once("To undo the change before it") else {
+            return name;
+        };
+        assert_eq!(notes(world)["cp-1"].kubernetes, before.kubernetes);
+        self.run(&format!("undo {name} --yes")).await;
+        let (_, earlier) = hint.split_once("kubectl ichor undo ").unwrap();
+        earlier.split_whitespace().next().unwrap().to_owned()
+    }
+
     async fn check(&self) {
         let (world, case) = (self.world, self.case);
         self.live_through_the_past().await;
         let (mut expected, spec, start) = (notes(world), targets(world), installations(world));
         let reboots = world.calls("Reboot").len();
-        let name = self.reach_the_phase().await;
+        let mut name = self.reach_the_phase().await;
         let is_reverted = case.is_reverted && case.undone != Change::Patch;
         // The name selects one of the two upgrades of a commit. After a revert, both follow the spec.
         let keeps_talos = case.undone == Change::Both
@@ -345,6 +359,9 @@ impl Run<'_> {
         if is_reverted {
             world.edit_cluster(spec.clone());
             clock::seconds(20).await;
+        }
+        if case.undone == Change::Both && name.contains("kubernetes") && !keeps_talos {
+            name = self.after_withdrawal(name, &expected["cp-1"]).await;
         }
 
         let command = format!("kubectl ichor undo {name} --yes");
@@ -406,7 +423,12 @@ impl Run<'_> {
                 text(&machine["image"])
             );
         }
-        let is_shown = |name: &String| returns.iter().any(|own| own["name"] == **name);
+        let is_shown = |name: &String| {
+            returns.iter().any(|own| own["name"] == **name)
+                || (is_reverted
+                    && case.undone == Change::Extension
+                    && listed("/following").contains(&json!(name)))
+        };
         assert!(installed.iter().all(is_shown), "a return was not shown");
 
         let changes = world.changing_requests().len();
@@ -435,6 +457,9 @@ impl Run<'_> {
     }
 }
 
+/// A revert between the two upgrades of a commit, and the revert of an edited installer entry.
+const REGRESSIONS: [u64; 2] = [270, 313];
+
 /// To repeat one case, set `ICHOR_SEED`.
 #[test]
 fn undo_returns_exactly_the_last_change() {
@@ -446,7 +471,10 @@ fn undo_returns_exactly_the_last_change() {
     let only = std::env::var("ICHOR_SEED")
         .ok()
         .map(|seed| seed.parse().unwrap());
-    let seeds: Vec<u64> = only.map_or_else(|| (24..24 + count).collect(), |seed| vec![seed]);
+    let seeds: Vec<u64> = only.map_or_else(
+        || (24..24 + count).chain(REGRESSIONS).collect(),
+        |seed| vec![seed],
+    );
     let results = in_parallel(&seeds, |seed| {
         let (topology, workers) = match seed % 10 {
             8 | 9 => (Topology::Dedicated, 3),
