@@ -30,5 +30,6 @@ mod standstills;
 mod talos_upgrade;
 mod teardown;
 mod together;
+mod undo;
 mod unknown_state;
 mod upgrade_planner;

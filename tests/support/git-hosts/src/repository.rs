@@ -89,8 +89,14 @@ impl Repository {
 
     /// Commits files to a new or existing branch. A file without content is deleted.
     pub fn commit(&self, branch: &str, files: &[(&str, Option<&[u8]>)]) {
+        self.commit_as("Change", branch, files);
+    }
+
+    /// Like [`Self::commit`], with a commit message.
+    pub fn commit_as(&self, message: &str, branch: &str, files: &[(&str, Option<&[u8]>)]) {
         let mut stream = format!(
-            "commit refs/heads/{branch}\ncommitter Somebody <somebody@example.com> now\ndata 6\nChange\n"
+            "commit refs/heads/{branch}\ncommitter Somebody <somebody@example.com> now\ndata {}\n{message}\n",
+            message.len()
         )
         .into_bytes();
         if self.head(branch).is_some() {
