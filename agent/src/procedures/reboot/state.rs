@@ -31,6 +31,8 @@ pub struct State {
     pub was_paused: bool,
     /// A concurrent edit that pinning the images overwrote, until it is stored in the machine's status.
     pub overwritten: Option<Overwritten>,
+    /// The installer's response and the key of its intent, in case the write of the result fails.
+    pub installer_exit: Option<(String, ichor_talos::lifecycle::InstallerExit)>,
 }
 
 impl State {
@@ -46,6 +48,7 @@ impl State {
             contested: false,
             was_paused: false,
             overwritten: None,
+            installer_exit: None,
         }
     }
 }

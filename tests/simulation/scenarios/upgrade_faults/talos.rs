@@ -2,6 +2,7 @@
 
 mod installers;
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ichor_api::conditions::NODE_READY;
@@ -14,12 +15,13 @@ use serde_json::{Value, json};
 
 use super::{cancel, until_complete, until_reason};
 use crate::api::resources::{NODE, OPERATION};
-use crate::api::text;
+use crate::api::{RequestFault, text};
 use crate::clock;
 use crate::scenarios::configuration::fixture::{
     History, crash_agents, on_cluster, status, stays, until_unlocked,
 };
 use crate::scenarios::operations::most_cordoned;
+use crate::scenarios::steps::end_request_faults;
 use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
@@ -255,6 +257,26 @@ fn without_evidence_the_upgrade_pauses_and_a_resume_only_reboots() {
         assert_eq!(world.calls("Reboot"), [""; 0]);
         world.types("kubectl ichor resume up").await;
         until_complete(world, "up").await;
+        assert_upgraded_once(world, WORKER).await;
+    });
+}
+
+#[test]
+fn the_response_of_the_installer_survives_a_failed_write() {
+    on_one_worker(async |world| {
+        let rejected = Arc::new(OnceLock::new());
+        let mark = rejected.clone();
+        world.api.intercept(move |request| {
+            let is_result = request.body().to_string().contains(r#""Installed""#);
+            is_result.then(|| RequestFault::Status(*mark.get_or_init(|| 500)))
+        });
+        upgrade(world, "up", WORKER, VERSION);
+        world
+            .until(30, "the write has failed", || rejected.get().is_some())
+            .await;
+        world.machine(WORKER).rotate_log();
+        end_request_faults(world);
+        assert_eq!(until_complete(world, "up").await, [""; 0]);
         assert_upgraded_once(world, WORKER).await;
     });
 }

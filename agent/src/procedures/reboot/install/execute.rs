@@ -4,6 +4,7 @@ use ichor_api::common::one_line;
 use ichor_api::installation::InstallationState;
 use ichor_api::operation::OperationPhase::{Paused, Pending, Running};
 use ichor_api::{TalosMachine, TalosMachineStatus};
+use ichor_talos::lifecycle::InstallerExit;
 use ichor_text::printable;
 use kube::{Api, ResourceExt as _};
 
@@ -12,6 +13,7 @@ use super::prepare::{installer_pull, pull_installer};
 use super::send::{Install, PinImages};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
+use crate::engine::intent::intent_key;
 use crate::engine::rollout::Progress;
 use crate::engine::send::send;
 use crate::engine::steps::{Run, WhileWaiting};
@@ -46,6 +48,12 @@ pub async fn execute(
     observed: &mut Observed,
     step: InstallStep,
 ) -> Result<Outcome, PassError> {
+    if matches!(step, InstallStep::Await | InstallStep::Settle(_))
+        && let Some((intent, exit)) = run.state.installer_exit.clone()
+        && Some(intent) == key(observed)
+    {
+        return store_exit(ctx, run, observed, &exit).await;
+    }
     let installing = Reason::Installing;
     match step {
         InstallStep::Block(refusal) => {
@@ -99,10 +107,8 @@ pub async fn execute(
             run.state.drain.restart();
             match sent {
                 Ok((now, Some(exit))) => {
-                    settle(ctx, run, &now, |status| {
-                        conclude(status, Evidence::Exited(exit.code), &exit.output);
-                    })
-                    .await?;
+                    run.state.installer_exit = key(&now).map(|key| (key, exit.clone()));
+                    store_exit(ctx, run, &now, &exit).await?;
                     failpoint::hit("install-after-record");
                     Ok(Outcome::Again)
                 }
@@ -143,6 +149,22 @@ pub async fn execute(
             settle(ctx, run, observed, |status| conclude(status, evidence, "")).await
         }
     }
+}
+
+fn key(observed: &Observed) -> Option<String> {
+    observed.machine.as_ref()?.intent().map(intent_key)
+}
+
+async fn store_exit(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    exit: &InstallerExit,
+) -> Result<Outcome, PassError> {
+    Box::pin(settle(ctx, run, observed, |status| {
+        conclude(status, Evidence::Exited(exit.code), &exit.output);
+    }))
+    .await
 }
 
 /// Returns `None` once the machine has the image.
