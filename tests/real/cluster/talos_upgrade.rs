@@ -484,7 +484,7 @@ fn undo_returns_a_running_upgrade_and_a_complete_one() {
             .filter_map(|line| line.strip_prefix("  "))
             .collect();
         assert!(
-            refusal.ends_with("exit 3") && printed[1].contains("etcd downgrade"),
+            refusal.ends_with("exit 3\n") && printed[1].contains("etcd downgrade"),
             "{refusal}"
         );
         run(
