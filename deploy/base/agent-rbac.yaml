@@ -56,6 +56,10 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list]
+  # Check whether the replacements of evicted pods are refused.
+  - apiGroups: [apps]
+    resources: [replicasets, statefulsets]
+    verbs: [get]
   # Wait for the volumes of evicted pods to detach.
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]

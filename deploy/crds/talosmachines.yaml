@@ -1345,6 +1345,11 @@ spec:
                             name:
                               description: The workload as `KIND NAMESPACE/NAME`, or the name of the resource.
                               type: string
+                            refused:
+                              description: >-
+                                Whether the controller cannot create the missing pods, for example because
+                                admission refuses them.
+                              type: boolean
                             since:
                               description: When the agent first saw the loss.
                               format: date-time

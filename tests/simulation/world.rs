@@ -97,6 +97,8 @@ pub struct Faults {
     pub spares_control_planes: bool,
     /// The kubelet rejects the broken pods of DaemonSets, and their controller delays the replacement.
     pub rejects_pods: bool,
+    /// Admission refuses the new pods of the Deployment with this name.
+    pub refuses_pods_of: Option<&'static str>,
     /// The kubelets create no mirror pods, so only Talos reports on the static pods.
     pub lacks_mirror_pods: bool,
     /// The API servers whose image has this tag respond with an error, although their pods are Ready.

@@ -6,11 +6,15 @@ use std::time::Duration;
 use ichor_api::recovery::ExpectedWorkload;
 use ichor_k8s::DirectReader;
 use ichor_k8s::conditions::pod_condition;
-use ichor_k8s::reader::ReadError;
+use ichor_k8s::reader::{ReadError, is_object_name};
 use ichor_rollout::Machine;
-use ichor_rollout::workloads::{Census, Owner, Phase, Place, Tally, Unready, watched};
+use ichor_rollout::workloads::{
+    Census, Controller, Owner, Phase, Place, Tally, Unready, expected, watched,
+};
 use ichor_rules::drain::workloads::node_of;
 use ichor_rules::drain::{controller, is_ready};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
 use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
@@ -80,9 +84,59 @@ impl Pods {
         Ok(census)
     }
 
+    /// Adds the controller of each workload that has fewer Ready pods in `census` than it had before.
+    pub async fn add_controllers(
+        &self,
+        census: &mut Census,
+        before: Vec<(Owner, i32)>,
+    ) -> Result<(), ReadError> {
+        for (owner, ready) in before {
+            if let Some(tally) = census.owners.get_mut(&owner)
+                && tally.ready < ready
+                && tally.controller == Controller::Unknown
+            {
+                tally.controller = match Box::pin(self.controller(&owner)).await {
+                    Err(error) if error.is_forbidden() => Controller::Forbidden,
+                    read => read?.unwrap_or_default(),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    async fn controller(&self, owner: &Owner) -> Result<Option<Controller>, ReadError> {
+        let (namespace, name) = (&owner.namespace, &owner.name);
+        Ok(match owner.kind.as_str() {
+            // Anyone who can create a pod chooses the name of its owner.
+            _ if !is_object_name(name) => None,
+            "ReplicaSet" => {
+                let found = self.reader.get::<ReplicaSet>(namespace, name).await?;
+                found.map(|set| {
+                    let conditions = set.status.and_then(|status| status.conditions);
+                    let mut conditions = conditions.into_iter().flatten();
+                    Controller::ReplicaSet {
+                        replicas: set.spec.and_then(|spec| spec.replicas).unwrap_or(1),
+                        failure: conditions
+                            .find(|c| c.type_ == "ReplicaFailure" && c.status == "True")
+                            .map(|c| c.message.unwrap_or_default()),
+                    }
+                })
+            }
+            "StatefulSet" => {
+                let found = self.reader.get::<StatefulSet>(namespace, name).await?;
+                found.map(|set| Controller::StatefulSet {
+                    replicas: set.spec.and_then(|spec| spec.replicas).unwrap_or(1),
+                })
+            }
+            _ => None,
+        })
+    }
+
     /// The current state of the workloads and resources in the records of `machines`.
     pub async fn census(&self, machines: &[Machine]) -> Result<Census, ReadError> {
         let mut census = self.count(Census::of(watched(machines))).await?;
+        let before = expected(machines).map(|own| (own.into(), own.ready));
+        self.add_controllers(&mut census, before.collect()).await?;
         for machine in machines {
             let mut missing = machine
                 .returned()
@@ -161,6 +215,10 @@ pub(crate) fn add(tally: &mut Tally, pod: &Pod, steady: Duration) {
     {
         return;
     }
+    if phase == Phase::Restarted {
+        let restarts = containers(pod).filter_map(failed_restart);
+        tally.failed_restart = restarts.chain(tally.failed_restart).max();
+    }
     let place = match (node_of(pod), pod_condition(pod, "PodScheduled")) {
         (Some(node), _) => Place::Node(node.to_owned()),
         (_, Some(scheduled)) if scheduled.reason.as_deref() == Some("Unschedulable") => {
@@ -181,19 +239,18 @@ pub(crate) fn add(tally: &mut Tally, pod: &Pod, steady: Duration) {
         .map_or(*newest, |created| created.0.max(*newest));
 }
 
-/// `None` if the pod counts as Ready.
-fn phase(pod: &Pod, steady: Duration) -> Option<Phase> {
+fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod
         .status
         .iter()
         .flat_map(|s| [&s.init_container_statuses, &s.container_statuses]);
-    let containers: Vec<_> = lists.flatten().flatten().collect();
-    let states = || {
-        containers
-            .iter()
-            .filter_map(|container| container.state.as_ref())
-    };
-    let crashed_after = containers.iter().copied().filter_map(last_run).max();
+    lists.flatten().flatten()
+}
+
+/// `None` if the pod counts as Ready.
+fn phase(pod: &Pod, steady: Duration) -> Option<Phase> {
+    let states = || containers(pod).filter_map(|container| container.state.as_ref());
+    let crashed_after = containers(pod).filter_map(last_run).max();
     let runs = states().any(|state| state.running.is_some())
         && states()
             .filter_map(|state| state.waiting.as_ref())
@@ -212,10 +269,17 @@ fn phase(pod: &Pod, steady: Duration) -> Option<Phase> {
     {
         _ if pod.metadata.deletion_timestamp.is_some() => Some(Phase::Terminating),
         Some("Failed") => Some(Phase::Failed),
-        _ if is_ready(pod) && !is_brief => None,
+        _ if is_ready(pod) => is_brief.then_some(Phase::Restarted),
         _ if runs && crashed_after.is_none() => Some(Phase::Starting),
         _ => Some(Phase::Broken),
     }
+}
+
+/// When the run began that ended in the container's last crash, if that run followed a restart.
+fn failed_restart(container: &ContainerStatus) -> Option<Timestamp> {
+    last_run(container).filter(|_| container.restart_count > 1)?;
+    let last = container.last_state.as_ref()?.terminated.as_ref()?;
+    Some(last.started_at.as_ref()?.0)
 }
 
 /// If the container has crashed, how long it had run. Zero if that is unknown or was long.
@@ -257,7 +321,7 @@ mod tests {
             ("False", 0, None, Some(Phase::Starting)),
             ("False", 0, Some(("Unknown", 60)), Some(Phase::Starting)),
             ("False", 0, Some(("Error", 60)), Some(Phase::Broken)),
-            ("True", 50, Some(("OOMKilled", 60)), Some(Phase::Broken)),
+            ("True", 50, Some(("OOMKilled", 60)), Some(Phase::Restarted)),
             ("True", 130, Some(("OOMKilled", 60)), None),
             ("True", 20, Some(("Error", 9000)), None),
         ] {

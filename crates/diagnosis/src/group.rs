@@ -8,6 +8,7 @@ use ichor_api::history::TalosHistoryStatus;
 use ichor_api::restore::HeldWork;
 use ichor_api::rollout::natural_order;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
+use ichor_machine_config::boot::{StagedDamage, staged_damage};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Given;
@@ -47,6 +48,20 @@ impl<'a> Group<'a> {
         let times = since.zip(self.etcd().and_then(|etcd| etcd.observed_at.as_ref()));
         let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
         age.unwrap_or_default()
+    }
+
+    /// The value that the next boot of `machine` activates, if it may have damaged one of `others`.
+    pub fn staged_damage<'m>(
+        &self,
+        machine: &'m TalosMachine,
+        others: &[&'m TalosMachine],
+    ) -> Option<StagedDamage<'m>> {
+        staged_damage(machine, others.iter().copied(), |other| {
+            let ready = other.condition(READY).filter(|_| !other.is(READY));
+            self.age(ready.map(|own| &own.last_transition_time))
+                .as_secs()
+                >= 10 * 60
+        })
     }
 
     /// The status of the TalosCluster.

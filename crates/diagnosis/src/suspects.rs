@@ -73,10 +73,7 @@ impl<'a> Suspects<'a> {
 pub(crate) fn suspected(machine: &TalosMachine) -> Option<Recovery> {
     let mut record = machine.unaccepted_recovery()?.clone();
     if record.losses.is_empty() {
-        let lost = record
-            .workloads
-            .take()
-            .filter(|all| !all.losses.is_empty())?;
+        let lost = record.workloads.take().filter(|all| all.blames_machine())?;
         (record.talos_target, record.kubernetes_target) =
             (lost.talos_target, lost.kubernetes_target);
         record.entries = lost.suspected_entries.into_keys().collect();

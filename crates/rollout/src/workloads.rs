@@ -6,14 +6,15 @@
 
 mod census;
 mod gate;
+mod suspects;
 
 use std::time::Duration;
 
 use ichor_api::recovery::{ExpectedWorkload, WorkloadLoss, WorkloadRecord};
-use ichor_text::count;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-pub use self::census::{Census, Owner, Phase, Place, Tally, Unready};
+pub use self::census::{Census, Controller, Owner, Phase, Place, Tally, Unready};
+use self::suspects::{Suspect, failing, suspects};
 use crate::standing::{Step, Timing, age, merge};
 use crate::{Machine, Work};
 
@@ -84,11 +85,14 @@ pub fn interest(machines: &[Machine], at: usize, timing: &Timing) -> Interest {
     }
 }
 
-/// The owners that a [`Census`] must count.
+/// The workloads that a [`Census`] must count.
+pub fn expected(machines: &[Machine]) -> impl Iterator<Item = &ExpectedWorkload> {
+    returned(machines).flat_map(|record| &record.expected)
+}
+
+/// Their owners.
 pub fn watched(machines: &[Machine]) -> impl Iterator<Item = Owner> {
-    returned(machines)
-        .flat_map(|record| &record.expected)
-        .map(Owner::from)
+    expected(machines).map(Owner::from)
 }
 
 /// The next record of the machine `at`. Without a `census`, nothing is judged. While its rollout
@@ -132,18 +136,31 @@ fn judge(
         is_quiet(machines, timing),
     );
     let failing = failing(machines, census);
-    for (mut loss, workload) in suspects(&machines[at], &failing, census, &timing.now) {
+    for suspect in suspects(&machines[at], &failing, census, &timing.now, timing.watch) {
+        let Suspect {
+            mut loss,
+            workload,
+            has_only_restarted,
+        } = suspect;
         match earlier.iter().find(|known| known.name == loss.name) {
-            Some(known) => loss.since = known.since.clone(),
+            // The wait for a slow start begins with the admission.
+            Some(known) if loss.refused && loss.starting && !known.starting => {}
+            Some(known) => {
+                loss.since = known.since.clone();
+                loss.starting |= has_only_restarted && known.starting;
+            }
             // The record of the drained machine can end before this loss does.
-            None if may_begin => expect(record, Vec::from_iter(workload.cloned())),
+            None if may_begin && !has_only_restarted => {
+                expect(record, Vec::from_iter(workload.cloned()));
+            }
             None => continue,
         }
         record.losses.push(loss);
     }
+    let is_first_blame = record.blames_machine() && earlier.iter().all(|loss| loss.refused);
     if record.losses.is_empty() {
         record.suspected_entries.clear();
-    } else if earlier.is_empty() {
+    } else if earlier.is_empty() || is_first_blame {
         record.suspected_entries = record.entries.clone();
     }
     // A crashing pod can be Ready for a while, so a workload that has recovered is watched again.
@@ -173,113 +190,6 @@ fn judge(
             .resources
             .retain(|own| missing.is_some_and(|all| all.contains(own)));
     }
-}
-
-/// An unchanged workload that has fewer Ready pods than before.
-struct Failing<'a> {
-    /// The machine that ran the workload.
-    drained: &'a Machine,
-    workload: &'a ExpectedWorkload,
-    ready: i32,
-    /// Its pods that are on a changed machine or on none.
-    pods: Vec<&'a Unready>,
-}
-
-fn failing<'a>(machines: &'a [Machine], census: &'a Census) -> Vec<Failing<'a>> {
-    let changed_at = |node: &String| {
-        machines
-            .iter()
-            .find(|m| m.node.as_ref() == Some(node))?
-            .workloads
-            .as_ref()?
-            .changed_at
-            .as_ref()
-    };
-    let check = |drained, workload: &'a ExpectedWorkload| {
-        let tally = census
-            .owners
-            .get(&workload.into())
-            .filter(|now| now.ready < workload.ready)?;
-        let pods = tally.unready.iter().filter(|(pod, created)| {
-            pod.is_revision_of(workload)
-                && match &pod.place {
-                    // A shutdown leaves failed pods behind.
-                    Place::Node(node) => changed_at(node)
-                        .is_some_and(|at| pod.phase != Phase::Failed || **created > at.0),
-                    Place::Unschedulable | Place::Unbound => pod.phase != Phase::Failed,
-                }
-        });
-        let pods: Vec<_> = pods.map(|(pod, _)| pod).collect();
-        (!pods.is_empty()).then_some(Failing {
-            drained,
-            workload,
-            ready: tally.ready,
-            pods,
-        })
-    };
-    let all = machines.iter().filter_map(|m| Some((m, m.returned()?)));
-    all.flat_map(|(m, record)| {
-        record
-            .expected
-            .iter()
-            .filter_map(move |workload| check(m, workload))
-    })
-    .collect()
-}
-
-/// The losses that `machine` would have if it were judged now.
-fn suspects<'a>(
-    machine: &Machine,
-    failing: &[Failing<'a>],
-    census: &Census,
-    now: &Time,
-) -> Vec<(WorkloadLoss, Option<&'a ExpectedWorkload>)> {
-    let mut found: Vec<(WorkloadLoss, _)> = Vec::new();
-    let Some(record) = machine.returned() else {
-        return found;
-    };
-    for Failing {
-        drained,
-        workload,
-        ready,
-        pods,
-    } in failing
-    {
-        let name = Owner::from(*workload).to_string();
-        // Deleting a broken pod ends no loss.
-        let is_lost = record.losses.iter().any(|loss| loss.name == name);
-        let own = pods.iter().filter(|pod| {
-            (is_lost || pod.phase != Phase::Terminating)
-                && match &pod.place {
-                    Place::Node(node) => machine.node.as_ref() == Some(node),
-                    Place::Unschedulable => drained.name == machine.name,
-                    Place::Unbound => is_lost,
-                }
-        });
-        let cause = match own.clone().next().map(|pod| &pod.place) {
-            _ if found.iter().any(|(loss, _)| loss.name == name) => continue,
-            None => continue,
-            Some(Place::Node(_)) => "a pod on this machine is not Ready",
-            Some(_) => "a pod cannot be scheduled",
-        };
-        let message = format!(
-            "{name} has {ready} of {} Ready, because {cause}",
-            count(workload.ready, "pod")
-        );
-        let mut loss = WorkloadLoss::new(name, &message, now.clone());
-        loss.starting = own
-            .clone()
-            .all(|pod| matches!(pod.phase, Phase::Starting | Phase::Terminating));
-        found.push((loss, Some(*workload)));
-    }
-    for resource in census.missing.get(&machine.name).into_iter().flatten() {
-        let message = format!("the Node no longer provides {resource}, which a pod requests");
-        found.push((
-            WorkloadLoss::new(resource.clone(), &message, now.clone()),
-            None,
-        ));
-    }
-    found
 }
 
 fn returned(machines: &[Machine]) -> impl Iterator<Item = &WorkloadRecord> {

@@ -40,6 +40,8 @@ resources! {
     LEASE = "coordination.k8s.io/v1" "Lease" "leases" true;
     BUDGET = "policy/v1" "PodDisruptionBudget" "poddisruptionbudgets" true;
     DEPLOYMENT = "apps/v1" "Deployment" "deployments" true;
+    REPLICA_SET = "apps/v1" "ReplicaSet" "replicasets" true;
+    STATEFUL_SET = "apps/v1" "StatefulSet" "statefulsets" true;
     DAEMON_SET = "apps/v1" "DaemonSet" "daemonsets" true;
     ATTACHMENT = "storage.k8s.io/v1" "VolumeAttachment" "volumeattachments" false;
     STORAGE_CLASS = "storage.k8s.io/v1" "StorageClass" "storageclasses" false;

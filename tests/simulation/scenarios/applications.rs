@@ -1,5 +1,7 @@
 //! Changes that break applications, but no DaemonSet and no health check.
 
+mod replacements;
+
 use ichor_bed::sim::TalosVersion::V1_13;
 use serde_json::{Value, json};
 

@@ -160,6 +160,8 @@ fn the_plan_of_an_upgrade_stops_where_the_agent_does() {
             }
 
             world.up_to_date("VersionsMatch").await;
+            // Until the last drain has been judged, refused pods could block the next release.
+            clock::minutes(7).await;
             let next = world
                 .types("kubectl ichor plan upgrade --talos v1.14.3")
                 .await;

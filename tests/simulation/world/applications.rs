@@ -5,6 +5,7 @@
 //! | `crashes` | Always crashes |
 //! | `crashes-on` | Crashes on this Talos version |
 //! | `crashes-with` | Crashes while the active configuration has this text |
+//! | `has-lease` | Restarts whenever an API server stops |
 //! | `needs` | Crashes while this application has no Ready pod |
 //! | `starts-in` | Becomes Ready after this many minutes |
 
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::World;
 use super::kubernetes::workload;
-use crate::api::resources::{DEPLOYMENT, POD};
+use crate::api::resources::{DEPLOYMENT, POD, REPLICA_SET, STATEFUL_SET};
 use crate::api::{Stored, merge, text};
 use crate::clock;
 
@@ -43,7 +44,43 @@ pub(super) fn is_starting(pod: &Stored, id: &str) -> bool {
     })
 }
 
+/// Adds the exit of the container `earlier` to the status of its successor.
+pub(super) fn note_restart(container: &mut Value, earlier: &Value) {
+    if let Some(count) = earlier["restartCount"].as_u64() {
+        let started = &earlier["state"]["running"]["startedAt"];
+        let exit = json!({"reason": "Error", "exitCode": 1, "startedAt": started, "finishedAt": clock::stamp()});
+        container["restartCount"] = (count + 1).into();
+        container["lastState"] = json!({"terminated": exit});
+    }
+}
+
 impl World {
+    /// Writes the ReplicaSet or StatefulSet that `deployment` stands for, from its first refused pod onward.
+    pub(super) fn report_refusal(&self, deployment: &Stored, is_refused: bool) {
+        let (spec, name) = (&deployment["spec"], deployment.name());
+        let labels = &spec["template"]["metadata"]["labels"];
+        let is_stateful = labels["controller-revision-hash"].is_string();
+        let kind = if is_stateful {
+            STATEFUL_SET
+        } else {
+            REPLICA_SET
+        };
+        let object = json!({"metadata": {"name": name}, "spec": spec});
+        let create = || is_refused.then(|| self.api.create(kind, "default", object));
+        let Some(set) = self.object(kind, name).or_else(create) else {
+            return;
+        };
+        let message = "pods \"photos-1\" is forbidden: violates PodSecurity \"baseline:latest\"";
+        let failure = json!({"type": "ReplicaFailure", "status": "True", "message": message});
+        let conditions = json!((is_refused && !is_stateful).then_some(failure).as_slice());
+        if set["spec"]["replicas"] != spec["replicas"] || set["status"]["conditions"] != conditions
+        {
+            let status = json!({"replicas": 0, "conditions": conditions});
+            let patch = json!({"spec": {"replicas": spec["replicas"]}, "status": status});
+            self.api.patch(kind, &set, &patch);
+        }
+    }
+
     /// Creates a Deployment whose pods have `annotations`, and the further fields `spec`.
     pub fn deploy(&self, name: &str, replicas: usize, annotations: Value, spec: Value) {
         let mut deployment = workload(name, Some(replicas));

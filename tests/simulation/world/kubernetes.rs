@@ -8,7 +8,7 @@ use ichor_bed::sim::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;
-use super::applications::is_starting;
+use super::applications::{is_starting, note_restart};
 use crate::api::resources::{BUDGET, DAEMON_SET, DEPLOYMENT, NODE, POD, Resource};
 use crate::api::{Stored, items, selects, text};
 use crate::clock;
@@ -29,6 +29,9 @@ const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 pub struct Kubelets {
     by_node: HashMap<String, Kubelet>,
     inputs: Option<Inputs>,
+    /// How many API servers ran in the last pass, and how often one has stopped.
+    api_servers: usize,
+    outages: u32,
 }
 
 /// Whether a machine has a kubelet and serves the API, its API server's image, and its other state.
@@ -89,6 +92,9 @@ impl World {
 
     /// One pass of all kubelets and controllers.
     fn run_pass(&self, kubelets: &mut Kubelets) {
+        let serving = self.sim.nodes().iter().filter(|m| m.serves_api()).count();
+        kubelets.outages += u32::from(serving < kubelets.api_servers);
+        kubelets.api_servers = serving;
         for machine in self.sim.nodes() {
             // A machine that was renamed leaves its earlier Nodes behind.
             let mut names = BTreeSet::from([machine.name.clone(), machine.host_name()]);
@@ -288,7 +294,9 @@ impl World {
                 .patch(DEPLOYMENT, deployment, &json!({"spec": {"replicas": 1}}));
         }
         let (pods, wanted) = (self.active_pods(deployment), replicas(deployment));
-        for _ in pods.len()..wanted {
+        let is_refused = self.faults().refuses_pods_of == Some(deployment.name());
+        self.report_refusal(deployment, is_refused && pods.len() < wanted);
+        for _ in (pods.len()..wanted).filter(|_| !is_refused) {
             self.create_pod(deployment, "ReplicaSet", None);
         }
         let labels = &deployment["spec"]["template"]["metadata"]["labels"];
@@ -376,7 +384,9 @@ impl World {
                     && setting.is_none_or(|part| !machine.active_config().contains(part))
             };
             let starts = self.agents.starts(pod.uid());
-            let id = format!("containerd://{}-{starts}", machine.now().boot_id);
+            let has_lease = !pod["metadata"]["annotations"]["has-lease"].is_null();
+            let run = starts + kubelets.outages * u32::from(has_lease);
+            let id = format!("containerd://{}-{run}", machine.now().boot_id);
             let crashes = self.crashes(pod, machine);
             let is_ready = is_ready && !crashes && !is_starting(pod, &id);
             let image = machine
@@ -389,11 +399,14 @@ impl World {
                 || reported["containerID"] != id
                 || reported["image"] != image
             {
-                let container = json!({
+                let mut container = json!({
                     "name": pod["spec"]["containers"][0]["name"], "image": image, "imageID": "",
                     "containerID": id, "ready": is_ready, "restartCount": starts.saturating_sub(1).max(crashes.into()),
                     "state": {"running": {"startedAt": clock::stamp()}},
                 });
+                if has_lease {
+                    note_restart(&mut container, reported);
+                }
                 let ready = condition("Ready", if is_ready { "True" } else { "False" });
                 let mut status = json!({"phase": "Running", "conditions": [ready], "containerStatuses": [container]});
                 if pod["metadata"]["ownerReferences"][0]["kind"] == "ReplicaSet" {

@@ -15,6 +15,7 @@ impl World {
         self.park("worker-1").await;
         for (name, annotations) in [
             ("crashing", json!({"crashes": ""})),
+            ("controller", json!({"has-lease": ""})),
             ("slow", json!({"starts-in": "8"})),
             ("dependent", json!({"needs": "database"})),
             ("autoscaled", json!({"starts-in": "1"})),

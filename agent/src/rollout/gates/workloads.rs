@@ -7,7 +7,8 @@ use ichor_api::operation::OperationMachine;
 use ichor_api::recovery::ExpectedWorkload;
 use ichor_api::rollout::EvictedWorkload;
 use ichor_fleet::requests::WORKLOAD_WAIT;
-use ichor_rollout::workloads::{Census, Owner, Phase, Tally};
+use ichor_k8s::reader::ReadError;
+use ichor_rollout::workloads::{Census, Controller, Owner, Phase, Tally};
 use ichor_text::count;
 use jiff::Timestamp;
 
@@ -57,8 +58,14 @@ fn owner(workload: &EvictedWorkload) -> Owner {
 
 /// Whether the workloads of a finished machine have recovered.
 pub async fn replacements(pods: &Pods, machine: &OperationMachine, now: Timestamp) -> Replacements {
-    let census = Census::of(machine.workloads.iter().map(owner));
-    let cause = match pods.count(census).await {
+    let read = async {
+        let before: Vec<_> = (machine.workloads.iter().map(|w| (owner(w), w.ready))).collect();
+        let census = Census::of(before.iter().map(|(owner, _)| owner.clone()));
+        let mut census = pods.count(census).await?;
+        pods.add_controllers(&mut census, before).await?;
+        Ok::<_, ReadError>(census)
+    };
+    let cause = match read.await {
         Ok(current) => machine
             .workloads
             .iter()
@@ -86,19 +93,25 @@ pub async fn replacements(pods: &Pods, machine: &OperationMachine, now: Timestam
 }
 
 fn shortfall(workload: &EvictedWorkload, current: &Tally) -> Option<String> {
+    let mut phases = current.unready.keys().map(|pod| pod.phase);
     let is_replaced = REPLACING.contains(&workload.kind.as_str())
-        || current
-            .unready
-            .keys()
-            .any(|pod| matches!(pod.phase, Phase::Starting | Phase::Broken));
-    (current.ready < workload.ready && is_replaced).then(|| {
-        format!(
-            "{} has {} of {} Ready",
-            owner(workload),
-            current.ready,
-            count(workload.ready, "pod")
-        )
-    })
+        || phases.clone().any(|phase| phase <= Phase::Broken);
+    if current.ready >= workload.ready || !is_replaced {
+        return None;
+    }
+    let (name, is_missing) = (owner(workload), current.unready.is_empty());
+    let cause = match current.refusal() {
+        Some(refusal) => format!(", because {refusal}"),
+        None if is_missing && current.controller == Controller::Forbidden => {
+            ". The agent cannot tell whether its new pods are refused, because it has no permission to get ReplicaSets and StatefulSets".to_owned()
+        }
+        None if !is_missing && phases.all(|phase| phase == Phase::Restarted) => {
+            return Some(format!("a pod of {name} restarted recently"));
+        }
+        None => String::new(),
+    };
+    let (ready, before) = (current.ready, count(workload.ready, "pod"));
+    Some(format!("{name} has {ready} of {before} Ready{cause}"))
 }
 
 #[cfg(test)]

@@ -40,6 +40,13 @@ pub struct WorkloadRecord {
     pub losses: Vec<WorkloadLoss>,
 }
 
+impl WorkloadRecord {
+    /// Whether a loss may be the fault of the machine. Refused pods never reach a machine.
+    pub fn blames_machine(&self) -> bool {
+        self.losses.iter().any(|loss| !loss.refused)
+    }
+}
+
 /// The state of a workload before a drain or a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -70,6 +77,9 @@ pub struct WorkloadLoss {
     /// Whether the pods run without restarts, and so may only be slow to start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starting: bool,
+    /// Whether the controller cannot create the missing pods, for example because admission refuses them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
 }
 
 impl WorkloadLoss {
@@ -80,6 +90,7 @@ impl WorkloadLoss {
             message: crate::common::one_line(message, 1024),
             since,
             starting: false,
+            refused: false,
         }
     }
 }

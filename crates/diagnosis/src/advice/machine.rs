@@ -281,6 +281,12 @@ Some(Ready::IdentityMismatch) => self.run(
         });
         match ConfigurationReason::parse(reason) {
             Some(ConfigurationReason::RebootPending)
+                if let Some(risk) = self.group.staged_damage(machine, &self.group.machines) =>
+            {
+                let text = format!("{risk}. To see how to revert that change:");
+                self.run(text, ichor("why", risk.damaged))
+            }
+            Some(ConfigurationReason::RebootPending)
                 if self
                     .group
                     .operations

@@ -3,7 +3,7 @@
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::PatchState;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::boot::reboot_command;
+use ichor_machine_config::boot::{reboot_command, staged_damage};
 use ichor_text::shell::Command;
 
 use super::{Advice, correct_patch, ichor, is_from_git};
@@ -22,6 +22,14 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
             "If this persists, check the agent:",
             Command::new("kubectl ichor doctor"),
         )),
+        Some(PatchReason::RebootPending)
+            if let Some(risk) = all
+                .iter()
+                .find_map(|own| staged_damage(own, all, |_| false)) =>
+        {
+            let text = format!("{risk}. To see how to revert that change:");
+            return Some(Advice::run(text, ichor("why", risk.damaged), here));
+        }
         Some(PatchReason::RebootPending) => Some((
             "To reboot the machines that require it:",
             reboot_command(&Vec::from_iter(all), |machine| {

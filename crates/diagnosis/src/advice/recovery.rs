@@ -9,6 +9,8 @@ use ichor_machine_config::boot::is_sole_control_plane;
 use ichor_machine_config::{on_record, title};
 use ichor_rollout::stored::restores_workloads_at_boot;
 use ichor_rollout::stored::undoes_at_boot;
+use ichor_rollout::workloads::Owner;
+use ichor_text::abridged;
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -24,13 +26,18 @@ impl Advisor<'_> {
         let machines = || self.group.machines.iter();
         let damaged = machines()
             .find(|m| m.blocking_loss().is_some())
+            .or_else(|| machines().find(|m| suspected(m).is_some()))
             .or_else(|| machines().find(|m| !m.workload_losses().is_empty()));
         damaged.map_or_else(|| Advice::note(AUTOMATIC), |machine| self.damaged(machine))
     }
 
     pub(super) fn damaged(&self, machine: &TalosMachine) -> Advice {
         let (name, Some(record)) = (name_of(&machine.metadata), suspected(machine)) else {
-            return Advice::note(AUTOMATIC);
+            let steps = self.show_refusal(machine);
+            return steps.map_or_else(
+                || Advice::note(AUTOMATIC),
+                |step| self.accept_loss(machine).after([step]),
+            );
         };
         if let Some(renamed) = record
             .losses
@@ -108,13 +115,62 @@ impl Advisor<'_> {
         if steps.iter().all(|step| step.command.is_none()) {
             steps.push(self.show_pods(machine));
         }
+        steps.extend(self.staged_elsewhere(machine));
+        self.accept_loss(machine).after(steps)
+    }
+
+    fn accept_loss(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
         let text = format!(
             "If you fix the cause, the agent continues. To accept the loss and risk the same damage on {}, which requires the RBAC verb override:",
             next_at_risk(self.group, &[name]).unwrap_or("further machines")
         );
         self.run(text, ichor("resume", name).words("--accept-loss"))
             .risky()
-            .after(steps)
+    }
+
+    /// Warns of the machines whose next boot activates a value that has damaged `machine`.
+    fn staged_elsewhere(&self, machine: &TalosMachine) -> Option<Advice> {
+        let all = self.group.machines.iter();
+        let exposed = all.filter(|other| self.group.staged_damage(other, &[machine]).is_some());
+        let names: Vec<_> = exposed.map(|other| name_of(&other.metadata)).collect();
+        names.first()?;
+        Some(Advice::note(format!(
+            "The same change is staged on {}. Until you revert it, the next boot there activates it, also after a power failure.",
+            abridged(&names, 5)
+        )))
+    }
+
+    /// Advice for pods that their controller cannot create. An undo would only drain further pods.
+    fn show_refusal(&self, machine: &TalosMachine) -> Option<Advice> {
+        let record = machine.workload_record()?;
+        let is_refused = |owner: &Owner| {
+            let mut refused = record.losses.iter().filter(|loss| loss.refused);
+            refused.any(|loss| loss.name == owner.to_string())
+        };
+        let owner = record.expected.iter().map(Owner::from).find(is_refused)?;
+        let (place, flags) = self.in_managed_cluster();
+        let command = Command::new("kubectl describe")
+            .object(owner.kind.to_lowercase(), &owner.name)
+            .flag("-n", &owner.namespace);
+        let text = if record.losses.iter().all(|loss| loss.starting) {
+            format!(
+                "The pods have been admitted, and may still be starting. To see their state{place}:"
+            )
+        } else {
+            format!(
+                "Change the workload, or the policy or quota that refuses its pods. Another drain could stop its remaining pods. To see the refusal{place}:"
+            )
+        };
+        Some(Advice::run(text, command, &flags))
+    }
+
+    /// For a command about pods: where to run it, and its connection flags.
+    fn in_managed_cluster(&self) -> (&'static str, String) {
+        match self.group.cluster {
+            Some(cluster) if !cluster.is_local() => (", run in the managed cluster", String::new()),
+            _ => ("", self.reader.given.flags()),
+        }
     }
 
     pub(super) fn show_pods(&self, machine: &TalosMachine) -> Advice {
@@ -122,10 +178,7 @@ impl Advisor<'_> {
             "spec.nodeName={}",
             crate::objects::node_of(machine).unwrap_or_default()
         );
-        let (place, flags) = match self.group.cluster {
-            Some(cluster) if !cluster.is_local() => (", run in the managed cluster", String::new()),
-            _ => ("", self.reader.given.flags()),
-        };
+        let (place, flags) = self.in_managed_cluster();
         let text = format!("To see the pods on {}{place}:", name_of(&machine.metadata));
         Advice::run(
             text,

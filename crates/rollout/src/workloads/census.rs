@@ -32,6 +32,55 @@ pub struct Tally {
     pub revisions: BTreeSet<String>,
     /// Each group of other pods, and when its newest pod was created.
     pub unready: BTreeMap<Unready, Timestamp>,
+    /// Among the pods that are [`Phase::Restarted`], the latest restart that ended in another crash.
+    pub failed_restart: Option<Timestamp>,
+    /// Read only for a workload that has too few Ready pods.
+    pub controller: Controller,
+}
+
+/// The state of a ReplicaSet or StatefulSet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Controller {
+    /// It was not read, does not exist, or has another kind.
+    #[default]
+    Unknown,
+    Forbidden,
+    ReplicaSet {
+        replicas: i32,
+        /// The message of the condition `ReplicaFailure`.
+        failure: Option<String>,
+    },
+    StatefulSet {
+        replicas: i32,
+    },
+}
+
+impl Tally {
+    /// Whether the controller is known to want more pods than are Ready.
+    pub fn is_short(&self) -> bool {
+        match self.controller {
+            Controller::ReplicaSet { replicas, .. } | Controller::StatefulSet { replicas } => {
+                self.ready < replicas
+            }
+            Controller::Unknown | Controller::Forbidden => false,
+        }
+    }
+
+    /// Why pods that the controller wants do not exist. Pods alone cannot tell that from a scale-down.
+    pub fn refusal(&self) -> Option<String> {
+        match &self.controller {
+            _ if !self.is_short() => None,
+            Controller::ReplicaSet {
+                failure: Some(message),
+                ..
+            } => Some(format!("its new pods are refused: {}", printable(message))),
+            // A StatefulSet reports a refusal only in Events, and also waits for its unready pods.
+            Controller::StatefulSet { .. } if self.unready.is_empty() => {
+                Some("its controller has not created the missing pods".to_owned())
+            }
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +102,8 @@ pub enum Place {
 pub enum Phase {
     /// Running without restarts.
     Starting,
+    /// Ready, but not yet for long enough after a crash.
+    Restarted,
     /// Pending or crashing.
     Broken,
     Failed,

@@ -76,7 +76,7 @@ pub fn has_work(
 pub fn last_good_image(machine: &TalosMachine) -> Option<String> {
     let has_lost_workloads = machine
         .workload_record()
-        .is_some_and(|r| r.talos_target.is_some() && !r.losses.is_empty());
+        .is_some_and(|r| r.talos_target.is_some() && r.blames_machine());
     let last = machine
         .installation()
         .filter(|_| machine.is_damaged_by_installation() || has_lost_workloads);

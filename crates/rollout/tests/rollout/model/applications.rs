@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ichor_rollout::standing::{Step, Timing};
-use ichor_rollout::workloads::{self, Census, Interest, Owner, Phase, Place, Unready};
+use ichor_rollout::workloads::{self, Census, Controller, Interest, Owner, Phase, Place, Unready};
 use ichor_rollout::{Change, Fact, Fleet, Health, Kind, Machine, State, Work};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -31,6 +31,10 @@ enum Event {
     PowerLoss,
     /// For 20 minutes.
     ClosedWindow,
+    /// From now on, admission refuses the replacement of an evicted pod.
+    Refusal,
+    /// From now on, the pod restarts whenever a machine returns, and is Ready between any crashes.
+    LeaderElection,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,9 @@ enum Hidden {
     Starting,
     Values,
     OtherMachinesAway,
+    Controller,
+    Restarted,
+    SecondCrash,
 }
 
 /// A release, or the value of a patch. Odd values are bad.
@@ -68,6 +75,14 @@ struct World {
     start_time: i64,
     is_updated: bool,
     is_closed: bool,
+    is_refused: bool,
+    /// The pod was evicted and has no replacement. The value is whether it was Ready then.
+    evicted: Option<bool>,
+    /// When the pod that was lost to a refusal becomes Ready.
+    admitted_until: i64,
+    has_lease: bool,
+    /// The minutes of the pod's last two restarts, the latest first.
+    restarts: [Option<i64>; 2],
     /// Something has failed for which a person may be needed.
     had_fault: bool,
     /// The pod was Ready when a change to its machine began.
@@ -109,15 +124,32 @@ impl World {
     }
 
     fn is_broken(&self) -> bool {
-        !self.is_updated && self.has[self.pod_on].iter().any(|value| value % 2 == 1)
+        !self.is_updated
+            && self.evicted.is_none()
+            && self.has[self.pod_on].iter().any(|value| value % 2 == 1)
+    }
+
+    /// An update scales the ReplicaSet down, so that it no longer wants the pod.
+    fn has_lost_its_pod(&self) -> bool {
+        self.evicted == Some(true) && !self.is_updated
+    }
+
+    fn has_restarted(&self) -> bool {
+        self.restarts[0].is_some_and(|at| self.minute < at + 10)
     }
 
     fn phase(&self) -> Option<Phase> {
         let runs = self.is_up(self.pod_on) && self.is_up(self.machines.len() - 1);
+        let restarted = match self.hidden {
+            Some(Hidden::Restarted) => Phase::Broken,
+            _ => Phase::Restarted,
+        };
         match self.minute < self.ready_at {
+            false if runs && self.has_lease && self.is_broken() => Some(restarted),
             _ if self.is_broken() || self.is_updated || !runs => Some(Phase::Broken),
             true if self.hidden == Some(Hidden::Starting) => Some(Phase::Broken),
-            is_starting => is_starting.then_some(Phase::Starting),
+            true => Some(Phase::Starting),
+            false => self.has_restarted().then_some(restarted),
         }
     }
 
@@ -125,6 +157,20 @@ impl World {
         let mut census = Census::default();
         let tally = census.owners.entry(Owner::default()).or_default();
         let revision = (self.hidden != Some(Hidden::Revision)).then(|| self.is_updated.to_string());
+        let keeps_crashing = self.is_broken() && self.hidden != Some(Hidden::SecondCrash);
+        let failed = keeps_crashing.then_some(self.minute - 1);
+        tally.failed_restart = failed
+            .or(self.restarts[1])
+            .map(|minute| Timestamp::from_second(minute * 60).unwrap());
+        if self.hidden != Some(Hidden::Controller) {
+            tally.controller = Controller::ReplicaSet {
+                replicas: i32::from(!self.is_updated),
+                failure: self.evicted.map(|_| "forbidden".to_owned()),
+            };
+        }
+        if self.evicted.is_some() {
+            return census;
+        }
         if let Some(phase) = self.phase() {
             let place = Place::Node(self.pod_on.to_string());
             tally.unready.insert(
@@ -169,6 +215,11 @@ impl World {
             self.minute += 3;
             if let Some((at, _)) = self.away.take_if(|(_, until)| self.minute >= *until) {
                 self.machines[at].work = Work::Idle;
+                // Only a crash after a short run keeps a pod from counting as Ready.
+                let is_young = self.minute <= self.ready_at || self.has_restarted();
+                if self.has_lease && is_young {
+                    self.restarts = [Some(self.minute), self.restarts[0]];
+                }
             }
             self.observe();
             if self.needs_action() && !self.had_fault {
@@ -258,7 +309,13 @@ impl World {
         {
             return Err(Violation::Spread);
         }
-        let is_running = self.pod_on == at && self.phase().is_none();
+        // A further drain could stop another replica.
+        let drains = matches!(part, Part::Talos | Part::Boot);
+        let is_starting = self.admitted_until > self.minute && !self.is_broken();
+        if drains && (self.has_lost_its_pod() || is_starting) {
+            return Err(Violation::Spread);
+        }
+        let is_running = self.pod_on == at && self.evicted.is_none() && self.phase().is_none();
         let running = if is_running {
             self.census().baseline()
         } else {
@@ -279,7 +336,8 @@ impl World {
         (self.machines[at].work, self.away) = (Work::InFlight, Some((at, self.minute + 9)));
         (self.has[at][part as usize], self.was_seen) = (value, self.was_seen || is_running);
         // The scheduler prefers the empty machine that was drained last.
-        if self.pod_on == at && matches!(part, Part::Talos | Part::Boot) {
+        if self.pod_on == at && drains {
+            self.evicted = self.evicted.or(self.is_refused.then_some(is_running));
             self.pod_on = at.checked_sub(1).unwrap_or(1 % self.has.len());
             self.ready_at = self.minute + 9 + self.start_time;
         }
@@ -294,6 +352,8 @@ impl World {
                     (self.wanted[part as usize] | 1) + 1 + usize::from(is_bad);
                 self.had_fault |= is_bad;
             }
+            Event::Refusal => (self.is_refused, self.had_fault) = (true, true),
+            Event::LeaderElection => self.has_lease = true,
             Event::SlowStart => self.start_time = 8,
             Event::BadUpdate => self.is_updated = true,
             Event::PowerLoss => {
@@ -326,9 +386,14 @@ impl World {
     /// Damage is reported, and a good value for each bad one lets all work finish.
     fn check_end(mut self) -> Verdict {
         self.come_to_rest()?;
-        if self.is_broken() && !self.needs_action() {
+        if (self.is_broken() || self.has_lost_its_pod()) && !self.needs_action() {
             return Err(Violation::Unreported);
         }
+        if self.has_lost_its_pod() {
+            self.ready_at = self.minute + self.start_time;
+            self.admitted_until = self.ready_at;
+        }
+        (self.is_refused, self.evicted) = (false, None);
         self.wanted = self.wanted.map(|value| value + value % 2);
         self.come_to_rest()?;
         let is_clean = self.machines.iter().all(|m| m.workloads.is_none());
@@ -346,6 +411,8 @@ impl World {
             Event::BadUpdate,
             Event::PowerLoss,
             Event::ClosedWindow,
+            Event::Refusal,
+            Event::LeaderElection,
         ]) {
             let (mut next, failed) = (self.clone(), |violation| (violation, vec![event]));
             next.play(event).map_err(failed)?;
@@ -374,6 +441,9 @@ fn hiding_any_fact_produces_a_counterexample() {
         Hidden::Starting,
         Hidden::Values,
         Hidden::OtherMachinesAway,
+        Hidden::Controller,
+        Hidden::Restarted,
+        Hidden::SecondCrash,
     ]
     .map(|hidden| {
         World::new(3, Some(hidden))
@@ -382,5 +452,11 @@ fn hiding_any_fact_produces_a_counterexample() {
             .map(|(violation, _)| violation)
     });
     let (spread, alarm) = (Some(Violation::Spread), Some(Violation::FalseAlarm));
-    assert_eq!(found, [spread, alarm, alarm, spread, alarm]);
+    let unreported = Some(Violation::Unreported);
+    assert_eq!(
+        found,
+        [
+            spread, alarm, alarm, spread, alarm, spread, alarm, unreported
+        ]
+    );
 }
