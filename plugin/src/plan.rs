@@ -167,6 +167,12 @@ pub struct Plan {
     /// PersistentVolumeClaims whose data would be lost, if that loss has not been accepted.
     #[serde(skip)]
     pub lost: Vec<String>,
+    /// Whether `lost` names only the redundancy of Ceph pools.
+    #[serde(skip)]
+    pub keeps_data: bool,
+    /// The risks that block nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The downtime that the request accepts.
     #[serde(skip)]
     pub downtime: Option<String>,
@@ -192,6 +198,8 @@ impl Plan {
             pods,
             unseen,
             lost: Vec::new(),
+            keeps_data: false,
+            warnings: Vec::new(),
             volumes: Vec::new(),
             downtime: None,
             next: None,

@@ -4,6 +4,7 @@
 
 mod daemons;
 mod hosts;
+mod pools;
 mod rook;
 
 use std::cell::{Cell, RefCell};
@@ -136,6 +137,12 @@ impl Lab<'_> {
 
     /// Adds OSDs and sets the pool's layout. Returns once the pool has data and accepts writes.
     async fn fill(&self, osds: &[(&'static str, &'static str)], size: u8, domain: &str) {
+        self.add_osds(osds).await;
+        self.set_pool(size, domain).await;
+        self.until_written(8).await;
+    }
+
+    async fn add_osds(&self, osds: &[(&'static str, &'static str)]) {
         self.ceph.must("ceph quorum_status").await;
         for (id, host) in osds {
             self.deploy("osd", id, host).await;
@@ -145,8 +152,6 @@ impl Lab<'_> {
             self.status().await["osdmap"]["num_up_osds"] == wanted
         })
         .await;
-        self.set_pool(size, domain).await;
-        self.until_written(8).await;
     }
 
     async fn until_written(&self, more: usize) {

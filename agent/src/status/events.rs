@@ -110,6 +110,19 @@ pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
     record(ctx, machine.object_ref(&()), event).await;
 }
 
+/// Warns, once for each removal, of the Ceph pools that stay degraded.
+pub async fn unfit_pools(ctx: &Context, machine: &TalosMachine, note: &str) {
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-pools.{uid}"),
+        type_: "Warning",
+        action: "Remove",
+        reason: "TooFewStorageHosts",
+        note,
+    };
+    record(ctx, machine.object_ref(&()), event).await;
+}
+
 pub async fn joined(ctx: &Context, machine: &TalosMachine) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {

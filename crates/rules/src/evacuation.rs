@@ -29,6 +29,8 @@ pub enum Evacuation {
     },
     /// Ceph has too few monitors to lose one.
     CephMonitors,
+    /// A pool of Ceph needs more hosts than would remain.
+    CephHosts,
     /// The storage system has no disk on another Node.
     Nowhere,
 }

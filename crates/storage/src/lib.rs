@@ -19,7 +19,7 @@ use ichor_api::volume::WipedVolume;
 use ichor_rules::evacuation::Evacuation;
 use ichor_rules::verdict::{Check, Rule};
 use ichor_text::shell::Command;
-use ichor_text::{count, printable};
+use ichor_text::{abridged, count, printable};
 
 pub use assessment::{Answer, Assessment};
 pub use read::read;
@@ -55,11 +55,24 @@ impl std::fmt::Display for Kept {
     }
 }
 
+/// A Ceph pool that spans more hosts than would keep OSDs. Ceph cannot restore its missing copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnfitPool {
+    /// The name for accepting that: `namespace/pool:redundancy`. It waives no other check.
+    pub name: String,
+    /// Which pool, and the effect.
+    pub message: String,
+    /// Whether no redundancy would remain, or I/O would stop. Otherwise the removal only warns.
+    pub needs_consent: bool,
+}
+
 /// The result of inspecting the machine's local data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// The data that only this machine stores.
     pub kept: Vec<Kept>,
+    /// The Ceph pools that need the machine as a host.
+    pub pools: Vec<UnfitPool>,
     /// The resources that could not be read, with the cause.
     pub unseen: Vec<String>,
     /// The volumes that are safe or not checked.
@@ -87,12 +100,27 @@ impl Seen {
         }));
     }
 
+    /// Only warns of the [`Self::pools`], for a machine that is already dead, or that joins again.
+    pub fn excuse_pools(&mut self) {
+        for pool in &mut self.pools {
+            pool.needs_consent = false;
+        }
+        self.evacuations.retain(|own| *own != Evacuation::CephHosts);
+    }
+
+    /// The effects on pools that need no consent.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let pools = self.pools.iter().filter(|pool| !pool.needs_consent);
+        pools.map(|pool| printable(&pool.message).into_owned())
+    }
+
     /// The answer for every volume, the worst first.
     pub fn volumes(&self) -> Vec<Assessment> {
-        let lost = self
-            .kept
-            .iter()
-            .map(|kept| Assessment::new(&kept.claim, Answer::Lost, &kept.what));
+        let data = self.kept.iter().map(|kept| (&kept.claim, &kept.what));
+        let pools = self.pools.iter().filter(|pool| pool.needs_consent);
+        let lost = data
+            .chain(pools.map(|pool| (&pool.name, &pool.message)))
+            .map(|(name, message)| Assessment::new(name, Answer::Lost, message));
         let mut all: Vec<_> = lost.chain(self.others.iter().cloned()).collect();
         all.sort_by_key(|volume| volume.verdict);
         all
@@ -100,19 +128,29 @@ impl Seen {
 
     /// The data whose loss is not covered by `accepted`, the annotation `accept-data-loss`.
     pub fn open(&self, accepted: &str) -> Vec<&Kept> {
-        let is_open = |kept: &&Kept| {
-            !accepted.split(',').map(str::trim).any(|name| {
-                name == "*" || name == kept.claim || self.alone_is_called(name, &kept.claim)
-            })
-        };
-        self.kept.iter().filter(is_open).collect()
+        let all = self.kept.iter();
+        all.filter(|kept| !self.accepts(accepted, &kept.claim))
+            .collect()
+    }
+
+    /// The same for the redundancy of pools.
+    pub fn open_pools(&self, accepted: &str) -> Vec<&UnfitPool> {
+        let all = self.pools.iter();
+        all.filter(|pool| pool.needs_consent && !self.accepts(accepted, &pool.name))
+            .collect()
+    }
+
+    fn accepts(&self, accepted: &str, claim: &str) -> bool {
+        let mut names = accepted.split(',').map(str::trim);
+        names.any(|name| name == "*" || name == claim || self.alone_is_called(name, claim))
     }
 
     /// Whether `claim` is the only claim called `name` in any namespace.
     fn alone_is_called(&self, name: &str, claim: &str) -> bool {
         let called = |claim: &str| claim.rsplit_once('/').is_some_and(|(_, last)| last == name);
-        let mut others = self.kept.iter().filter(|k| k.claim != claim);
-        called(claim) && !others.any(|k| called(&k.claim))
+        let claims = self.kept.iter().map(|kept| &kept.claim);
+        let mut all = claims.chain(self.pools.iter().map(|pool| &pool.name));
+        called(claim) && !all.any(|other| other != claim && called(other))
     }
 }
 
@@ -120,6 +158,18 @@ impl Seen {
 pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     let numbers = i64::try_from(seen.kept.len()).ok().map(|n| (n, 0));
     let open = seen.open(accepted);
+    if open.is_empty()
+        && let pools @ [_, ..] = &seen.open_pools(accepted)[..]
+    {
+        let each = pools
+            .iter()
+            .map(|pool| printable(&format!("{} ({})", pool.name, pool.message)).into_owned());
+        let message = format!(
+            "Ceph cannot restore its redundancy without {machine}: {}. The removal waits until a host is added or that loss is accepted",
+            abridged(&each.collect::<Vec<_>>(), NAMED)
+        );
+        return Check::wait(Rule::LocalData, BlockedReason::LocalData, numbers, message);
+    }
     if open.is_empty() {
         let unchecked = seen
             .others

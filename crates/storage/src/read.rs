@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt as _;
 use serde_json::Value;
 
-use crate::affinity::{Here, claim_of, is_anywhere, only_on, sole_node, use_of};
+use crate::affinity::{Here, claim_of, is_anywhere, names_of, only_on, sole_node, use_of};
 use crate::drivers::{Location, driver, location};
 use crate::stores::pools::Pools;
 use crate::stores::{Placement, STORES, Store, handle, longhorn, resource};
@@ -161,6 +161,7 @@ impl Reads<'_> {
                 }
                 if !placement.pods.is_empty() {
                     placement.pools = Pools::read(self.reader).await?;
+                    placement.hosts = nodes.iter().flat_map(names_of).cloned().collect();
                 }
             }
             Store::Longhorn => {

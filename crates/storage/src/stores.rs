@@ -33,6 +33,8 @@ pub(super) struct Placement {
     /// Rook's pods, which show where Ceph's disks and monitors are.
     pub pods: Vec<Pod>,
     pub pools: pools::Pools,
+    /// The names and host names of all Nodes.
+    pub hosts: BTreeSet<String>,
     pub disks: longhorn::Disks,
     /// The pieces of Longhorn's erasure-coded volumes, which have no replicas.
     pub shards: Vec<Value>,

@@ -217,7 +217,8 @@ impl Remove<'_> {
     /// Prints the plan. Returns an error if its verdict stops the command.
     async fn plan(&mut self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<(), Error> {
         let mut marked = machine.clone();
-        if let Some((key, value)) = self.data_loss(machine) {
+        let again = (self.args.afterward == Afterward::JoinsAgain).then(writes::join_again);
+        for (key, value) in self.data_loss(machine).into_iter().chain(again) {
             let annotations = marked.metadata.annotations.get_or_insert_default();
             annotations.insert(key.to_owned(), value);
         }
@@ -248,13 +249,15 @@ impl Remove<'_> {
             || (without.verdict == Verdict::Wait && self.args.queue);
         if !plan.lost.is_empty() && may_ask && goes_on {
             let claims = plan.lost.join(", ");
+            let subject = if plan.keeps_data {
+                "The redundancy of these Ceph pools"
+            } else {
+                "The data of these volumes"
+            };
             // Require a different phrase than the next prompt, so that the user reads both.
             self.confirm(
                 io,
-                &format!(
-                    "The data of these volumes will be LOST: {}.",
-                    printable(&claims)
-                ),
+                &format!("{subject} will be LOST: {}.", printable(&claims)),
                 "lose it",
             )?;
             self.accepted.append(&mut plan.lost);
@@ -302,7 +305,12 @@ impl Remove<'_> {
             Verdict::Proceed => return Ok(()),
             Verdict::Wait if self.args.queue => return Ok(()),
             Verdict::Wait if !plan.lost.is_empty() => format!(
-                "{doing} {name} would lose data; no changes were made.\n{moves}To accept the loss:\n  {}",
+                "{doing} {name} would lose {}; no changes were made.\n{moves}To accept the loss:\n  {}",
+                if plan.keeps_data {
+                    "redundancy"
+                } else {
+                    "data"
+                },
                 self.repeat(&plan.lost, "")
             ),
             Verdict::Wait => format!(

@@ -87,6 +87,9 @@ pub async fn plan_in(
         && judge::is_dead(machine)
         && Capability::LeaveUnreadyPods.applies_to_drain(machine);
     let mut kept = kept?;
+    if judge::is_dead(machine) || machine.consents(names::JOIN_AGAIN) {
+        kept.excuse_pools();
+    }
     let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);
     let mut cordons = None;
@@ -246,9 +249,15 @@ pub async fn plan_in(
         &[]
     };
     let next = next.map(|next| next.after_evacuations(evacuations, &session.given));
+    let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
+    let staged = groups.first().filter(|_| reboot);
+    let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));
+    let staged = staged.map(|risk| risk.to_string());
     Ok(Plan {
         volumes,
         lost,
+        keeps_data: kept.open(accepted.unwrap_or_default()).is_empty(),
+        warnings: kept.warnings().chain(staged).collect(),
         downtime,
         next,
         ..plan

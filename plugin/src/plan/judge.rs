@@ -363,7 +363,9 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck
         );
         return (check, Vec::new());
     }
-    let open: BTreeSet<_> = seen.open(accepted).iter().map(|k| &k.claim).collect();
+    let data = seen.open(accepted).into_iter().map(|kept| &kept.claim);
+    let pools = seen.open_pools(accepted).into_iter().map(|pool| &pool.name);
+    let open: BTreeSet<_> = data.chain(pools).collect();
     (check, open.into_iter().cloned().collect())
 }
 

@@ -2,7 +2,7 @@
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{BlockedReason, JOINING, MachineReadyReason, READY};
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::reachability;
@@ -44,7 +44,12 @@ pub(crate) async fn gather(
     old: &str,
     with: Option<&str>,
 ) -> Result<Report, Error> {
-    let old = find(session, old).await?;
+    let mut old = find(session, old).await?;
+    if with.is_none() {
+        // The agent judges the removal with the annotation that `replace` sets.
+        let annotations = old.metadata.annotations.get_or_insert_default();
+        annotations.insert(names::JOIN_AGAIN.to_owned(), "true".to_owned());
+    }
     let name = name_of(&old.metadata);
     let snapshot = Snapshot::read(session, &old.spec.cluster_ref.name).await?;
     let mut plan = Box::pin(plan_in(session, &snapshot, &old, None)).await?;

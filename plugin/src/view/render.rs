@@ -92,6 +92,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         }));
     }
     lines.extend(volume_lines(&plan.volumes, wide));
+    lines.extend(risk_lines([plan]));
     lines.extend(
         plan.unseen
             .iter()
@@ -105,6 +106,12 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         lines.extend(reset.lines(name));
     }
     [vec![headline], escaped(lines)].concat()
+}
+
+/// The warnings of `plans` that block nothing.
+fn risk_lines<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> impl Iterator<Item = String> {
+    let all = plans.into_iter().flat_map(|plan| &plan.warnings);
+    all.map(|risk| format!("Warning: {risk}."))
 }
 
 /// Lists the pods for which `is_shown` holds, grouped by their explanation.
@@ -157,6 +164,7 @@ pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
         lines.push(format!("Also blocked: {}", abridged(&others, 20)));
     }
     let actions = plans.iter().filter(|plan| plan.action.is_some());
+    lines.extend(escaped(risk_lines(actions.clone()).take(WARNINGS)));
     let unseen: std::collections::BTreeSet<_> = actions.flat_map(|p| &p.unseen).collect();
     lines.extend(escaped(unseen.iter().map(|f| format!("Not checked: {f}"))));
     lines
@@ -270,6 +278,7 @@ impl RolloutPlan {
                 abridged(&self.skipped, 20)
             ));
         }
+        lines.extend(escaped(risk_lines(&self.machines).take(WARNINGS)));
         lines.extend_from_slice(&self.notes);
         lines.extend(escaped(
             self.unseen

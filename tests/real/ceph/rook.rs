@@ -112,6 +112,21 @@ impl Lab<'_> {
         }
     }
 
+    /// Like [`Self::set_pool`], for two data chunks and one coding chunk on three hosts.
+    pub async fn set_coded_pool(&self) {
+        let coded = json!({"dataChunks": 2, "codingChunks": 1});
+        let pool = json!({"spec": {"failureDomain": "host", "erasureCoded": coded}});
+        self.apply("ceph.rook.io/v1", "CephBlockPool", "data", pool)
+            .await;
+        for command in [
+            "erasure-code-profile set coded k=2 m=1 crush-failure-domain=host",
+            "pool create data 8 8 erasure coded",
+            "pool application enable data rbd",
+        ] {
+            self.ceph.must(&format!("ceph osd {command}")).await;
+        }
+    }
+
     /// Ceph's own status, or null without a quorum.
     pub async fn status(&self) -> Value {
         let status = self

@@ -7,13 +7,14 @@ mod volume;
 
 use std::time::Duration;
 
-use serde_json::json;
+use ichor_api::names::ACCEPT_DATA_LOSS;
+use serde_json::{Value, json};
 
 use self::Action::{Reboot, Reinstall, Remove, Rename};
 use self::volume::{Layout, Volume};
 use super::operations::{cancel, reboot_all};
-use super::steps::{managed_again, on_workers, prints};
-use crate::api::resources::{MACHINE, NODE, OPERATION};
+use super::steps::{assert_mentions, managed_again, on_workers, prints};
+use crate::api::resources::{CEPH_POOL, MACHINE, NODE, OPERATION};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::World;
@@ -139,10 +140,77 @@ fn a_volume_stays_local_after_a_rename_and_a_canceled_removal() {
 
 #[test]
 fn a_removal_waits_for_a_status_of_ceph_from_after_the_previous_one() {
-    expect(
-        Layout::Ceph,
-        &[(Remove, "worker-1", true), (Remove, "worker-2", true)],
-    );
+    with_volume(Layout::Ceph, async |world| {
+        let consent = "default/pool:redundancy";
+        world.annotate(MACHINE, "worker-2", ACCEPT_DATA_LOSS, consent);
+        for name in ["worker-1", "worker-2"] {
+            assert!(attempt(world, (Remove, name)).await, "{name}");
+        }
+    });
+}
+
+fn set_pool(world: &World, spec: Value) {
+    world.edit(CEPH_POOL, "pool", json!({"spec": spec}));
+}
+
+fn coded() -> Value {
+    json!({"replicated": null, "erasureCoded": {"dataChunks": 2, "codingChunks": 1}})
+}
+
+#[test]
+fn a_removal_that_leaves_a_pool_without_redundancy_needs_its_own_consent() {
+    with_volume(Layout::Ceph, async |world| {
+        set_pool(world, coded());
+        let plan = world
+            .run_command("kubectl ichor plan remove worker-3")
+            .await;
+        assert!(
+            plan.code == 4 && !plan.stdout.contains("Safe"),
+            "{}",
+            plan.stdout
+        );
+        // The name of the CephCluster accepts other risks.
+        world.annotate(
+            MACHINE,
+            "worker-3",
+            ACCEPT_DATA_LOSS,
+            "default/ceph,default/pool",
+        );
+        assert!(!attempt(world, (Remove, "worker-3")).await);
+
+        let refused = world.run_command("kubectl ichor remove worker-3").await;
+        let advised = refused.stderr.lines().last().unwrap().trim();
+        assert_mentions(advised, &["--accept-data-loss=default/pool:redundancy"]);
+        world.types(&format!("{advised} --context responder")).await;
+        world.gone(MACHINE, "worker-3").await;
+    });
+}
+
+#[test]
+fn a_removal_only_warns_if_redundancy_remains_or_the_machine_returns_or_is_dead() {
+    for (is_coded, command) in [(false, "remove"), (true, "replace"), (true, "remove")] {
+        with_volume(Layout::Ceph, async |world| {
+            let three = json!({"replicated": {"size": 3}});
+            set_pool(world, if is_coded { coded() } else { three });
+            let is_dead = is_coded && command == "remove";
+            if is_dead {
+                world.cut_power("worker-3").await;
+                clock::minutes(7).await;
+            }
+            let warning = "Warning: CephBlockPool pool needs 3 hosts, but only 2";
+            for line in [format!("plan {command}"), command.to_owned()] {
+                prints(
+                    world,
+                    &format!("kubectl ichor {line} worker-3"),
+                    0,
+                    &[warning],
+                )
+                .await;
+            }
+            let has_warned = || !world.events("TooFewStorageHosts").is_empty();
+            world.until(10, "the agent warns", has_warned).await;
+        });
+    }
 }
 
 #[test]

@@ -45,9 +45,18 @@ pub(super) async fn seen(
             ..Seen::default()
         }));
     };
-    read(&DirectReader::new(client.clone()), &node, &facts.identity)
-        .await
-        .map(Some)
+    let mut seen = read(&DirectReader::new(client.clone()), &node, &facts.identity).await?;
+    if machine.consents(names::JOIN_AGAIN) {
+        seen.excuse_pools();
+    }
+    Ok(Some(seen))
+}
+
+/// The effects of the removal on Ceph's pools, for a Warning Event.
+pub(super) fn unfit_pools(seen: &Seen) -> Option<String> {
+    let messages: Vec<_> = seen.pools.iter().map(|pool| &*pool.message).collect();
+    messages.first()?;
+    Some(ichor_text::printable(&messages.join("; ")).into_owned())
 }
 
 /// Adds the user volumes that the wipe destroys, and returns them. The status may lack a volume

@@ -84,6 +84,11 @@ impl Procedure for Removal<'_> {
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
         let (key, generation) = (self.0, observed.machine.metadata.generation);
+        if matches!(step, Step::Drain | Step::Send(_))
+            && let Some(note) = &observed.unfit_pools
+        {
+            events::unfit_pools(ctx, &observed.machine, note).await;
+        }
         if matches!(step, Step::Send(_)) && is_withdrawn(ctx, &observed.machine).await? {
             cancel(ctx, &observed.machine).await?;
             return Ok(Outcome::Again.into());

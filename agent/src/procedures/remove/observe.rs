@@ -56,6 +56,8 @@ pub struct Observed {
     pub checked: Option<Checked>,
     /// The value for `status.wipedVolumes`, if this pass has read it.
     pub wiped: Option<Vec<ichor_api::volume::WipedVolume>>,
+    /// Describes the Ceph pools that do not fit on the other hosts, if this pass has read them.
+    pub unfit_pools: Option<String>,
 }
 
 impl Observed {
@@ -209,6 +211,7 @@ pub(super) async fn observe(
     let predates_shards = kept
         .as_ref()
         .is_some_and(|kept| data::predates_shards(&machine, kept));
+    let unfit_pools = kept.as_ref().and_then(data::unfit_pools);
     // A dead machine keeps its disk, and one in maintenance mode is already wiped.
     if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
         checks.extend(kept.map(|kept| data::check(&machine, &kept)));
@@ -275,6 +278,7 @@ pub(super) async fn observe(
         is_refused,
         checked,
         wiped,
+        unfit_pools,
     })
 }
 

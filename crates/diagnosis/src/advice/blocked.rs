@@ -105,7 +105,7 @@ impl Advisor<'_> {
             ),
             Reason::UnknownMember => self.unknown_member(),
             Reason::LocalData => self.run(
-                "Repair the storage, or replicate or back up the data. To remove the machine anyway, or if you have verified the other copies yourself, confirm the data loss at the prompt:",
+                "Repair the storage or add a Node to it, or replicate or back up the data. To remove the machine anyway, or if you have verified the other copies yourself, confirm the data loss at the prompt:",
                 resume,
             ),
             Reason::DrainFailed => self.run(

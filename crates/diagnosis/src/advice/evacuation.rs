@@ -58,6 +58,9 @@ impl Advice {
                 Evacuation::CephMonitors => steps.push(Self::note(
                     "Set spec.mon.count of the CephCluster to 3, and wait until Rook has started monitors on other Nodes.",
                 )),
+                Evacuation::CephHosts => steps.push(Self::note(
+                    "To keep the redundancy of Ceph's pools, first add a Node with an OSD.",
+                )),
                 Evacuation::Nowhere => steps.push(Self::note(
                     "No other Node can take the data. Add a Node with a disk, or change the layout so that the data spans several Nodes.",
                 )),

@@ -85,7 +85,38 @@ pub(super) fn assess(cluster: &Value, placement: &Placement, here: &Here, seen: 
         pods: Vec::new(),
         copying,
     }));
-    !causes.is_empty()
+    let loses_redundancy = assess_pools(cluster, &osds, &other_osds, placement, seen);
+    !causes.is_empty() || loses_redundancy
+}
+
+/// Records the pools that do not fit without the OSDs `own`, and returns whether one needs consent.
+fn assess_pools(
+    cluster: &Value,
+    own: &[&Pod],
+    others: &[&Pod],
+    placement: &Placement,
+    seen: &mut Seen,
+) -> bool {
+    // Such an OSD moves with its claim, and is a host of its own in Ceph.
+    let is_portable = |pod: &Pod| pod.labels().get("portable").is_some_and(|is| is == "true");
+    let hosts = others.iter().filter_map(|pod| match host_of(pod) {
+        _ if is_portable(pod) => pod.labels().get("osd").map(String::as_str),
+        // Rook keeps the pod of an OSD whose Node was removed.
+        host => host.filter(|host| node_of(pod).is_some() || placement.hosts.contains(*host)),
+    });
+    let hosts = hosts.collect::<BTreeSet<_>>().len();
+    // Without another OSD, the data itself is lost.
+    if others.is_empty() || own.iter().all(|pod| is_portable(pod)) {
+        return false;
+    }
+    let unfit = placement.pools.shrunk_to(cluster, hosts);
+    let needs_consent = unfit.iter().any(|pool| pool.needs_consent);
+    if needs_consent {
+        seen.offer(Evacuation::CephHosts);
+    }
+    seen.pools.extend(unfit);
+    seen.others.extend(placement.pools.unplaced(cluster));
+    needs_consent
 }
 
 /// A monitor has no readiness probe, so only Ceph's status tells whether it is in the quorum.

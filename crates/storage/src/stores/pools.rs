@@ -1,11 +1,12 @@
 //! Reads the pools that Rook's objects declare. A declaration can reveal a risk, but never excuses Ceph's status.
 
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
+use ichor_text::count;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::Value;
 
 use super::{Store, text};
-use crate::trim;
+use crate::{Answer, Assessment, UnfitPool, trim};
 
 const KINDS: [(&str, &str); 4] = [
     ("cephblockpools", "CephBlockPool"),
@@ -93,6 +94,47 @@ impl Pools {
             })
     }
 
+    /// The pools of `cluster` that cannot place all their copies on this many hosts.
+    pub fn shrunk_to(&self, cluster: &Value, hosts: usize) -> Vec<UnfitPool> {
+        let mut all: Vec<UnfitPool> = Vec::new();
+        for (kind, object, pool) in self.of(cluster) {
+            let Some((effect, needs_consent)) = effect(pool, hosts) else {
+                continue;
+            };
+            let name = format!("{}:redundancy", super::full_name(object));
+            let message = format!(
+                "{kind} {} needs {}, but only {hosts} would have OSDs, so {effect}",
+                text(object, "/metadata/name"),
+                count(width(pool), "host")
+            );
+            // An object with several pools is reported by the worst of them.
+            all.retain(|other| other.name != name || other.needs_consent || !needs_consent);
+            if all.iter().all(|other| other.name != name) {
+                all.push(UnfitPool {
+                    name,
+                    message,
+                    needs_consent,
+                });
+            }
+        }
+        all
+    }
+
+    /// Each object of `cluster` with a pool that may not fit on the remaining hosts, and why that is unknown.
+    pub fn unplaced(&self, cluster: &Value) -> Vec<Assessment> {
+        let each = self.of(cluster).filter_map(|(kind, object, pool)| {
+            let message = format!(
+                "whether this {kind} still fits on the other hosts depends on its {}",
+                placement_rule(pool)?
+            );
+            let name = super::full_name(object);
+            Some(Assessment::new(&name, Answer::NotChecked, message))
+        });
+        let mut all: Vec<_> = each.collect();
+        all.dedup_by(|a, b| a.name == b.name);
+        all
+    }
+
     /// Why the layout of the pools of `volume`, or else of all data, is unknown.
     pub fn why_unchecked(
         &self,
@@ -137,16 +179,67 @@ impl Pools {
     }
 }
 
-/// How many failure domains a pool spans. Rook writes zeros for the settings that are not used.
-fn width(pool: &Value) -> usize {
-    let number = |path| {
-        pool.pointer(path)
-            .and_then(|value| value.as_u64()?.try_into().ok())
-            .unwrap_or(0_usize)
+/// The setting that keeps a pool from using every host with an OSD as one failure domain.
+fn placement_rule(pool: &Value) -> Option<&'static str> {
+    let is_set = |path| !text(pool, path).is_empty();
+    if is_set("/deviceClass") || is_set("/replicated/hybridStorage/primaryDeviceClass") {
+        Some("device class")
+    } else if is_set("/crushRoot") {
+        Some("CRUSH root")
+    } else {
+        (!["", "host", "osd"].contains(&text(pool, "/failureDomain"))).then_some("failure domain")
+    }
+}
+
+/// What happens to a pool that has too few hosts, and whether that needs consent.
+fn effect(pool: &Value, hosts: usize) -> Option<(String, bool)> {
+    if width(pool) <= hosts || pool["failureDomain"] == "osd" || placement_rule(pool).is_some() {
+        return None;
+    }
+    let (data, coding) = chunks(pool);
+    // The last two are the hosts that the data needs, and Ceph's default for `min_size`.
+    let (pieces, needed, default) = if data > 0 {
+        (hosts, data, data.saturating_add(usize::from(coding > 1)))
+    } else {
+        let size = number(pool, "/replicated/size");
+        (hosts.saturating_mul(per_host(pool)), 1, size - size / 2)
     };
-    let coded =
-        number("/erasureCoded/dataChunks").saturating_add(number("/erasureCoded/codingChunks"));
-    coded.max(
-        number("/replicated/size").div_ceil(number("/replicated/replicasPerFailureDomain").max(1)),
+    let min_size = text(pool, "/parameters/min_size").parse().ok();
+    let min_size = min_size.filter(|size| *size > 0).unwrap_or(default);
+    Some(if pieces < min_size || hosts < needed {
+        (format!("its I/O would stop (min_size is {min_size})"), true)
+    } else if hosts == needed {
+        (
+            "the failure of one more disk would lose data".to_owned(),
+            true,
+        )
+    } else {
+        let effect = "it would stay degraded, and block rollouts, until a host is added";
+        (effect.to_owned(), false)
+    })
+}
+
+/// Rook writes zeros for the settings that are not used.
+fn number(pool: &Value, path: &str) -> usize {
+    let value = pool.pointer(path).and_then(Value::as_u64);
+    value.and_then(|value| value.try_into().ok()).unwrap_or(0)
+}
+
+/// The numbers of data chunks and coding chunks.
+fn chunks(pool: &Value) -> (usize, usize) {
+    (
+        number(pool, "/erasureCoded/dataChunks"),
+        number(pool, "/erasureCoded/codingChunks"),
     )
+}
+
+fn per_host(pool: &Value) -> usize {
+    number(pool, "/replicated/replicasPerFailureDomain").max(1)
+}
+
+/// How many failure domains a pool spans.
+fn width(pool: &Value) -> usize {
+    let (data, coding) = chunks(pool);
+    let replicated = number(pool, "/replicated/size").div_ceil(per_host(pool));
+    data.saturating_add(coding).max(replicated)
 }

@@ -2,6 +2,7 @@
 
 use ichor_rules::evacuation::Evacuation;
 use ichor_storage::Answer::{self, Lost, NotChecked, Safe};
+use ichor_storage::local_data;
 use serde_json::{Value, json};
 
 use super::{CEPH, DISKS, REPLICAS, World, ceph_blocks, ceph_status, csi, disks, rook_pod};
@@ -37,7 +38,7 @@ fn only_declared_pools_that_span_hosts_are_safe() {
         (
             "cephblockpools",
             "p",
-            json!({"replicated": {"size": 0}, "erasureCoded": {"dataChunks": 2, "codingChunks": 1}}),
+            json!({"replicated": {"size": 0}, "erasureCoded": {"dataChunks": 1, "codingChunks": 1}}),
             Safe,
         ),
         ("cephblockpools", "other", size(3), NotChecked),
@@ -76,6 +77,102 @@ fn only_declared_pools_that_span_hosts_are_safe() {
         assert_eq!(answers(world(pools)), [expected], "{spec}");
         assert_eq!(answers(world(403.into())), [NotChecked]);
     }
+}
+
+fn pool(spec: &Value) -> World {
+    let pools = json!([{"metadata": {"namespace": "rook-ceph", "name": "p"}, "spec": spec}]);
+    ceph(&[]).with("/apis/ceph.rook.io/v1/cephblockpools", pools)
+}
+
+#[test]
+fn a_pool_must_fit_on_the_two_other_hosts() {
+    let coded = |data: u8, coding: u8| json!({"erasureCoded": {"dataChunks": data, "codingChunks": coding}});
+    let three = |key: &str, value: Value| json!({"replicated": {"size": 3}, key: value});
+    let pairs = json!({"replicated": {"size": 6, "replicasPerFailureDomain": 2}});
+    for (spec, answer, effect) in [
+        (json!({"replicated": {"size": 2}}), Safe, None),
+        (
+            three("failureDomain", json!("host")),
+            Safe,
+            Some("degraded"),
+        ),
+        (pairs, Safe, Some("degraded")),
+        (
+            three("parameters", json!({"min_size": "3"})),
+            Lost,
+            Some("I/O would stop"),
+        ),
+        (
+            json!({"replicated": {"size": 5}}),
+            Lost,
+            Some("I/O would stop"),
+        ),
+        (coded(2, 1), Lost, Some("one more disk")),
+        (coded(2, 2), Lost, Some("I/O would stop")),
+        (three("failureDomain", json!("rack")), NotChecked, None),
+        (three("deviceClass", json!("ssd")), NotChecked, None),
+    ] {
+        let seen = pool(&spec).seen();
+        assert_eq!(seen.volumes()[0].verdict, answer, "{spec}");
+        assert_eq!(seen.pools.len(), usize::from(effect.is_some()), "{spec}");
+        assert!(
+            seen.pools
+                .iter()
+                .all(|own| own.message.contains(effect.unwrap())),
+            "{seen:?}"
+        );
+        assert_eq!(local_data("worker-1", &seen, "").passes(), answer != Lost);
+    }
+}
+
+#[test]
+fn a_host_counts_while_its_node_exists() {
+    let waiting = |host: &str| {
+        let mut pod = daemon("osd", "8", host, "False");
+        pod["spec"] = json!({"nodeSelector": {"kubernetes.io/hostname": host}, "containers": []});
+        pod
+    };
+    let mut portable = waiting("gone");
+    portable["metadata"]["labels"]["portable"] = "true".into();
+    for (other, fits) in [
+        (daemon("osd", "8", "worker-2", "False"), true),
+        (waiting("worker-2"), true),
+        (portable, true),
+        (waiting("removed"), false),
+        (daemon("osd", "8", "worker-3", "True"), false),
+    ] {
+        let osds = json!([
+            daemon("osd", "7", "worker-1", "True"),
+            daemon("osd", "9", "worker-3", "True"),
+            other
+        ]);
+        let world = pool(&json!({"replicated": {"size": 2}})).with(ROOK_PODS, osds);
+        assert_eq!(world.seen().pools.is_empty(), fits, "{other}");
+    }
+}
+
+#[test]
+fn the_consent_for_redundancy_and_that_for_data_are_separate() {
+    let spec = json!({"erasureCoded": {"dataChunks": 2, "codingChunks": 1}});
+    let mut status = ceph_status(0);
+    status["details"] = json!({"PG_DEGRADED": {"message": "degraded"}});
+    let cluster = json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}, "status": {"ceph": status}}]);
+    let mut seen = pool(&spec).with(CEPH, cluster).seen();
+    for (accepted, passes) in [
+        ("rook-ceph/rook,rook-ceph/p", false),
+        ("rook-ceph/p:redundancy", false),
+        ("rook,p:redundancy", true),
+    ] {
+        assert_eq!(
+            local_data("worker-1", &seen, accepted).passes(),
+            passes,
+            "{accepted}"
+        );
+    }
+    seen.excuse_pools();
+    assert_eq!(seen.warnings().count(), 1);
+    let passes = ["", "rook"].map(|accepted| local_data("worker-1", &seen, accepted).passes());
+    assert_eq!(passes, [false, true]);
 }
 
 #[test]
