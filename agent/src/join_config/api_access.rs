@@ -42,6 +42,10 @@ pub(crate) enum Error {
         "cannot add the other control planes' Talos API access to this configuration. Set machine.features.kubernetesTalosAPIAccess in the configuration Secret"
     )]
     Edit,
+    #[error(
+        "cannot copy the other control planes' Talos API access, because it has a field that this release of Ichor does not know. Give the configuration Secret the same access"
+    )]
+    UnknownField,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,6 +54,8 @@ struct Grant {
     namespaces: BTreeSet<String>,
     /// Written as a document, not as the v1alpha1 field.
     document: bool,
+    /// Has a field of a newer Talos, which may restrict the access.
+    has_unknown_field: bool,
 }
 
 impl Grant {
@@ -63,7 +69,8 @@ impl Grant {
             } else {
                 FIELD.iter().fold(root, |value, key| &value[key])
             };
-            access.as_object()?;
+            let mut keys = access.as_object()?.keys();
+            let known = ["apiVersion", "kind", "enabled", ROLES, NAMESPACES];
             if !document && access["enabled"] != true {
                 return Some(Self::default());
             }
@@ -75,6 +82,7 @@ impl Grant {
                 roles: list(ROLES),
                 namespaces: list(NAMESPACES),
                 document,
+                has_unknown_field: keys.any(|key| !known.contains(&key.as_str())),
             })
         }))
     }
@@ -92,6 +100,7 @@ impl Grant {
             roles: &self.roles & &other.roles,
             namespaces: &self.namespaces & &other.namespaces,
             document: self.document && other.document,
+            has_unknown_field: self.has_unknown_field || other.has_unknown_field,
         }
     }
 }
@@ -131,6 +140,9 @@ fn carry_over(configuration: &str, peers: &[String]) -> Result<String, Error> {
     match Grant::parse(configuration)? {
         // An empty grant turns access off explicitly.
         Some(own) if own.is_empty() || own.covers(&shared) => Ok(configuration.to_owned()),
+        own if own.iter().chain([&shared]).any(|own| own.has_unknown_field) => {
+            Err(Error::UnknownField)
+        }
         own => write(configuration, own.as_ref(), &shared).ok_or(Error::Edit),
     }
 }
@@ -210,6 +222,23 @@ mod tests {
             let own = form("os:reader", "kube-system");
             assert_joins_with(&own, &peers, &form("os:admin", "ichor"));
         }
+    }
+
+    #[test]
+    fn a_grant_with_an_unknown_field_is_neither_replaced_nor_copied() {
+        let [own, peer] = ["os:reader", "os:admin"].map(|role| document(role, "ichor"));
+        let extended = |text: &str| format!("{text}futureLimit: 1\n");
+        for (own, peer) in [(extended(&own), peer.clone()), (own, extended(&peer))] {
+            assert!(matches!(
+                carry_over(&own, &[peer]),
+                Err(Error::UnknownField)
+            ));
+        }
+        let same = extended(&peer);
+        assert_eq!(
+            carry_over(&same, std::slice::from_ref(&same)).unwrap(),
+            same
+        );
     }
 
     #[test]

@@ -53,6 +53,8 @@ pub enum Misfit {
         "{0} differs from the running machines, so the configuration is outdated or belongs to another cluster"
     )]
     Cluster(&'static str),
+    #[error("a control plane needs the certificate and the key of etcd's CA (cluster.etcd.ca)")]
+    NoEtcdCa,
     #[error("the install disk is {wanted}, but the machine has only {found}")]
     Disk { wanted: String, found: String },
     #[error("neither the base configuration nor a patch names the install disk in {0}")]
@@ -73,6 +75,9 @@ pub fn adapt(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
     let first = file.find(None).ok_or(Misfit::Unreadable)?;
     if file.text(first, &["machine", "type"]) != Some(fit.role.as_str()) {
         return Err(Misfit::Role(fit.role));
+    }
+    if fit.role == MachineRole::ControlPlane && !has_etcd_ca(&file) {
+        return Err(Misfit::NoEtcdCa);
     }
     let like = fit.like.and_then(File::read);
     if let Some(like) = &like {
@@ -123,6 +128,14 @@ fn field<'f>(file: &'f File<'_>, kind: Option<&str>, path: &[&str]) -> Option<&'
         .filter(|text| !text.is_empty())
 }
 
+/// A newer Talos keeps this CA in a document, whose fields Ichor does not know.
+fn has_etcd_ca(file: &File<'_>) -> bool {
+    let is_set = |part| field(file, None, &["cluster", "etcd", "ca", part]).is_some();
+    let is_its_kind = |kind: &str| kind.starts_with("Etcd") && kind.contains("CA");
+    let is_its_document = |own: &Value| own["kind"].as_str().is_some_and(is_its_kind);
+    (is_set("crt") && is_set("key")) || file.values().iter().any(is_its_document)
+}
+
 fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
     let differs = |read: for<'f> fn(&'f File<'_>) -> Option<&'f str>| {
         read(file)
@@ -133,6 +146,8 @@ fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
         "the Talos CA (machine.ca)"
     } else if Authority::of(&file.values()).conflicts_with(&Authority::of(&running.values())) {
         "the Kubernetes CA (cluster.ca or KubeAPIServerCAConfig)"
+    } else if differs(|file| field(file, None, &["cluster", "etcd", "ca", "crt"])) {
+        "etcd's CA (cluster.etcd.ca)"
     } else if differs(cluster_id) {
         "the cluster ID (cluster.id or DiscoveryIdentityConfig)"
     } else {
@@ -193,10 +208,14 @@ fn named(text: &str, name: &str) -> Option<String> {
     if legacy.iter().any(|path| file.text(first, path).is_some()) {
         return file.set(first, &HOST_NAME, &Value::String(name.to_owned()));
     }
-    let mut text = match file.find(Some("HostnameConfig")) {
-        Some(document) => file.without(document)?,
-        None => text.to_owned(),
-    };
+    if let Some(document) = file.find(Some("HostnameConfig")) {
+        let text = file.set(document, &["hostname"], &Value::String(name.to_owned()))?;
+        return match file.text(document, &["auto"]) {
+            Some(_) => File::read(&text)?.unset(document, &["auto"]),
+            None => Some(text),
+        };
+    }
+    let mut text = text.to_owned();
     if !text.ends_with('\n') {
         text.push('\n');
     }
@@ -241,15 +260,17 @@ mod tests {
 
     #[test]
     fn fitting_changes_only_the_host_name_and_images() {
-        let named = "---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: w-4\n";
-        let auto = "---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n";
+        let extended = NEW.replace("auto: stable", "futureKey: 1.10\nauto: stable");
         for (own, like, from, to) in [
             (OLD, NEW, "kubelet:v1.35.0", "kubelet:v1.36.0"),
             (NEW, OLD, "kubelet:v1.36.0", "kubelet:v1.35.0"),
             (NEW, NEW, "", ""),
+            (&extended, NEW, "", ""),
         ] {
             let got = fitted(own, &fit(&disk("/dev/sda"), Some(like))).unwrap();
-            let wanted = own.replacen(auto, "", 1).replacen(from, to, 1) + named;
+            let wanted = own
+                .replacen("auto: stable", "hostname: w-4", 1)
+                .replacen(from, to, 1);
             assert_eq!(got, wanted);
         }
         let set = OLD.replace("    type", "    network: {hostname: old}\n    type");
@@ -378,6 +399,7 @@ mod tests {
             (&["machine", "ca", "crt"][..], "machine.ca"),
             (&["cluster", "ca", "crt"], "cluster.ca"),
             (&["cluster", "id"], "cluster.id"),
+            (&["cluster", "etcd", "ca", "crt"], "cluster.etcd.ca"),
         ] {
             let with = |value: &str| {
                 File::read(OLD)
@@ -390,6 +412,24 @@ mod tests {
             assert_eq!(fitted(&running, &fit).err(), None);
             let refused = fitted(&with("theirs"), &fit);
             assert!(matches!(refused, Err(Misfit::Cluster(setting)) if setting.contains(name)));
+        }
+    }
+
+    #[test]
+    fn a_control_plane_needs_the_ca_of_etcd() {
+        let fit = Fit {
+            role: MachineRole::ControlPlane,
+            ..fit(&[], None)
+        };
+        for (rest, refusal) in [
+            ("", Some(Misfit::NoEtcdCa)),
+            ("cluster: {etcd: {ca: {crt: a}}}\n", Some(Misfit::NoEtcdCa)),
+            ("---\nkind: EtcdMemberConfig\n", Some(Misfit::NoEtcdCa)),
+            ("cluster: {etcd: {ca: {crt: a, key: b}}}\n", None),
+            ("---\nkind: EtcdCAConfig\nissuingCA: {cert: a}\n", None),
+        ] {
+            let text = format!("machine: {{type: controlplane}}\n{rest}");
+            assert_eq!(adapt(&text, &fit).err(), refusal, "{text}");
         }
     }
 

@@ -15,9 +15,12 @@ use crate::probe::authority::Authority;
 
 /// The values of an etcd flag in one configuration.
 fn etcd_flag<'a>(documents: &'a [Value], name: &'a str) -> impl Iterator<Item = String> + 'a {
-    let values = documents
-        .iter()
-        .filter_map(move |d| d["cluster"]["etcd"]["extraArgs"].get(name));
+    let values = documents.iter().filter_map(move |d| {
+        // A newer Talos configures etcd in documents.
+        let is_etcd = d["kind"].as_str().is_some_and(|k| k.starts_with("Etcd"));
+        let section = if is_etcd { d } else { &d["cluster"]["etcd"] };
+        section["extraArgs"].get(name)
+    });
     values.map(|value| {
         let value = value
             .as_array()

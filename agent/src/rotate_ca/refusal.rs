@@ -26,7 +26,7 @@ pub(super) enum Refusal {
     )]
     ForeignAuthority(String),
     #[error(
-        "machine.ca or machine.acceptedCAs of {0} cannot be edited, because it uses a YAML alias or has an unexpected type"
+        "machine.ca or machine.acceptedCAs of {0} cannot be edited, because it uses a YAML alias or has an unexpected type or field"
     )]
     Uneditable(String),
     #[error(

@@ -55,6 +55,13 @@ impl Stage {
         let (issuing, accepted) = self.authorities(keys);
         let file = File::read(configuration)?;
         let document = file.find(None)?;
+        // The list is replaced, so an item must not have a field of a newer Talos.
+        let values = file.values();
+        let items = values[document]["machine"]["acceptedCAs"].as_array();
+        let fields = items.into_iter().flatten().filter_map(Value::as_object);
+        if fields.flatten().any(|(key, _)| key != "crt") {
+            return None;
+        }
         let accepted: Value = accepted.iter().map(|ca| json!({"crt": ca.crt})).collect();
         let mut text = file.set_structure(document, &["machine", "acceptedCAs"], &accepted)?;
         let key = Settings::read(configuration)?
@@ -189,6 +196,8 @@ mod tests {
                 assert_eq!(text.contains("newkey"), key == "oldkey" && stage >= Issuing);
             }
         }
+        let extended = "machine:\n  ca: {crt: b2xk}\n  acceptedCAs: [{crt: b2xk, futureKey: x}]\n";
+        assert_eq!(Accepting.apply(extended, &keys), None);
         for foreign in [
             "{ca: {crt: eHl6}}",
             "{ca: {crt: b2xk}, acceptedCAs: [{crt: bmV3}, {crt: eHl6}]}",

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::base::{self, InstallDisk};
+use ichor_machine_config::unknown::Unknown;
 use ichor_machine_config::{ParsedPatch, yaml};
 use serde_json::Value;
 
@@ -109,10 +110,23 @@ impl BaseAudit {
     }
 }
 
-/// A base without the settings that belong in patches, and the names of the entries that changed.
-/// `None` if `text` is no machine configuration.
-pub fn clean_base(text: &str) -> Option<(String, BTreeSet<String>)> {
-    let clean = base::clean(text, crate::identity::role(&yaml::parse(text).ok()?)?)?;
-    let changed = base::differences(text, &clean)?;
-    Some((clean, changed))
+/// A base without the settings that belong in patches.
+pub struct CleanBase {
+    /// The configuration.
+    pub text: String,
+    /// The names of the entries that changed.
+    pub changed: BTreeSet<String>,
+    /// The names of the documents and fields that stay, because Ichor does not know them.
+    pub unknown: BTreeSet<String>,
+}
+
+/// Cleans the base `text`. `None` if it is no machine configuration.
+pub fn clean_base(text: &str) -> Option<CleanBase> {
+    let mut documents = yaml::parse(text).ok()?;
+    let clean = base::clean(text, crate::identity::role(&documents)?)?;
+    Some(CleanBase {
+        changed: base::differences(text, &clean)?,
+        unknown: Unknown::take(&mut documents).paths(),
+        text: clean,
+    })
 }

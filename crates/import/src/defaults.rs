@@ -214,7 +214,7 @@ fn complete(ty: &Type, path: &str, own: &mut Node, default: &Node, kept: &mut Ve
             (Some(index), _) => complete(ty.element(), path, &mut items[index], item, kept),
             (None, Some(name)) => items.push(map([("name", name), ("$patch", &quoted("delete"))])),
             // Talos appends to the generated items.
-            (None, None) if items.get(position).is_some_and(|own| is_same(own, item)) => {}
+            (None, None) if items.get(position).is_some_and(|own| own.is_same(item)) => {}
             (None, None) => kept.push(path.trim_start_matches('.').to_owned()),
         }
     }
@@ -226,26 +226,11 @@ fn subtract(ty: &Type, node: &mut Node, default: &Node) {
     };
     fields.retain_mut(|(key, value)| match default.get(key) {
         _ if !value.is_set() => false,
-        Some(default) if is_same(value, default) => false,
+        Some(default) if value.is_same(default) => false,
         Some(default @ Node::Map(_)) if !ty.child(key).is("replace") => {
             subtract(ty.child(key), value, default);
             !value.is_blank()
         }
         _ => true,
     });
-}
-
-fn is_same(a: &Node, b: &Node) -> bool {
-    match (a, b) {
-        (Node::Map(own), Node::Map(other)) => {
-            own.len() == other.len()
-                && own
-                    .iter()
-                    .all(|(key, value)| b.get(key).is_some_and(|other| is_same(value, other)))
-        }
-        (Node::List(own), Node::List(other)) => {
-            own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
-        }
-        _ => a == b || a.text().is_some_and(|text| b.text() == Some(text)),
-    }
 }

@@ -34,9 +34,9 @@ use std::path::{Path, PathBuf};
 use ichor_api::MachineRole;
 use serde_json::Value;
 
-pub use crate::audit::{BaseAudit, UnnamedDisk, clean_base};
+pub use crate::audit::{BaseAudit, CleanBase, UnnamedDisk, clean_base};
 use crate::manifests::Imported;
-pub use crate::objects::{InvalidObject, decode, decode_patch};
+pub use crate::objects::{InvalidObject, decode, decode_patch, unknown_fields};
 use crate::problem::Problem;
 use crate::project::Project;
 pub use crate::render::{RenderError, Rendered, render};

@@ -93,6 +93,15 @@ pub fn read(
             id => id.to_owned(),
         });
         for (index, patch) in patches {
+            let used = [
+                "annotations",
+                "file",
+                "idOverride",
+                "inline",
+                "labels",
+                "name",
+            ];
+            project.leave_others(patch, &used);
             let file = Path::new(patch.at("file").string());
             let name = patch
                 .at("name")

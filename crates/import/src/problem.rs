@@ -54,6 +54,10 @@ pub enum Problem {
         "this is the output of `talosctl get machineconfig`. To import it: kubectl ichor config import --rendered FILE"
     )]
     Resources,
+    #[error(
+        "{0} is unknown to this release of Ichor, so only the base can keep it, but the machines of this role do not all have the same value. Import only machines that agree, and give each other machine a base of its own"
+    )]
+    UnknownSetting(String),
     #[error("unknown field")]
     UnknownField,
     #[error("{0}. Rewrite the operation as a strategic merge patch")]

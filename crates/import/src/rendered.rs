@@ -75,8 +75,9 @@ pub fn read(
         endpoint: endpoints.len() < 2,
         issuer: issuers.len() < 2,
     };
+    let known = base::set_unknown_aside(project, &configurations, with_bases);
     let mut machines = Vec::new();
-    for configuration in &configurations {
+    for (configuration, known) in configurations.iter().zip(known) {
         if !project.hosts.insert(configuration.stem.clone()) {
             return Err(Problem::Expected("only one configuration for each machine"));
         }
@@ -91,7 +92,7 @@ pub fn read(
         {
             return Err(Problem::Expected("only one cluster in an import"));
         }
-        let documents = without_generated(project, configuration, agreement)?;
+        let documents = without_generated(project, configuration, known, agreement)?;
         machines.push(Machine {
             host: configuration.stem.clone(),
             role: configuration.role,
@@ -149,11 +150,10 @@ fn find<'a>(documents: &'a [Node], path: &str, kind: &str, field: &str) -> Optio
 fn without_generated(
     project: &mut Project<'_>,
     configuration: &Configuration,
+    mut documents: Vec<Node>,
     agreement: Agreement,
 ) -> Result<Vec<Node>, Problem> {
-    let original = &configuration.documents;
-    let mut documents = original.clone();
-    let defaults = Defaults::of(original, configuration.role)?;
+    let defaults = Defaults::of(&configuration.documents, configuration.role)?;
     if configuration.is_complete() {
         for path in defaults.add_deletions(&mut documents) {
             project.warnings.insert(format!(

@@ -3,6 +3,7 @@
 
 mod fields;
 mod links;
+mod unconverted;
 
 use std::path::Path;
 
@@ -232,16 +233,11 @@ impl Reader<'_, '_> {
     /// Resolves the file references and templates in a field, and omits the items where that fails.
     fn resolve(&mut self, field: &str, value: &Node, scope: &Scope) -> Node {
         let mut value = value.clone();
+        // Otherwise the devices are copied whole.
+        if field != "networkInterfaces" || Patch::new(self.minor).has_network_documents {
+            unconverted::report(self.project, field, &value);
+        }
         match (field, &mut value) {
-            ("networkInterfaces", Node::List(devices))
-                if Patch::new(self.minor).has_network_documents =>
-            {
-                for (name, _) in devices.iter().flat_map(Node::members) {
-                    if !links::DEVICE_FIELDS.contains(&name.as_str()) {
-                        self.project.leave(&format!("{field}.{name}"));
-                    }
-                }
-            }
             ("nodeLabels" | "nodeAnnotations", Node::Map(pairs)) => {
                 pairs.retain_mut(|(key, value)| {
                     if value.string().contains("{{") {

@@ -15,8 +15,6 @@ pub trait Tree {
     fn is_true(&self) -> bool;
     /// Whether the value is null or an empty string, list or map.
     fn is_blank(&self) -> bool;
-    /// The value of `key`, which is created if necessary.
-    fn slot(&mut self, key: &str) -> &mut Node;
     /// Sets a value, unless it is blank.
     fn put(&mut self, path: &str, value: &Node);
     /// Every scalar value.
@@ -62,28 +60,9 @@ impl Tree for Node {
         self.string().is_empty() && self.elements().is_empty() && self.members().is_empty()
     }
 
-    fn slot(&mut self, key: &str) -> &mut Node {
-        match self {
-            Node::Map(fields) => {
-                let index = fields
-                    .iter()
-                    .position(|(name, _)| name == key)
-                    .unwrap_or(fields.len());
-                if index == fields.len() {
-                    fields.push((key.to_owned(), Node::Null));
-                }
-                &mut fields[index].1
-            }
-            other => {
-                *other = Node::Map(Vec::new());
-                other.slot(key)
-            }
-        }
-    }
-
     fn put(&mut self, path: &str, value: &Node) {
         if !value.is_blank() {
-            path.split('.').fold(self, Tree::slot).clone_from(value);
+            path.split('.').fold(self, Node::slot).clone_from(value);
         }
     }
 

@@ -12,7 +12,8 @@ use crate::defaults::{self, DISK_SELECTOR, INSTALL_DISKS, OBSOLETE, Path, put};
 use crate::forms::{Component, conflicts_in};
 use crate::risk::table::REFUSED;
 use crate::schema::{self, LEGACY, Type};
-use crate::{Entry, compare, merge};
+use crate::unknown::Unknown;
+use crate::{Entry, compare, merge, yaml};
 
 /// The cluster's name and endpoint.
 const IDENTITY: &str = "version cluster.clusterName cluster.controlPlane.endpoint KubeClusterConfig KubeServiceAccountConfig.issuer";
@@ -52,23 +53,37 @@ fn paths(list: &'static str) -> impl Iterator<Item = Path> {
 }
 
 /// The base for the machines of one role, which run with `texts`. The first supplies the identity,
-/// keys and images. It has no install disk. `None` if a text is invalid.
+/// keys and images, and the [`Unknown`] parts. It has no install disk. `None` if a text is invalid.
 pub fn derive(texts: &[&str], role: MachineRole) -> Option<String> {
-    let all: Vec<_> = texts
-        .iter()
-        .map(|text| Config::parse(text))
-        .collect::<Option<_>>()?;
-    Some(minimal(&all, role)?.render())
+    let each = texts.iter().map(|text| divide(text));
+    let (all, unknown): (Vec<_>, Vec<_>) = each.collect::<Option<_>>()?;
+    combine(&minimal(&all, role)?, unknown.first()?)
 }
 
-/// An existing base without the settings that belong in patches. It keeps its install disk.
+/// An existing base without the settings that belong in patches. It keeps its install disk, and
+/// its [`Unknown`] parts, which no patch can restore.
 pub fn clean(text: &str, role: MachineRole) -> Option<String> {
-    let old = Config::parse(text)?;
+    let (old, unknown) = divide(text)?;
     let mut new = minimal(std::slice::from_ref(&old), role)?;
     for (kind, path) in INSTALL_DISKS {
         put(&mut new, (kind, path), old.field(kind, path).cloned());
     }
-    Some(new.render())
+    combine(&new, &unknown)
+}
+
+fn divide(text: &str) -> Option<(Config, Unknown)> {
+    let mut documents = yaml::parse(text).ok()?;
+    let unknown = Unknown::take(&mut documents);
+    Some((Config::decode(&documents)?, unknown))
+}
+
+fn combine(known: &Config, unknown: &Unknown) -> Option<String> {
+    if unknown.paths().is_empty() {
+        return Some(known.render());
+    }
+    let mut documents = yaml::parse(&known.render()).ok()?;
+    unknown.restore(&mut documents);
+    Some(yaml::render_all(&documents))
 }
 
 fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {

@@ -8,14 +8,17 @@ use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, MOVED, is_within, moved_into};
 use crate::forms::{Component, Form};
 use crate::schema::{self, LEGACY};
-use crate::yaml;
+use crate::{unknown, yaml};
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Config(Vec<Document>);
 
 impl Config {
     pub fn parse(text: &str) -> Option<Self> {
-        let nodes = yaml::parse(text).ok()?;
+        Self::decode(&yaml::parse(text).ok()?)
+    }
+
+    pub fn decode(nodes: &[yaml::Node]) -> Option<Self> {
         let mut decoder = Decoder::new(Mode::Machine);
         let documents = nodes
             .iter()
@@ -232,15 +235,16 @@ impl Config {
     }
 
     /// Edits `text`, from which `old` was parsed, so that it holds this configuration. Returns `None`
-    /// if that would change anything else, as when an alias shares an edited value.
-    pub fn write(&self, old: &Self, text: &str) -> Option<String> {
+    /// if that would change anything else, such as an alias of an edited value, or an unknown field.
+    pub fn write(&self, old: &Self, original: &str) -> Option<String> {
         [yaml::render_value, yaml::render_quoted]
             .into_iter()
             .find_map(|render| {
-                let mut text = text.to_owned();
+                let mut text = original.to_owned();
                 for (index, old) in old.0.iter().enumerate().rev() {
                     match self.find(&old.kind, &old.name).map(|index| &self.0[index]) {
-                        Some(new) if new == old => {}
+                        // Ichor cannot tell what identifies the documents of an unknown kind.
+                        _ if self.0.contains(old) => {}
                         Some(new) => {
                             text = File::read(&text)?.rewritten(
                                 index,
@@ -265,7 +269,8 @@ impl Config {
                     text.extend([separator, &render(&new.whole())]);
                 }
                 let written = Self::parse(&text)?;
-                (written == *self || written.is_equivalent(self)).then_some(text)
+                let is_right = written == *self || written.is_equivalent(self);
+                (is_right && unknown::are_kept(original, &text)).then_some(text)
             })
     }
 }

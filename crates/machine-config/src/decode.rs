@@ -54,9 +54,12 @@ enum Step<'n> {
 }
 
 /// Checks a whole machine configuration against the types of a Talos version, and for forms that
-/// Talos rejects together.
+/// Talos rejects together. A version that is newer than all supported ones may have further fields.
 pub fn validate(text: &str, talos_version: &str) -> Result<(), PatchError> {
-    let nodes = yaml::parse(text)?;
+    let mut nodes = yaml::parse(text)?;
+    if schema::versions().all(|(known, _)| schema::minor(Some(talos_version)) > Some(known)) {
+        crate::unknown::Unknown::take(&mut nodes);
+    }
     let mut decoder = Decoder::new(Mode::Strict);
     for node in &nodes {
         decoder.document(schema::of(Some(talos_version)), node);

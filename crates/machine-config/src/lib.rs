@@ -28,6 +28,7 @@ mod risk;
 pub mod schema;
 #[cfg(test)]
 mod tests;
+pub mod unknown;
 pub mod virtual_ip;
 mod wanted;
 pub mod yaml;

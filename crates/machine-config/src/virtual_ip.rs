@@ -58,7 +58,8 @@ pub fn withdraw(configuration: &str, address: IpAddr) -> Option<Withdrawn> {
         }
     };
     let restored = restore(&withdrawn.text, &withdrawn.link)?;
-    (File::read(&restored)?.values() == documents).then_some(withdrawn)
+    let is_exact = crate::unknown::are_kept(configuration, &restored);
+    (is_exact && File::read(&restored)?.values() == documents).then_some(withdrawn)
 }
 
 /// Whether `configuration` comes from [`withdraw`].
@@ -147,6 +148,7 @@ mod tests {
             device("vip: {ip: 192.0.2.5, hcloud: {apiToken: t}}"),
             device("vlans: [{vlanId: 2, vip: {ip: 192.0.2.5}}]"),
             device("vip: {ip: 192.0.2.6}"),
+            device("vip: {ip: 192.0.2.5}\n        futureVersion: 1.10"),
         ] {
             assert!(
                 withdraw(&original, ADDRESS.parse().unwrap()).is_none(),

@@ -51,6 +51,42 @@ impl Node {
         }
     }
 
+    /// The value of `key`, which is created if necessary. Any other node first becomes a mapping.
+    pub fn slot(&mut self, key: &str) -> &mut Self {
+        match self {
+            Self::Map(fields) => {
+                let index = fields
+                    .iter()
+                    .position(|(name, _)| name == key)
+                    .unwrap_or(fields.len());
+                if index == fields.len() {
+                    fields.push((key.to_owned(), Self::Null));
+                }
+                &mut fields[index].1
+            }
+            other => {
+                *other = Self::Map(Vec::new());
+                other.slot(key)
+            }
+        }
+    }
+
+    /// Whether the values are equal, apart from quotes and the order of keys.
+    pub fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Map(own), Self::Map(its)) => {
+                own.len() == its.len()
+                    && own
+                        .iter()
+                        .all(|(key, own)| other.get(key).is_some_and(|its| own.is_same(its)))
+            }
+            (Self::List(own), Self::List(its)) => {
+                own.len() == its.len() && own.iter().zip(its).all(|(own, its)| own.is_same(its))
+            }
+            _ => self == other || self.text().is_some_and(|text| other.text() == Some(text)),
+        }
+    }
+
     /// The approximate memory use, and the depth.
     fn extent(&self) -> (usize, usize) {
         let add = |(bytes, depth): (usize, usize), key: &str, child: &Self| {
@@ -226,6 +262,12 @@ pub fn render(node: &Node) -> String {
     let mut out = String::new();
     write(node, 0, true, &mut out);
     out
+}
+
+/// Renders each of `documents`.
+pub fn render_all(documents: &[Node]) -> String {
+    let texts: Vec<_> = documents.iter().map(render).collect();
+    texts.join("---\n")
 }
 
 pub(crate) fn render_value(value: &Value) -> String {

@@ -14,12 +14,14 @@ pub mod gather;
 pub mod gitops;
 mod markdown;
 pub mod outcome;
+mod unknown;
 mod variables;
 pub mod words;
 
 use serde_json::{Value, json};
 
 use self::content::Content;
+pub use self::unknown::refuse_unknown;
 use crate::git::Change;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, ichor};

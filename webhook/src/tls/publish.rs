@@ -130,7 +130,7 @@ impl Publisher {
     async fn store(&self, secret: Option<Secret>, authority: &Authority) -> Result<(), TlsError> {
         let what = || format!("write Secret {}/{SECRET}", self.namespace);
         let (exists, mut secret) = (secret.is_some(), secret.unwrap_or_default());
-        secret.data = Some(authority.data());
+        secret.data.get_or_insert_default().extend(authority.data());
         let params = PostParams::default();
         if exists {
             ask(what, self.secrets.replace(SECRET, &params, &secret)).await?;

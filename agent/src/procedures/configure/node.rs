@@ -97,8 +97,10 @@ fn patch(node: &Node, changes: &NodeChanges) -> Option<Value> {
     let metadata = json!({
         "resourceVersion": node.resource_version(), "labels": labels, "annotations": annotations,
     });
-    (!labels.is_empty() || taints != before)
-        .then(|| json!({"metadata": metadata, "spec": {"taints": taints}}))
+    if taints != before {
+        return Some(json!({"metadata": metadata, "spec": {"taints": taints}}));
+    }
+    (!labels.is_empty()).then(|| json!({"metadata": metadata}))
 }
 
 #[cfg(test)]

@@ -1,16 +1,62 @@
 //! Derives the configuration that a new machine starts with from those of the running machines.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use ichor_api::MachineRole;
 use ichor_machine_config::forms::{Conflict, conflicts};
+use ichor_machine_config::unknown::Unknown;
 use ichor_machine_config::{base, yaml};
 
 use super::endpoint;
 use crate::placeholders;
 use crate::problem::Problem;
+use crate::project::Project;
+use crate::tree::Node;
 use crate::verify::Configuration;
+
+/// The documents of each machine that its patches must hold. No patch can set what Ichor does not know,
+/// so the base keeps those parts, if there is a base and all machines of its role agree.
+pub fn set_unknown_aside(
+    project: &mut Project<'_>,
+    all: &[Configuration],
+    with_bases: bool,
+) -> Vec<Vec<Node>> {
+    let mut known: Vec<_> = all.iter().map(|own| own.documents.clone()).collect();
+    let unknown: Vec<_> = known.iter_mut().map(Unknown::take).collect();
+    if !with_bases {
+        if unknown.iter().any(|own| !own.paths().is_empty()) {
+            project.warnings.insert(
+                "no patch can set a document or field that this release of Ichor does not know. If a newer Talos has it, add --base-dir DIR to keep it in the base."
+                    .to_owned(),
+            );
+        }
+        return all.iter().map(|own| own.documents.clone()).collect();
+    }
+    let machines = all.iter().zip(&unknown);
+    for (machine, own) in machines.clone() {
+        let peers = machines
+            .clone()
+            .filter(|(peer, _)| peer.role == machine.role);
+        let disputed: BTreeSet<_> = peers.flat_map(|(_, its)| own.not_in(its)).collect();
+        project.warnings.extend(own.lists().map(|list| {
+            format!(
+                "the base has all of {list}, because an item has an unknown field. Every new machine of the role gets that list, so check it for the addresses and disks of a single machine."
+            )
+        }));
+        for path in own.paths() {
+            if disputed.contains(&path) {
+                project.omit(&machine.stem, Problem::UnknownSetting(path));
+            } else {
+                project.leave_with(
+                    &path,
+                    "unknown to this release of Ichor, and kept in the base",
+                );
+            }
+        }
+    }
+    known
+}
 
 /// The base for `role`, if a machine has that role. It has the most common endpoint.
 pub fn derive(all: &[Configuration], role: MachineRole) -> Result<Option<String>, Problem> {

@@ -146,11 +146,7 @@ fn configuration(host: &str, documents: Vec<Node>) -> Option<Configuration> {
     Some(Configuration {
         stem: host.to_owned(),
         role: identity::role(&documents)?,
-        text: documents
-            .iter()
-            .map(yaml::render)
-            .collect::<Vec<_>>()
-            .join("---\n"),
+        text: yaml::render_all(&documents),
         documents,
     })
 }

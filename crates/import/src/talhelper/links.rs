@@ -7,23 +7,7 @@ use super::fields::list;
 use crate::problem::Problem;
 use crate::tree::{Node, Tree as _, document, map, plain, quoted};
 
-/// The fields of a device that [`documents`] converts.
-pub const DEVICE_FIELDS: [&str; 12] = [
-    "interface",
-    "deviceSelector",
-    "bond",
-    "bridge",
-    "wireguard",
-    "vlans",
-    "mtu",
-    "addresses",
-    "routes",
-    "dhcp",
-    "dhcpOptions",
-    "vip",
-];
-
-const BOND_FIELDS: [&str; 19] = [
+pub const BOND_FIELDS: [&str; 19] = [
     "xmitHashPolicy",
     "lacpRate",
     "arpValidate",
@@ -46,7 +30,7 @@ const BOND_FIELDS: [&str; 19] = [
 ];
 
 /// The name in `BondConfig`, and the name in `networkInterfaces`.
-const RENAMED_BOND_FIELDS: [(&str, &str); 5] = [
+pub const RENAMED_BOND_FIELDS: [(&str, &str); 5] = [
     ("bondMode", "mode"),
     ("arpIpTargets", "arpIPTarget"),
     ("resendIGMP", "resendIgmp"),

@@ -8,3 +8,4 @@ mod render;
 mod rendered;
 mod support;
 mod topf;
+mod unknown;

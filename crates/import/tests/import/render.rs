@@ -22,11 +22,11 @@ fn base(minor: u8) -> Files {
     ])
 }
 
-fn object(kind: &str, name: &str, spec: Value) -> Value {
+pub fn object(kind: &str, name: &str, spec: Value) -> Value {
     json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
-fn cluster(minor: u8) -> Vec<Value> {
+pub fn cluster(minor: u8) -> Vec<Value> {
     let installers = HOSTS
         .map(|(_, role)| json!({"target": {"role": role}, "repository": "example.test/installer"}));
     let spec = json!({
@@ -241,7 +241,7 @@ fn stale_values_unnamed_disks_and_ignored_fields_are_reported_until_they_are_fix
         objects.push(patch("disk", &audit.disks[0].patch.replace("DISK", "sda")));
         std::fs::write(
             base.path("worker.yaml"),
-            ichor_import::clean_base(&old).unwrap().0,
+            ichor_import::clean_base(&old).unwrap().text,
         )
         .unwrap();
         let audit = render(&objects, &base.path(""), &Env::new())

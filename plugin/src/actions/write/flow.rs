@@ -285,6 +285,9 @@ impl<'a> Run<'a> {
             &flags,
         )
         .map_err(boxed)?;
+        if let Some(base) = call.base {
+            super::refuse_unknown(&gathered.object, base.path).map_err(boxed)?;
+        }
         if let Some(base) = call.base
             && !wanted.is_live
             && !base.is_made(&gathered.object)

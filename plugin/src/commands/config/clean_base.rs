@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
+use ichor_import::CleanBase;
 use ichor_text::{count, decode, printable};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -52,7 +53,11 @@ pub fn run(args: &CleanBaseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
 
 /// Returns `None` if `content` is no machine configuration.
 fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option<String> {
-    let (text, changed) = ichor_import::clean_base(&decode(content)?)?;
+    let CleanBase {
+        text,
+        changed,
+        unknown,
+    } = ichor_import::clean_base(&decode(content)?)?;
     // The file of one machine may be the only place that has its addresses.
     if !["controlplane.yaml", "worker.yaml"].contains(&name)
         && !also.iter().any(|other| other == name)
@@ -70,6 +75,12 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
             Vec::from_iter(changed).join(", ")
         )
     }));
+    if !unknown.is_empty() {
+        io.note(&printable(&format!(
+            "{name} keeps these settings, because this release of Ichor does not know them: {}.",
+            Vec::from_iter(unknown).join(", ")
+        )));
+    }
     Some(text)
 }
 

@@ -439,3 +439,18 @@ fn the_pull_request_of_an_override_never_deletes_an_entry_that_only_git_has() {
     assert_eq!(fixture.written()[0]["target"]["machines"], json!(["m2"]));
     assert_eq!(fixture.setup.requests(), 1);
 }
+
+#[test]
+fn an_installer_entry_with_an_unknown_field_is_not_rewritten() {
+    let fixture = Fixture::unmanaged();
+    fixture.extensions(0, "add iscsi-tools --machine m1");
+    fixture.written();
+    let entry =
+        |cluster: &mut Value| cluster["spec"]["upgrades"]["installers"][0]["futureKey"] = json!([]);
+    fixture.setup.cluster(entry);
+    let ran = fixture.extensions(3, "add iscsi-tools --machine m2");
+    assert!(
+        ran.err.contains("spec.upgrades.installers.0.futureKey"),
+        "{ran:?}"
+    );
+}

@@ -16,6 +16,9 @@ use ichor_bed::sim::installer::EMPTY_SCHEMATIC;
 use ichor_bed::sim::{Role, configuration};
 use serde_json::json;
 
+/// The certificate in the configurations of the simulated control planes.
+const ETCD_CA: &str = "c2ltdWxhdGVkLXB1YmxpYy12YWx1ZQ==";
+
 /// Sets or removes the key `NAME.yaml` of the configuration Secret.
 fn provide(world: &World, name: &str, config: Option<&str>) {
     let data = json!({format!("{name}.yaml"): config.map(|config| BASE64_STANDARD.encode(config))});
@@ -29,7 +32,7 @@ fn provide(world: &World, name: &str, config: Option<&str>) {
 /// The layout that `talosctl gen config` writes for Talos 1.11.
 fn legacy(role: &str, install: &str) -> String {
     format!(
-        "version: v1alpha1\nmachine:\n    type: {role}\n    network: {{}}\n    install: {{{install}}}\n    features:\n        stableHostname: true\ncluster:\n    token: none\n"
+        "version: v1alpha1\nmachine:\n    type: {role}\n    network: {{}}\n    install: {{{install}}}\n    features:\n        stableHostname: true\ncluster:\n    token: none\n    etcd: {{ca: {{crt: {ETCD_CA}, key: none}}}}\n"
     )
 }
 

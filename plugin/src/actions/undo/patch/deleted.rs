@@ -8,6 +8,7 @@ use crate::actions::audit::{self, GitOpsReport, GitResult, PullRequestReference}
 use crate::actions::start;
 use crate::actions::undo::Done;
 use crate::actions::write::gitops::declared;
+use crate::actions::write::refuse_unknown;
 use crate::client::access;
 use crate::git::{Description, Proposal, UNDO, Work};
 use crate::ui::error::Error;
@@ -20,12 +21,12 @@ impl Run<'_> {
         io: &mut Io<'_>,
     ) -> Result<Done, Error> {
         let (session, scene) = (self.session, self.scene);
-        let manifest = found
-            .past
-            .before
-            .as_ref()
-            .and_then(|own| decode(&declared(own)));
-        let created = manifest.filter(|_| self.options.overridden && self.live.is_none());
+        let manifest = found.past.before.as_ref().map(declared);
+        let manifest = manifest.filter(|_| self.options.overridden && self.live.is_none());
+        if let Some(manifest) = &manifest {
+            refuse_unknown(manifest, &["spec"])?;
+        }
+        let created = manifest.as_ref().and_then(decode);
         if self.options.overridden {
             start::require(session, &scene.cluster, "talosclusters", scene.name()).await?;
             access::preflight(

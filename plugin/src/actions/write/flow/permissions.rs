@@ -18,6 +18,7 @@ impl Call<'_> {
             }
             // For a caller who cannot read the GitOps objects, the read includes a dry run of the write.
             Err(denied) if denied.is_forbidden() || denied.is_refused() => Err(denied),
+            Ok(Err(failed)) if failed.error.is_refused() => Err(failed.error),
             Ok(Err(_)) | Err(_) => Ok(()),
         }
     }

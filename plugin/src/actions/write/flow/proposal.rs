@@ -9,6 +9,7 @@ use super::description::Facts;
 use super::{Finished, Run};
 use crate::actions::audit::{GitResult, PullRequestReference};
 use crate::actions::write::gather::Gathered;
+use crate::actions::write::unknown;
 use crate::actions::write::{Write, gitops};
 use crate::git::{Change, Error, Outcome, Prepared, Proposal, Work, patch_file};
 use crate::plan::write::{self, Edit};
@@ -142,7 +143,14 @@ impl Run<'_> {
         let (Some(base), Some(git)) = (self.call.base, &prepared.before) else {
             return Ok(());
         };
-        if prepared.patch.is_empty() || base.is_made(git) {
+        if prepared.patch.is_empty() {
+            return Ok(());
+        }
+        if let Some(what) = unknown::dropped(git, base.path) {
+            let next = unknown::ADVICE.to_owned();
+            return Err(Error::Failed { what, next });
+        }
+        if base.is_made(git) {
             return Ok(());
         }
         // Git lags behind an earlier override, so only an entry that the cluster lacks is conclusive.
