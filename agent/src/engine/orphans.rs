@@ -1,5 +1,6 @@
 //! Cleans up the locks and intents of operations that no longer run.
 
+use ichor_api::operation::{OperationMachine, OperationPhase::Complete};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_lock::{Holder, LeaseKey, LeaseRecord, Operation};
 
@@ -40,7 +41,13 @@ pub async fn clear_vanished(
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
     let store = ctx.lease(namespace, name);
     let view = ClusterView::new(ctx, namespace, name);
-    match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
+    let (locks, of) = (&ctx.locks, &holder.operation);
+    let cleared = if is_completed(ctx, of).await {
+        ichor_lock::clear_completed(locks, &store, &view, seen, of).await
+    } else {
+        ichor_lock::clear_abandoned(locks, &store, &view, seen, of).await
+    };
+    match cleared {
         Ok(()) => {
             // The objects of these holders still exist.
             if ![Key::CONFIGURE, Key::DEFRAG, Key::ROTATE_CA]
@@ -49,6 +56,7 @@ pub async fn clear_vanished(
                 ctx.forget(&holder.operation.uid);
             }
             activity::wake_removals(ctx, namespace, name);
+            ctx.wake_waiters(namespace, name);
         }
         Err(error) => {
             tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of an operation that has ended; will retry");
@@ -113,6 +121,22 @@ async fn is_over(ctx: &Context, operation: &Operation) -> bool {
             .filter(|found| found.metadata.uid.as_deref() == Some(&operation.uid))
             .is_none_or(|found| found.phase().is_over())
     })
+}
+
+/// Whether `operation` is a TalosOperation that has ended, and has completed each machine that it began.
+/// The agent that rebooted its own Node could not release the lock, and its pod has been replaced.
+async fn is_completed(ctx: &Context, operation: &Operation) -> bool {
+    let Operation {
+        namespace, name, ..
+    } = operation;
+    let is_known = |m: &OperationMachine| m.started_at.is_none() || m.phase == Complete;
+    operation.kind == "TalosOperation"
+        && matches!(
+            ctx.reader.get::<TalosOperation>(namespace, name).await,
+            Ok(Some(found)) if found.metadata.uid.as_ref() == Some(&operation.uid)
+                && found.phase() == Complete
+                && found.entries().iter().all(is_known)
+        )
 }
 
 /// The TalosOperation that recorded the machine's intent, if that operation is over.

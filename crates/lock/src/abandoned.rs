@@ -27,6 +27,31 @@ pub async fn clear_abandoned(
     seen: &LeaseRecord,
     gone: &Operation,
 ) -> Result<(), AcquireError> {
+    clear(manager, store, view, (seen, gone), false).await
+}
+
+/// Like [`clear_abandoned`], for an operation that has ended after it observed the outcome of all its
+/// calls. No call can be in flight, so the Lease of another agent need not expire first.
+///
+/// # Errors
+/// As for [`clear_abandoned`].
+pub async fn clear_completed(
+    manager: &LockManager,
+    store: &dyn LeaseStore,
+    view: &dyn View,
+    seen: &LeaseRecord,
+    completed: &Operation,
+) -> Result<(), AcquireError> {
+    clear(manager, store, view, (seen, completed), true).await
+}
+
+async fn clear(
+    manager: &LockManager,
+    store: &dyn LeaseStore,
+    view: &dyn View,
+    (seen, gone): (&LeaseRecord, &Operation),
+    is_completed: bool,
+) -> Result<(), AcquireError> {
     let key = store.key();
     let process = manager.process();
     let slot = manager.slot(&key);
@@ -51,14 +76,16 @@ pub async fn clear_abandoned(
     }
     let now = process.clock.now();
     let observation = slot.observe(Some(seen), now);
-    if !protocol::may_clear(
-        seen,
-        &holder,
-        manager.instance(),
-        observation.as_ref(),
-        now,
-        &process.durations,
-    ) {
+    if !is_completed
+        && !protocol::may_clear(
+            seen,
+            &holder,
+            manager.instance(),
+            observation.as_ref(),
+            now,
+            &process.durations,
+        )
+    {
         return Err(held(observation.and_then(|seen| {
             protocol::expires_in(&seen, now, &process.durations)
         })));

@@ -181,3 +181,22 @@ fn the_lock_of_an_interrupted_workstation_command_is_released_once_it_has_expire
         });
     }
 }
+
+#[test]
+fn the_lock_of_a_replaced_agent_does_not_delay_the_next_upgrade_of_the_only_node() {
+    super::steps::on_workers(0, async |world| {
+        let versions =
+            json!({"talos": {"version": "v1.14.2"}, "kubernetes": {"version": "v1.36.4"}});
+        world.edit_cluster(versions);
+        let has_ended = || {
+            let mut all = world.api.list(OPERATION).into_iter();
+            all.any(|o| {
+                o["spec"]["upgrade"]["talos"].is_string() && o["status"]["phase"] == "Complete"
+            })
+        };
+        world.until(20, "Talos is upgraded", has_ended).await;
+        let has_begun = || !world.calls("ApplyConfiguration").is_empty();
+        world.until(1, "Kubernetes follows", has_begun).await;
+        world.settle().await;
+    });
+}

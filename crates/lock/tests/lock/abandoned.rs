@@ -1,7 +1,9 @@
 //! Tests the release of locks whose operation no longer exists.
 
 use ichor_lock::testing::{MemoryStore, ScriptedView};
-use ichor_lock::{AcquireError, LeaseError, Operation, UnsettledIntent, clear_abandoned};
+use ichor_lock::{
+    AcquireError, LeaseError, Operation, UnsettledIntent, clear_abandoned, clear_completed,
+};
 
 use crate::common::{Agent, held_by, pass, permit, removal, secs};
 
@@ -59,6 +61,21 @@ async fn unsettled_intent_prevents_clearing() {
         Err(AcquireError::Unsettled(_))
     ));
     assert!(store.holder().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_step_of_a_completed_operation_does_not_delay_clearing() {
+    let store = MemoryStore::new();
+    let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
+    let (operation, view) = (removal("cp-1"), ScriptedView::default());
+    let mut lock = a.acquire(&operation).await.unwrap();
+    permit(&mut lock, "Reset").await.unwrap().check().unwrap();
+    drop(lock);
+    let held = clear(&b, &view, &operation).await;
+    assert!(matches!(held, Err(AcquireError::Held { .. })));
+    let seen = store.record().unwrap();
+    let cleared = clear_completed(&b.manager, &b.store, &view, &seen, &operation).await;
+    assert_eq!((cleared, store.holder()), (Ok(()), None));
 }
 
 #[tokio::test(start_paused = true)]
