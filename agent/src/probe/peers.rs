@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use ichor_api::TalosMachine;
 use ichor_k8s::DirectReader;
+use ichor_k8s::reader::ReadError;
 use ichor_rules::peers::Outage;
 use ichor_rules::peers::{Concern, Peers, is_peer};
 use ichor_talos::config::TalosConfig;
@@ -48,16 +49,19 @@ pub(crate) async fn read(
     peers
 }
 
-/// Describes the maintenance of `machine` itself, if someone else has cordoned it.
+/// Describes the maintenance of `machine` itself, if someone else has cordoned it or may have.
 pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Option<Concern> {
-    let reader = DirectReader::new(client.clone());
-    let node = reader
-        .get_cluster::<Node>(&node_name(machine, None)?)
-        .await
-        .ok()??;
-    let mut concern = Concern::cordon(&machine.name_any(), &node)?;
+    let (name, reader) = (machine.name_any(), DirectReader::new(client.clone()));
+    let mut concern = match reader.get_cluster::<Node>(&node_name(machine, None)?).await {
+        Ok(node) => Concern::cordon(&name, &node?)?,
+        Err(error) => return Some(unread_node(&name, &error)),
+    };
     concern.message += ", so another tool may take down the next one";
     Some(concern)
+}
+
+fn unread_node(machine: &str, error: &ReadError) -> Concern {
+    Concern::maintenance(format!("the Node of {machine} cannot be read ({error})"))
 }
 
 async fn probe(
@@ -89,9 +93,7 @@ async fn concern(
         (Some(answer), _) if !answer.running => {
             Concern::maintenance(format!("{name} is in the Talos stage {}", answer.stage))
         }
-        (_, Err(error)) => {
-            Concern::maintenance(format!("the Node of {name} cannot be read ({error})"))
-        }
+        (_, Err(error)) => unread_node(&name, &error),
         (_, Ok(Some(node))) if let Some(cordon) = Concern::cordon(&name, &node) => cordon,
         // The quorum check knows nothing of the API server.
         (None, Ok(Some(node)))
@@ -110,4 +112,32 @@ async fn concern(
             Concern::components(&name, cause.outage(), cause)
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unreadable_node_may_be_in_maintenance() {
+        let machine = serde_json::from_value(json!({
+            "metadata": {"name": "cp-1"},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1", "nodeName": "cp-1"},
+        }))
+        .unwrap();
+        for (code, body, waits) in [
+            (200, json!({"spec": {}}), false),
+            (200, json!({"spec": {"unschedulable": true}}), true),
+            (500, json!({"kind": "Status", "code": 500}), true),
+        ] {
+            let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+                let body = kube::client::Body::from(body.to_string().into_bytes());
+                std::future::ready(http::Response::builder().status(code).body(body))
+            });
+            let concern = maintenance(&Client::new(service, "default"), &machine).await;
+            assert_eq!(concern.is_some(), waits, "{code}");
+        }
+    }
 }

@@ -5,8 +5,8 @@ use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_rules::etcd::ListedMember;
 use ichor_rules::owners::is_rejoining;
-use ichor_talos::TalosClient;
 use ichor_talos::recovery::ETCD_DIRECTORY;
+use ichor_talos::{CallError, TalosClient};
 
 use super::found::Joined;
 use crate::probe::facts::Answer;
@@ -27,6 +27,12 @@ pub fn readiness(
         Member::Unhealthy => {
             let message = "the machine's etcd member is unhealthy";
             return (Reason::EtcdUnhealthy, message.to_owned());
+        }
+        Member::Unread(error) => {
+            let message = format!(
+                "the machine is no longer an etcd member, and the agent cannot check it for the data of its former member: {error}"
+            );
+            return (Reason::EtcdUnhealthy, message);
         }
         Member::Stale => {
             let message = "the machine has the data of a former etcd member, and cannot rejoin etcd until it is wiped";
@@ -56,12 +62,13 @@ pub fn readiness(
 }
 
 /// The state of a machine's etcd member. A worker counts as healthy.
-#[derive(Clone, Copy)]
 pub enum Member {
     Healthy,
     Unhealthy,
     /// etcd no longer lists the member, but its data is still on the machine.
     Stale,
+    /// etcd no longer lists the member, and its data directory cannot be read.
+    Unread(CallError),
 }
 
 pub fn recorded_member(identity: &MachineIdentity) -> Option<u64> {
@@ -107,9 +114,14 @@ pub async fn membership(
         let message = "the machine is no longer an etcd member";
         let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
         // A member that has left has no data. One that is rejoining has new data.
-        let files = client.directory(ETCD_DIRECTORY).await.unwrap_or_default();
-        let is_stale = !files.is_empty() && !is_rejoining(list, machine, taken);
-        (joined, if is_stale { Member::Stale } else { member })
+        let was_stale = machine.ready_reason() == Some(MachineReadyReason::StaleEtcdData);
+        let member = match client.directory(ETCD_DIRECTORY).await {
+            _ if is_rejoining(list, machine, taken) => member,
+            Ok(files) if files.is_empty() => member,
+            Err(error) if !was_stale => Member::Unread(error),
+            _ => Member::Stale,
+        };
+        (joined, member)
     } else {
         let message = "the machine has not joined etcd";
         not_joined(NotJoinedReason::NeverVoter, message)

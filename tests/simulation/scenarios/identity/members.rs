@@ -2,14 +2,16 @@
 
 use ichor_api::names;
 use ichor_bed::sim::Member;
+use ichor_talos::recovery::ETCD_DIRECTORY;
 use serde_json::{Value, json};
 
 use crate::api::items;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
+use crate::clock;
 use crate::scenarios::steps::{
-    adopt_spare, assert_unchanged, blocked, configure_spare, create, identity, manifest, unlocked,
-    voters, without_workers,
+    adopt_spare, assert_unchanged, blocked, condition, configure_spare, create, identity, manifest,
+    unlocked, voters, without_workers,
 };
 use crate::world::World;
 
@@ -152,5 +154,33 @@ fn member_assigned_to_a_second_machine_by_mistake_is_not_removed() {
         world.gone(MACHINE, "cp-9").await;
         assert_unchanged(world);
         assert_eq!(voters(world).len(), 4);
+    });
+}
+
+#[test]
+fn an_unreadable_data_directory_does_not_count_as_empty() {
+    without_workers(async |world| {
+        let (former, directory) = (world.machine("cp-3"), Some(ETCD_DIRECTORY));
+        former.set_unreadable(directory);
+        let mut members = world.sim.etcd_members().await.unwrap();
+        members.retain(|member| member.name != "cp-3");
+        for machine in world.sim.nodes() {
+            machine.lie_member_list(Some(members.clone()));
+        }
+        let unhealthy = ["Ready", "False", "EtcdUnhealthy"];
+        condition(
+            world,
+            MACHINE,
+            "cp-3",
+            unhealthy,
+            "cannot check it for the data",
+        )
+        .await;
+        former.set_unreadable(None);
+        world.machine_with("cp-3", "Ready", "StaleEtcdData").await;
+        former.set_unreadable(directory);
+        clock::minutes(5).await;
+        let machine = world.object(MACHINE, "cp-3").unwrap();
+        assert_eq!(machine.reason("Ready"), "StaleEtcdData");
     });
 }

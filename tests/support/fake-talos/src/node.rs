@@ -651,7 +651,7 @@ impl Node {
         lock(&self.inner).faults.insert(method.to_owned(), fault);
     }
 
-    /// Makes every read of the resources of one type fail.
+    /// Makes every read of the resources of one type, or of one directory, fail.
     pub fn set_unreadable(&self, kind: Option<&'static str>) {
         lock(&self.inner).unreadable = kind;
     }

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::{chunks, over, own};
 use super::{Access, Answers, Apid};
-use crate::Node;
+use crate::{Node, lock};
 
 impl Apid {
     pub(super) async fn list_directory(
@@ -24,7 +24,8 @@ impl Apid {
             &request,
             json!({ "root": root }),
             |caller| async move {
-                if caller.node.disk_is_broken() {
+                let is_unreadable = lock(&caller.node.inner).unreadable == Some(&root);
+                if is_unreadable || caller.node.disk_is_broken() {
                     return Err(Status::unknown(format!("lstat {root}: input/output error")));
                 }
                 let path = caller.node.host_path(&root).filter(|path| path.exists());
