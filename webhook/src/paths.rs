@@ -9,6 +9,7 @@ pub mod namespace;
 pub mod operation;
 pub mod override_gate;
 mod rollout;
+mod switches;
 mod upgrade;
 
 use crate::answer::{Admitted, Refusal};
@@ -179,7 +180,8 @@ impl Entry {
         let (gate, rules) =
             tokio::join!(override_gate::judge(judge, request), rules(judge, request));
         // Report GitOps ownership first: other errors are moot if the change must go through Git.
-        let admitted = gate?;
+        let mut admitted = gate?;
+        admitted.warnings.extend(switches::warnings(request));
         match rules {
             Err(Refusal::CannotTell { cause }) if self == Self::Holders => {
                 Ok(admitted.unchecked(request, &cause))

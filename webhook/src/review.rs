@@ -127,6 +127,13 @@ pub struct Malformed {
 }
 
 impl Request {
+    /// The value of the annotation `key`, if this request adds or changes it.
+    pub(crate) fn newly_set(&self, key: &str) -> Option<&str> {
+        let [old, new] = [&self.old_object, &self.object]
+            .map(|object| object.as_ref()?["metadata"]["annotations"][key].as_str());
+        new.filter(|_| new != old)
+    }
+
     /// Parses the body of an AdmissionReview.
     ///
     /// Errors: the body is not JSON, has no `request`, or has fields of the wrong type.

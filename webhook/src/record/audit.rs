@@ -36,16 +36,9 @@ pub(super) fn actions(kind: Kind, request: &Request) -> Vec<Action> {
         .collect()
 }
 
-/// The value that the request gives the annotation `key`, if that is a new one.
-fn newly_set<'r>(request: &'r Request, key: &str) -> Option<&'r str> {
-    let [old, new] = [&request.old_object, &request.object]
-        .map(|object| object.as_ref()?["metadata"]["annotations"][key].as_str());
-    new.filter(|_| new != old)
-}
-
 fn start(request: &Request) -> Option<Action> {
     let start: ichor_api::start::Start =
-        serde_json::from_str(newly_set(request, names::START)?).ok()?;
+        serde_json::from_str(request.newly_set(names::START)?).ok()?;
     let mut parts = vec![format!(
         "started outside the schedule until {}",
         start.expires.0
@@ -61,10 +54,10 @@ fn start(request: &Request) -> Option<Action> {
 }
 
 fn storage_waivers(request: &Request) -> impl Iterator<Item = Action> {
-    let all = (newly_set(request, names::SKIP_STORAGE_WAIT) == Some("true")).then_some("");
+    let all = (request.newly_set(names::SKIP_STORAGE_WAIT) == Some("true")).then_some("");
     let details = all
         .into_iter()
-        .chain(newly_set(request, names::IGNORE_STORAGE));
+        .chain(request.newly_set(names::IGNORE_STORAGE));
     details.map(|detail| (AuditAction::StorageWaitSkipped, detail.to_owned()))
 }
 
@@ -72,7 +65,7 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
     let new: TalosCluster = request.wanted().ok()?;
     let old: Option<TalosCluster> = request.stored().ok();
     let mut actions: Vec<_> = storage_waivers(request).collect();
-    let untested = newly_set(request, names::ALLOW_UNTESTED);
+    let untested = request.newly_set(names::ALLOW_UNTESTED);
     actions.extend(untested.map(|version| {
         (
             AuditAction::VersionSet,

@@ -327,3 +327,28 @@ async fn invalid_objects_and_failed_reads_are_denied() {
         assert_refused(part, &create(&api, EVE, &machine).await, 503, &[&part[1..]]);
     }
 }
+
+#[tokio::test]
+async fn a_switch_with_another_value_than_true_or_false_gets_a_warning_once() {
+    let api = FakeApi::demo();
+    for key in ["may-be-off", "skip-reset"] {
+        for (value, warns) in [
+            ("true", false),
+            ("false", false),
+            ("True", true),
+            ("1", true),
+        ] {
+            let annotations = json!({format!("ichor.maesh.dev/{key}"): value});
+            let new = with(new_worker(), "/metadata/annotations", annotations);
+            let response = create(&api, EVE, &new).await;
+            assert_allowed(value, &response);
+            assert_eq!(
+                response["warnings"].to_string().contains(key),
+                warns,
+                "{value}"
+            );
+            let labeled = with(new.clone(), "/metadata/labels", json!({"rack": "a"}));
+            assert!(update(&api, EVE, &new, &labeled).await["warnings"].is_null());
+        }
+    }
+}

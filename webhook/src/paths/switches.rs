@@ -1,0 +1,29 @@
+//! Warns of an annotation that takes effect only with the value `true`, and has another value.
+
+use ichor_api::names;
+
+use crate::review::Request;
+
+const SWITCHES: [&str; 12] = [
+    names::ACCEPT_CLOSED_PORT,
+    names::ACCEPT_REJOIN,
+    names::ALLOW_DELETE,
+    names::ALLOW_LAST_WORKER,
+    names::CANCEL_REMOVAL,
+    names::JOIN_AGAIN,
+    names::MAY_BE_OFF,
+    names::ONLY_PENDING,
+    names::PAUSE,
+    names::SKIP_RESET,
+    names::SKIP_STORAGE_WAIT,
+    names::WAIT_FOR_STORAGE,
+];
+
+pub(super) fn warnings(request: &Request) -> impl Iterator<Item = String> {
+    let is_unclear = |key: &&str| {
+        let value = request.newly_set(key);
+        value.is_some_and(|value| !["true", "false"].contains(&value))
+    };
+    let unclear = SWITCHES.into_iter().filter(is_unclear);
+    unclear.map(|key| format!("{key} has no effect, because its value is not exactly \"true\""))
+}
