@@ -190,7 +190,7 @@ reasons! {
         /// A new minor version needs a backup. Set `spec.backup`, or `spec.upgrades.backup: Skip`.
         BackupRequired,
         /// etcd 3.7 would not start: a control plane runs Talos 1.13.0, or `cluster.etcd.extraArgs` has
-        /// `cipher-suites` or an `experimental-*` flag. Add v1.13.1 or later to `spec.upgrades.via.talos`, or
+        /// `cipher-suites` or an `experimental-*` flag. Add v1.13.9 or later to `spec.upgrades.via.talos`, or
         /// remove the flags in the message.
         EtcdIncompatible,
         /// A machine booted the installer without an [extension that its entry lists](upgrades.md#extensions).

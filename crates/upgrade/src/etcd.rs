@@ -9,6 +9,8 @@ use crate::{Blocker, Minor, Version};
 const TALOS: Minor = Minor(1, 14);
 /// etcd 3.7 requires 3.6.11 or later on all members. Talos 1.13.0 has 3.6.9.
 const OLDEST_PREDECESSOR: &str = "v1.13.1";
+/// The release that messages name, because Sidero Labs withdrew v1.13.1.
+const RECOMMENDED_PREDECESSOR: &str = "v1.13.9";
 
 /// Besides the `experimental-` flags: those that etcd removed, those that Talos now sets and
 /// refuses to override, and `cipher-suites`, which etcd rejects because Talos requires TLS 1.3.
@@ -37,7 +39,7 @@ pub(crate) fn check(machine: &TalosMachine, from: &Version, to: &Version) -> Res
         return Err(Blocker::new(
             EtcdIncompatible,
             format!(
-                "{name} runs Talos {from}, whose etcd is too old for an upgrade to that of Talos {to}. Upgrade to {OLDEST_PREDECESSOR} or a later patch release first, for example by adding it to spec.upgrades.via.talos"
+                "{name} runs Talos {from}, whose etcd is too old for an upgrade to that of Talos {to}. Upgrade to {RECOMMENDED_PREDECESSOR} or a later patch release first, for example by adding it to spec.upgrades.via.talos"
             ),
         ));
     }
