@@ -73,11 +73,12 @@ impl World {
         let message = "pods \"photos-1\" is forbidden: violates PodSecurity \"baseline:latest\"";
         let failure = json!({"type": "ReplicaFailure", "status": "True", "message": message});
         let conditions = json!((is_refused && !is_stateful).then_some(failure).as_slice());
-        if set["spec"]["replicas"] != spec["replicas"] || set["status"]["conditions"] != conditions
-        {
-            let status = json!({"replicas": 0, "conditions": conditions});
-            let patch = json!({"spec": {"replicas": spec["replicas"]}, "status": status});
+        if set["spec"]["replicas"] != spec["replicas"] {
+            let patch = json!({"spec": {"replicas": spec["replicas"]}});
             self.api.patch(kind, &set, &patch);
+        } else if set["status"]["conditions"] != conditions {
+            let status = json!({"replicas": 0, "conditions": conditions});
+            self.api.patch(kind, &set, &json!({"status": status}));
         }
     }
 

@@ -7,6 +7,7 @@ use crate::api::resources::{MACHINE, OPERATION, PATCH};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::alerts::{alerts, set_check};
+use crate::scenarios::operations::reboot_all;
 use crate::scenarios::steps::{bind_local_volume, delete, on_workers, orphan_osd, prints};
 use crate::world::Topology::AllPurpose;
 use crate::world::World;
@@ -276,10 +277,10 @@ fn a_staged_value_that_damages_a_machine_after_its_canary_is_named_before_the_ne
         let plan = format!("plan reboot {staged}");
         assert!(!warns(world, &plan, names).await);
 
-        world.faults().network_fails_with = Some("BOOT_bad");
-        world
-            .types(&format!("kubectl ichor reboot {damaged}"))
-            .await;
+        let pinned = json!({"nodeSelector": {"kubernetes.io/hostname": damaged}});
+        world.deploy("photos", 1, json!({"crashes-with": "BOOT_bad"}), pinned);
+        clock::minutes(1).await;
+        reboot_all(world, "roll", &[damaged]);
         clock::minutes(16).await;
         prints(
             world,
