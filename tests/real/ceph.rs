@@ -139,7 +139,17 @@ impl Lab<'_> {
     async fn fill(&self, osds: &[(&'static str, &'static str)], size: u8, domain: &str) {
         self.add_osds(osds).await;
         self.set_pool(size, domain).await;
+        self.until_filled().await;
+    }
+
+    /// Ceph answers `ok-to-stop` only after its manager has heard of every placement group.
+    async fn until_filled(&self) {
         self.until_written(8).await;
+        self.until("known placement groups", async || {
+            let groups = self.status().await["pgmap"]["pgs_by_state"].to_string();
+            groups.contains("active") && !groups.contains("unknown")
+        })
+        .await;
     }
 
     async fn add_osds(&self, osds: &[(&'static str, &'static str)]) {

@@ -28,13 +28,16 @@ impl Lab<'_> {
         let remove = format!("ichor remove worker-3 --yes {flags}");
         kubectl(self.env, remove.trim_end()).await;
         self.env.gone("worker-3").await;
-        self.ceph.must("ceph osd down 2").await;
+        self.until("a stopped OSD", async || {
+            self.status().await["osdmap"]["num_up_osds"] == 2
+        })
+        .await;
         self.ceph
             .must("ceph osd purge 2 --yes-i-really-mean-it")
             .await;
         self.until("undersized groups", async || self.is_undersized().await)
             .await;
-        self.verify(2).await;
+        self.verify(3).await;
         assert!(self.is_undersized().await);
         self.until_prints("ichor plan reboot --role=worker", 4, "PG_DEGRADED")
             .await;
@@ -68,7 +71,7 @@ fn a_coded_pool_has_no_redundancy_on_two_hosts() {
     with_ceph(&BED, Budgets::Absent, async |lab| {
         lab.add_osds(&SPREAD).await;
         lab.set_coded_pool().await;
-        lab.until_written(8).await;
+        lab.until_filled().await;
         let said = "Ceph cannot restore its redundancy without worker-3";
         let plan = lab
             .until_prints("ichor plan remove worker-3", 4, said)
