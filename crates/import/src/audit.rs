@@ -110,6 +110,9 @@ impl BaseAudit {
     }
 }
 
+/// The warning for a list that a base holds with its known settings.
+pub const WHOLE_LIST: &str = "stays whole in a base, because an item has an unknown field. Every new machine of the role gets that list, so check it for the addresses and disks of a single machine.";
+
 /// A base without the settings that belong in patches.
 pub struct CleanBase {
     /// The configuration.
@@ -118,15 +121,20 @@ pub struct CleanBase {
     pub changed: BTreeSet<String>,
     /// The names of the documents and fields that stay, because Ichor does not know them.
     pub unknown: BTreeSet<String>,
+    /// A warning for each list among them.
+    pub warnings: Vec<String>,
 }
 
 /// Cleans the base `text`. `None` if it is no machine configuration.
 pub fn clean_base(text: &str) -> Option<CleanBase> {
     let mut documents = yaml::parse(text).ok()?;
     let clean = base::clean(text, crate::identity::role(&documents)?)?;
+    let unknown = Unknown::take(&mut documents);
+    let warnings = unknown.lists().map(|list| format!("{list} {WHOLE_LIST}"));
     Some(CleanBase {
+        warnings: warnings.collect(),
         changed: base::differences(text, &clean)?,
-        unknown: Unknown::take(&mut documents).paths(),
+        unknown: unknown.paths(),
         text: clean,
     })
 }

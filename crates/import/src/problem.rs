@@ -55,7 +55,7 @@ pub enum Problem {
     )]
     Resources,
     #[error(
-        "{0} is unknown to this release of Ichor, so only the base can keep it, but the machines of this role do not all have the same value. Import only machines that agree, and give each other machine a base of its own"
+        "this release of Ichor does not know {0} or one of its fields, so only the base can keep it, but the machines of this role do not all have the same value. Remove the setting from a copy of the input, import the copy, and add the setting to the base of each machine (MACHINE.yaml)"
     )]
     UnknownSetting(String),
     #[error("unknown field")]

@@ -9,6 +9,7 @@ use ichor_machine_config::unknown::Unknown;
 use ichor_machine_config::{base, yaml};
 
 use super::endpoint;
+use crate::audit::WHOLE_LIST;
 use crate::placeholders;
 use crate::problem::Problem;
 use crate::project::Project;
@@ -39,18 +40,16 @@ pub fn set_unknown_aside(
             .clone()
             .filter(|(peer, _)| peer.role == machine.role);
         let disputed: BTreeSet<_> = peers.flat_map(|(_, its)| own.not_in(its)).collect();
-        project.warnings.extend(own.lists().map(|list| {
-            format!(
-                "the base has all of {list}, because an item has an unknown field. Every new machine of the role gets that list, so check it for the addresses and disks of a single machine."
-            )
-        }));
+        project
+            .warnings
+            .extend(own.lists().map(|list| format!("{list} {WHOLE_LIST}")));
         for path in own.paths() {
             if disputed.contains(&path) {
                 project.omit(&machine.stem, Problem::UnknownSetting(path));
             } else {
                 project.leave_with(
                     &path,
-                    "unknown to this release of Ichor, and kept in the base",
+                    "only the base can hold these, because this release of Ichor does not know them or one of their fields",
                 );
             }
         }

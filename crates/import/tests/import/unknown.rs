@@ -161,6 +161,7 @@ proptest! {
         prop_assert!(!clean.text.contains("mtu: 1400"));
         let names = format!("{:?} {:?}", clean.unknown, clean.changed);
         prop_assert!(!clean.unknown.is_empty() && !names.contains("hidden"), "{}", names);
+        prop_assert_eq!(clean.warnings.is_empty(), !clean.text.contains("192.0.2.11"));
         prop_assert!(clean_base(&clean.text).unwrap().changed.is_empty());
     }
 

@@ -57,6 +57,7 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
         text,
         changed,
         unknown,
+        warnings,
     } = ichor_import::clean_base(&decode(content)?)?;
     // The file of one machine may be the only place that has its addresses.
     if !["controlplane.yaml", "worker.yaml"].contains(&name)
@@ -77,9 +78,12 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
     }));
     if !unknown.is_empty() {
         io.note(&printable(&format!(
-            "{name} keeps these settings, because this release of Ichor does not know them: {}.",
+            "{name} keeps these settings, because this release of Ichor does not know them or one of their fields: {}.",
             Vec::from_iter(unknown).join(", ")
         )));
+    }
+    for warning in warnings {
+        io.note(&printable(&format!("Warning: {warning}")));
     }
     Some(text)
 }
