@@ -84,6 +84,8 @@ impl Lab<'_> {
                         .take_if(|own| Some(&*own) != installation.as_ref())
                         .is_some()
                 {
+                    // A stopped monitor causes an election. This command returns when the others have a quorum.
+                    self.ceph.must("ceph quorum_status").await;
                     self.judge(&format!("ceph mon ok-to-stop {}", daemon.id))
                         .await;
                     std::fs::remove_dir_all(self.ceph.path(&format!("mon.{}", daemon.id))).unwrap();

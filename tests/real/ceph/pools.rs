@@ -7,17 +7,18 @@ use serde_json::Value;
 use super::{Budgets, Lab, SPREAD, options, with_ceph};
 
 impl Lab<'_> {
-    /// Whether each placement group of the pool is active, and undersized on OSDs 0 and 1.
+    /// Whether each placement group of the pool is active on only OSDs 0 and 1.
+    /// Ceph does not call a coded group undersized if one OSD serves two of the three chunks.
     async fn is_undersized(&self) -> bool {
         let listed = self.ceph.must("ceph pg ls-by-pool data -f json").await;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let is_undersized = |group: &Value| {
             let (state, acting) = (group["state"].as_str().unwrap(), &group["acting"]);
+            let osds = acting.as_array().unwrap();
+            let serving = osds.iter().filter(|osd| **osd == 0 || **osd == 1).count();
             state.starts_with("active+")
-                && state.contains("undersized")
-                && [0, 1]
-                    .iter()
-                    .all(|osd| acting.as_array().unwrap().contains(&(*osd).into()))
+                && (state.contains("undersized") || serving == 3)
+                && [0, 1].iter().all(|osd| osds.contains(&(*osd).into()))
         };
         let groups = listed["pg_stats"].as_array().unwrap();
         groups.len() == 8 && groups.iter().all(is_undersized)
@@ -39,7 +40,12 @@ impl Lab<'_> {
             .await;
         self.verify(3).await;
         assert!(self.is_undersized().await);
-        self.until_prints("ichor plan reboot --role=worker", 4, "PG_DEGRADED")
+        self.until("degraded data", async || {
+            self.status().await["health"]["checks"]["PG_DEGRADED"].is_object()
+        })
+        .await;
+        let waits = "The rollout would wait until the storage has recovered";
+        self.until_prints("ichor plan reboot --role=worker", 4, waits)
             .await;
         // Ceph accepts no `min_size` below the number of OSDs that the data needs.
         if let Err(why) = self.ceph.run("ceph osd pool set data min_size 1").await {
