@@ -100,14 +100,14 @@ fn agent_writes_succeed_with_the_webhook_down() {
         webhook_port(env, 444).await;
         let editor: Api<TalosMachine> =
             Api::default_namespaced(env.bed.client("editor").await.unwrap());
+        // The API server loads the port with a delay. A stored annotation would make every later
+        // attempt a write without a change, which admission skips.
+        let dry_run = PatchParams::default().dry_run();
         let refused = env
             .wait("a person's write to be refused", async || {
                 let note =
                     Patch::Merge(json!({"metadata": {"annotations": {"example.org/note": "x"}}}));
-                match editor
-                    .patch("worker-2", &PatchParams::default(), &note)
-                    .await
-                {
+                match editor.patch("worker-2", &dry_run, &note).await {
                     Err(kube::Error::Api(status)) => Ok(status.message),
                     other => Err(format!("{other:?}")),
                 }
