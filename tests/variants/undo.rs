@@ -1,12 +1,15 @@
 //! Undoes each kind of change to a patch in Git, at each phase and in each way.
 //! The expected state comes from the simulated machines and the repository, never from Ichor's records.
 
+use ichor_api::TalosHistory;
+use ichor_bed::bed::objects::CLUSTER;
 use ichor_bed::bed::{Bed, BedOptions};
 use ichor_bed::gitops::{BRANCH, GitOps, Manager};
 use ichor_bed::shared::SharedBed;
 use ichor_test_env::TestEnv;
 use ichor_test_env::patches::patch;
 use ichor_test_env::reboot::operations;
+use kube::Api;
 use kube::api::ListParams;
 use serde_json::json;
 
@@ -98,6 +101,18 @@ impl Case<'_> {
         self.env.wait(&subject, check).await;
     }
 
+    /// The history is sampled, so it misses a patch that is deleted right after its creation.
+    async fn until_recorded(&self) {
+        let histories = Api::<TalosHistory>::default_namespaced(self.env.admin.clone());
+        let check = async || {
+            let history = histories.get(CLUSTER).await.map_err(|e| e.to_string())?;
+            let changes = history.status.unwrap_or_default().changes;
+            let is_listed = changes.iter().any(|change| change.name == self.name);
+            is_listed.then_some(()).ok_or(format!("{changes:?}"))
+        };
+        self.env.wait("the patch to be in the history", check).await;
+    }
+
     async fn set_settle(&self, settle: &str) {
         let spec = json!({"spec": {"configuration": {"settle": settle}}});
         self.env.patch_cluster(spec).await;
@@ -129,7 +144,7 @@ impl Case<'_> {
         }
         self.commit("Change a setting", after).await;
         match phase {
-            Phase::Waiting => {}
+            Phase::Waiting => self.until_recorded().await,
             Phase::FirstMachine => self.until(1, after).await,
             Phase::Done => self.until(2, after).await,
         }
