@@ -1,6 +1,6 @@
 //! The error of a reconcile.
 
-use ichor_k8s::reader::ReadError;
+use ichor_k8s::reader::{ReadError, api_cause};
 
 use crate::drain::DrainError;
 
@@ -11,7 +11,7 @@ pub enum PassError {
     Gone,
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("failed to write to the API server: {0}")]
+    #[error("failed to write to the API server: {}", api_cause(.0))]
     Write(#[source] Box<kube::Error>),
     #[error(transparent)]
     Drain(#[from] DrainError),

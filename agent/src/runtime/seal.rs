@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ichor_api::machine::ConfigurationEntry;
+use ichor_k8s::reader::api_cause;
 use ichor_machine_config::{Seal, is_sealed, is_secret, title};
 use ichor_talos::CallError;
 use k8s_openapi::ByteString;
@@ -81,7 +82,8 @@ pub async fn load(client: &Client, namespace: &str) -> Result<Key, KeyError> {
     let problem = |why: &str| KeyError::Secret(namespace.to_owned(), why.to_owned());
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let secret = api.get(SECRET).await;
-    let mut secret = secret.map_err(|error| problem(&format!("cannot be read: {error}")))?;
+    let mut secret =
+        secret.map_err(|error| problem(&format!("cannot be read: {}", api_cause(&error))))?;
     let data = secret.data.get_or_insert_default();
     if let Some(known) = data.get(KEY).filter(|known| known.0.len() >= 32) {
         return Key::new(&known.0).ok_or_else(|| problem("contains no usable key"));
@@ -93,7 +95,7 @@ pub async fn load(client: &Client, namespace: &str) -> Result<Key, KeyError> {
     data.insert(KEY.to_owned(), ByteString(random));
     // If another replica wrote first, the next attempt reads its key.
     let written = api.replace(SECRET, &PostParams::default(), &secret).await;
-    written.map_err(|error| problem(&format!("cannot be written: {error}")))?;
+    written.map_err(|error| problem(&format!("cannot be written: {}", api_cause(&error))))?;
     key.ok_or_else(|| problem("contains no usable key"))
 }
 

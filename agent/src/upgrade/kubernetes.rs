@@ -59,7 +59,7 @@ enum Stop {
     Blocked(Blocked),
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error(transparent)]
+    #[error("{}", ichor_k8s::reader::api_cause(.0))]
     Write(#[from] kube::Error),
 }
 

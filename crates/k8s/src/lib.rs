@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod connect;
 pub mod decode;
+pub mod errors;
 pub mod event;
 pub mod json;
 pub mod reader;

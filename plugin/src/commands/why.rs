@@ -12,6 +12,7 @@ use crate::client::kinds::Named;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
+use crate::watch::wait;
 
 /// Explain why operations are blocked and suggest fixes
 #[derive(Args, Clone, Debug)]
@@ -26,8 +27,8 @@ pub struct WhyArgs {
 }
 
 pub async fn run(session: &Session, args: &WhyArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let explained = why::run(session, args.machine.as_ref(), args.all_namespaces, io);
-    explained.await.map_err(suggest_restore)
+    let explain = async || why::run(session, args.machine.as_ref(), args.all_namespaces, io).await;
+    wait::retry_briefly(explain).await.map_err(suggest_restore)
 }
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.

@@ -162,17 +162,7 @@ fn why(error: &kube::Error) -> String {
 
 /// Formats an error and its causes, without repeating any.
 pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let said = cause.to_string();
-        if !text.contains(&said) {
-            text.push_str(": ");
-            text.push_str(&said);
-        }
-        source = cause.source();
-    }
-    printable(&text).into_owned()
+    printable(&ichor_k8s::errors::chain(error)).into_owned()
 }
 
 impl Error {

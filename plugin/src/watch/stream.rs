@@ -9,12 +9,16 @@ use ichor_k8s::decode::Buffered;
 use kube::api::Api;
 use kube::runtime::utils::Backoff;
 use kube::runtime::{WatchStreamExt as _, watcher};
+use tokio::time::Instant;
 
 use crate::ui::error::{Error, Request, chain};
 use crate::watch::wait::Outage;
 
 /// The longest delay before a watch is retried. A person is waiting for the result.
 const RECONNECT: Duration = Duration::from_secs(2);
+
+/// How long an API server may refuse watches during an orderly restart.
+const SHUTDOWN: Duration = Duration::from_secs(30);
 
 /// Delays that double up to [`RECONNECT`].
 #[derive(Default)]
@@ -66,7 +70,7 @@ pub fn changes<K: Namespaced>(
     };
     let [list, watch] = ["list", "watch"].map(|verb| Request::of_path(verb, api.resource_url()));
     let mut listed: Vec<K> = Vec::new();
-    let mut outage = Outage::default();
+    let (mut outage, mut failing_since) = (Outage::default(), Instant::now());
     watcher(api, config)
         .backoff(Reconnect::default())
         .filter_map(move |event| {
@@ -84,17 +88,37 @@ pub fn changes<K: Namespaced>(
                 Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object.0))),
                 // A restarted API server cannot resume a watch. The watcher lists again.
                 Err(watcher::Error::WatchError(status)) if status.code == 410 => None,
-                Err(error) => Some(match trouble(error, &list, &watch) {
-                    Ok(transient) => {
-                        outage.note();
-                        Ok(transient)
+                Err(error) => {
+                    if outage.age().is_none_or(|age| age > RECONNECT * 5) {
+                        failing_since = Instant::now();
                     }
-                    Err(error) if outage.is_recent() => Ok(Change::Interrupted(error.to_string())),
-                    Err(error) => Err(error),
-                }),
+                    let is_restart = is_restart(&error) && failing_since.elapsed() < SHUTDOWN;
+                    match trouble(error, &list, &watch) {
+                        Ok(transient) => {
+                            outage.note();
+                            (!is_restart).then_some(Ok(transient))
+                        }
+                        Err(error) if outage.is_recent() => {
+                            Some(Ok(Change::Interrupted(error.to_string())))
+                        }
+                        Err(error) => Some(Err(error)),
+                    }
+                }
             };
             futures::future::ready(change)
         })
+}
+
+/// Whether an API server that stops or starts has asked for another attempt.
+fn is_restart(error: &watcher::Error) -> bool {
+    use watcher::Error::{InitialListFailed, WatchError, WatchFailed, WatchStartFailed};
+    matches!(
+        error,
+        InitialListFailed(kube::Error::Api(status))
+            | WatchStartFailed(kube::Error::Api(status))
+            | WatchFailed(kube::Error::Api(status))
+            | WatchError(status) if matches!(status.code, 429 | 503)
+    )
 }
 
 /// Forbidden and not-found errors end the watch. All other errors are retried.
@@ -118,6 +142,26 @@ fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restarting_api_server_is_reported_only_if_it_lasts_and_without_a_dump() {
+        let service = tower::service_fn(async |_: http::Request<kube::client::Body>| {
+            let body = br#"{"status": "Failure", "reason": "ServiceUnavailable", "message": "shutting down", "code": 503}"#;
+            http::Response::builder()
+                .status(503)
+                .body(kube::client::Body::from(body.to_vec()))
+        });
+        let (client, started) = (kube::Client::new(service, "default"), Instant::now());
+        let watch = changes::<ichor_api::TalosOperation>(client, None, "", None);
+        let Some(Ok(Change::Interrupted(cause))) = Box::pin(watch).next().await else {
+            panic!("the watch has ended");
+        };
+        assert!(started.elapsed() >= SHUTDOWN);
+        assert_eq!(
+            cause,
+            "failed to perform initial object list: shutting down (503 ServiceUnavailable)"
+        );
+    }
 
     #[tokio::test]
     async fn an_expired_watch_is_listed_again_promptly_and_without_a_warning() {

@@ -30,8 +30,12 @@ impl Outage {
         self.0 = Some(Instant::now());
     }
 
+    pub fn age(&self) -> Option<Duration> {
+        Some(self.0?.elapsed())
+    }
+
     pub fn is_recent(&self) -> bool {
-        self.0.is_some_and(|at| at.elapsed() < RESTART)
+        self.age().is_some_and(|age| age < RESTART)
     }
 
     fn explains(&mut self, error: &Error) -> bool {
@@ -59,6 +63,20 @@ pub async fn until<T>(
             result => return result,
         }
         sleep(interval).await;
+    }
+}
+
+/// Repeats `read` at least once, and for five seconds, while the API server fails. It may only be starting.
+pub async fn retry_briefly<T>(mut read: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let (end, mut is_first) = (Instant::now() + Duration::from_secs(5), true);
+    loop {
+        match read().await {
+            Err(error) if error.is_outage() && (is_first || Instant::now() < end) => {
+                is_first = false
+            }
+            result => return result,
+        }
+        sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -77,7 +77,10 @@ impl World {
             _ => None,
         };
         let error = match result {
-            Some(result) => result.err().map(|error| error.to_string()),
+            Some(result) => result.err().map(|error| match error {
+                kube::Error::Api(status) => status.message,
+                other => other.to_string(),
+            }),
             None => Some("the command failed or is unknown".to_owned()),
         };
         Output {

@@ -178,6 +178,10 @@ impl World {
             .map(|object| object.json())
             .chain([log, &journal])
         {
+            assert!(
+                text == log || !text.contains("Status { status:"),
+                "a debug dump: {text}"
+            );
             if let Some(found) = ichor_bed::secrets::told(text) {
                 self.violate(Invariant::NoSecret, found);
             }
