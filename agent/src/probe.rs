@@ -2,6 +2,7 @@
 
 pub mod api_server;
 pub mod authority;
+pub mod cluster_dns;
 pub mod components;
 pub mod control_plane;
 pub mod etcd;
@@ -14,6 +15,8 @@ pub mod owner;
 pub mod peers;
 pub mod pod_network;
 pub mod recovery;
+pub mod registries;
+pub mod surroundings;
 pub mod volumes;
 pub mod workloads;
 

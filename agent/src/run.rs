@@ -236,6 +236,7 @@ pub async fn run(args: RunArgs, controllers: Handle) -> Result<(), RunError> {
         connect: Arc::new(ichor_k8s::connect::client),
         network: ichor_talos::Network::default(),
         open_tcp: crate::runtime::replica::open_tcp(),
+        ask_udp: crate::runtime::replica::ask_udp(),
         open_bucket: Arc::new(ichor_backup::store::Store::new),
         clock: Arc::new(BootClock),
         metrics,

@@ -5,6 +5,7 @@
 
 pub mod advice;
 pub mod bases;
+pub mod firewall;
 pub mod gather;
 pub mod hold;
 pub mod judge;

@@ -152,6 +152,7 @@ pub struct World {
     /// The number of Talos calls, by machine.
     calls: Mutex<std::collections::HashMap<String, usize>>,
     snapshots: AtomicUsize,
+    pulls: AtomicUsize,
     journal: Mutex<String>,
     violations: Mutex<Vec<Violation>>,
     writes: Mutex<Vec<Change>>,
@@ -212,6 +213,7 @@ impl World {
             changing: Mutex::default(),
             calls: Mutex::default(),
             snapshots: AtomicUsize::default(),
+            pulls: AtomicUsize::default(),
             journal: Mutex::default(),
             violations: Mutex::default(),
         });
@@ -244,6 +246,9 @@ impl World {
                 world
                     .snapshots
                     .fetch_add((call.method == "EtcdSnapshot").into(), Ordering::Relaxed);
+                world
+                    .pulls
+                    .fetch_add((call.method == "Pull").into(), Ordering::Relaxed);
                 world.on_call(call);
             }
         }));
@@ -350,6 +355,11 @@ impl World {
     /// How many Talos calls the machine `name` has received.
     pub fn calls_to(&self, name: &str) -> usize {
         self.calls.lock().unwrap().get(name).copied().unwrap_or(0)
+    }
+
+    /// How many images the machines were asked to pull.
+    pub fn pulls(&self) -> usize {
+        self.pulls.load(Ordering::Relaxed)
     }
 
     /// How many etcd snapshots the machines were asked for.

@@ -2,12 +2,13 @@
 //! leader can hand its locks over after they have stopped.
 
 use ichor_api::TalosMachine;
+use ichor_machine_config::repair;
 
-use crate::engine::Pool;
 use crate::engine::lock::LockState;
 use crate::engine::orphans::ended_sender;
 use crate::engine::state::{EngineState, Slot};
 use crate::error::PassError;
+use crate::procedures::configure::{Lender, is_in_progress};
 use crate::rollout::state::OperationState;
 use crate::rollout::works_on;
 use crate::runtime::context::Context;
@@ -39,20 +40,31 @@ impl Holders {
             .collect()
     }
 
-    /// The lock of the rollout that waits for the extension services of `machine`.
+    /// The operation that holds the lock, if `machine` may need a patch to recover from its reboot.
     pub(super) fn lender(
         &self,
         ctx: &Context,
         key: &Key,
         machine: &TalosMachine,
-    ) -> Option<Slot<Pool>> {
-        machine.status.as_ref()?.boot_wait.as_ref()?;
+    ) -> Option<Lender> {
+        let awaits_services = machine.status.as_ref()?.boot_wait.is_some();
+        if !(awaits_services || repair::fault(machine).is_some() || is_in_progress(machine)) {
+            return None;
+        }
         let holder = ctx.locks.live(&lock_of(machine))?;
         let operations = ctx.watched_operations(&key.namespace, &key.cluster);
-        let waits = operations
+        let operation = operations
             .iter()
-            .any(|o| o.metadata.uid.as_ref() == Some(&holder.uid) && works_on(o, &key.name));
-        waits.then(|| self.operations.get(&holder.uid).pool.clone())
+            .find(|o| o.metadata.uid.as_ref() == Some(&holder.uid))?;
+        let left_boot = operation
+            .entry(&key.name)
+            .and_then(|entry| entry.boot_id.clone());
+        let awaits_machine = works_on(operation, &key.name);
+        (left_boot.is_some() || (awaits_services && awaits_machine)).then(|| Lender {
+            pool: self.operations.get(&holder.uid).pool.clone(),
+            left_boot,
+            awaits_machine,
+        })
     }
 
     /// Whether the machine's intent has expired and its operation is over. Nothing else would clear it.

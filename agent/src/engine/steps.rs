@@ -128,11 +128,8 @@ impl<S: Send + Sync> Run<S> {
     }
 
     /// Shares the lock of another operation, if `lender` holds it. Returns whether it does.
-    pub async fn borrow(&mut self, lender: Option<&Slot<Pool>>) -> bool {
-        self.lock.held = lock_pool(lender.cloned())
-            .await
-            .as_deref()
-            .and_then(Pool::join);
+    pub async fn borrow(&mut self, lender: &Slot<Pool>) -> bool {
+        self.lock.held = lender.lock().await.join();
         self.lock.is_held()
     }
 

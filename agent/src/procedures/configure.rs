@@ -6,10 +6,12 @@ mod contract;
 mod decide;
 mod execute;
 mod health;
+mod new_pods;
 mod node;
 mod observe;
 mod planning;
 mod record;
+mod repair;
 mod report;
 mod send;
 mod state;
@@ -23,12 +25,13 @@ use tokio::sync::Semaphore;
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
 pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks};
+pub use self::repair::Lender;
 pub use self::report::{held_reason, refusal, report, reverted, titles};
 pub use self::state::State;
+use crate::engine::Outcome;
 use crate::engine::procedure::drive;
-use crate::engine::state::{MachineStates, Slot};
+use crate::engine::state::MachineStates;
 use crate::engine::steps::Run;
-use crate::engine::{Outcome, Pool};
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -41,7 +44,7 @@ pub async fn run(
     machine: &TalosMachine,
     order: &'static dyn Order,
     readers: &Semaphore,
-    lender: Option<&Slot<Pool>>,
+    lender: Option<&Lender>,
 ) -> Result<Option<Duration>, PassError> {
     let outcome = drive(
         ctx,

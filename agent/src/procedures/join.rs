@@ -18,7 +18,9 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, IntentStep, JOINING, JoiningReason};
+use ichor_api::conditions::{
+    CONFIG_APPLIED, CONFIG_BLOCKED, IntentStep, JOINING, JoiningReason, TRIAL_UNHEALTHY,
+};
 use ichor_api::machine::TalosMachineStatus;
 
 use self::assess::was_configured;
@@ -114,5 +116,5 @@ pub fn clear_record(status: &mut TalosMachineStatus) {
     status.overwritten_configuration = None;
     status
         .conditions
-        .retain(|c| c.type_ != CONFIG_APPLIED && c.type_ != CONFIG_BLOCKED);
+        .retain(|c| ![CONFIG_APPLIED, CONFIG_BLOCKED, TRIAL_UNHEALTHY].contains(&c.type_.as_str()));
 }

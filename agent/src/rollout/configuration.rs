@@ -9,7 +9,7 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_fleet::patch::{is_managed, outstanding};
 use ichor_fleet::queue::{ahead, behind, reported_reason};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::only_undo;
+use ichor_machine_config::repair::only_fixes;
 use ichor_machine_config::{
     Change, ParsedPatch, PlanError, changes, due, is_newer, on_record, wanted,
 };
@@ -18,10 +18,9 @@ use ichor_rules::unique::is_of_one_cluster;
 use tokio::sync::Semaphore;
 
 use super::restarts::CanaryFirst;
-use crate::engine::Pool;
-use crate::engine::state::{EngineState, MachineStates, Slot};
+use crate::engine::state::{EngineState, MachineStates};
 use crate::error::PassError;
-use crate::procedures::configure::{self, is_in_progress, is_resumed, lacks, report};
+use crate::procedures::configure::{self, Lender, is_in_progress, is_resumed, lacks, report};
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
 use crate::runtime::table::Table;
@@ -86,7 +85,7 @@ pub async fn run(
     state: &State,
     key: &Key,
     machine: &TalosMachine,
-    lender: Option<Slot<Pool>>,
+    lender: Option<Lender>,
 ) -> Result<Option<Duration>, PassError> {
     let operation = key.operation(Key::CONFIGURE);
     let due = match is_due(ctx, &state.matches, machine) {
@@ -246,7 +245,7 @@ fn pending_changes(
         }
     }
     let due = due(patches, machine, all);
-    outstanding(&only_undo(&due, machine).unwrap_or(due), recorded, machine)
+    outstanding(&only_fixes(&due, machine).unwrap_or(due), recorded, machine)
 }
 
 /// Wakes the machines of `cluster` that have waited longest and may start now.

@@ -49,7 +49,8 @@ pub async fn run(
         let name = &node.machine_ref.name;
         let mut run = state
             .open_target(holder.clone(), cluster, name, |s| &s.reboot)
-            .await;
+            .await
+            .sharing(&state.pool);
         let outcome = drive(ctx, &Reboot(state.clone(), name), &mut run).await?;
         if outcome == Outcome::Gone {
             run.release(ctx).await;

@@ -1,9 +1,12 @@
 //! Keeps the standing of each changed machine up to date.
 
+use ichor_api::conditions::READY;
+use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::recovery::{ExpectedWorkload, LossKind, Recovery, WorkloadRecord};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::is_restarting;
+use ichor_machine_config::on_record;
 use ichor_rollout::standing::{Standing, is_suspect, observe};
 use ichor_rollout::workloads::{self, Census, Interest};
 use ichor_rollout::{Machine, stored};
@@ -19,6 +22,7 @@ use crate::status::write;
 
 /// Updates `status.recovery`.
 pub async fn follow(ctx: &Context, machine: TalosMachine) -> kube::Result<TalosMachine> {
+    let machine = Box::pin(super::registries::follow(ctx, machine)).await?;
     let is_changing = machine.intent().is_some() || is_restarting(&machine);
     if is_changing || machine.status.as_ref().is_none_or(|s| s.recovery.is_none()) {
         return Ok(machine);
@@ -32,8 +36,43 @@ pub async fn follow(ctx: &Context, machine: TalosMachine) -> kube::Result<TalosM
         next = None;
     }
     let workloads = Box::pin(judge_workloads(ctx, &machine, &operations)).await;
-    let next = stored::recovery(&machine, next, workloads, &stamp());
+    let healthy_boot = Box::pin(healthy_boot(ctx, &machine, next.as_deref())).await;
+    let mut next = stored::recovery(&machine, next, workloads, &stamp());
+    if let Some(record) = &mut next {
+        let may_be_tried = on_record(&machine).iter().any(ConfigurationEntry::is_open);
+        record.since_healthy_boot.retain(|changed| {
+            healthy_boot.is_none_or(|boot| changed.boot_id == boot)
+                && (may_be_tried || !changed.entries.is_empty())
+        });
+    }
+    next.take_if(|r| r.proven && r.workloads.is_none() && r.since_healthy_boot.is_empty());
     write(&ctx.client, &machine, |status| status.recovery = next).await
+}
+
+/// The machine's current boot, if it is healthy and proves the settings of an earlier boot.
+async fn healthy_boot<'m>(
+    ctx: &Context,
+    machine: &'m TalosMachine,
+    unproven: Option<&Recovery>,
+) -> Option<&'m str> {
+    let boot = &machine.installer_facts()?.boot_id;
+    let is_pending = unproven.is_some_and(|r| r.boot_id.is_some() || !r.losses.is_empty());
+    if machine.since_healthy_boot().first()?.boot_id == *boot
+        || is_pending
+        || !machine.is(READY)
+        || machine.unready_control_plane().is_some()
+    {
+        return None;
+    }
+    // A Node keeps the status of its previous boot for a while.
+    let cluster = ctx.watched_cluster(&machine.namespace()?, &machine.spec.cluster_ref.name)?;
+    let managed = ctx.credentials.kubernetes(&cluster).await.ok()?;
+    let node = read(ctx, &managed, machine, &machine.identity().node_name?)
+        .await
+        .ok()??;
+    node.boot_id
+        .is_none_or(|id| id.is_empty() || id == *boot)
+        .then_some(boot)
 }
 
 /// Records the workloads that the drain of `machine` is about to evict.

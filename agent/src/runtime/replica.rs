@@ -1,6 +1,6 @@
 //! One agent process, and its connections to the outside. A simulation supplies its own.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -9,7 +9,7 @@ use ichor_k8s::connect::ConnectError;
 use ichor_lock::Clock;
 use ichor_talos::Network;
 use kube::{Client, Config};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 
 use super::instance::Instance;
@@ -28,6 +28,26 @@ pub type OpenTcp = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, std::io::Result<
 /// The [`OpenTcp`] of a real network.
 pub fn open_tcp() -> OpenTcp {
     Arc::new(|address| Box::pin(async move { TcpStream::connect(address).await.map(drop) }))
+}
+
+/// Sends a UDP datagram, and waits for any response from the same address.
+pub type AskUdp =
+    Arc<dyn Fn(SocketAddr, Vec<u8>) -> BoxFuture<'static, std::io::Result<()>> + Send + Sync>;
+
+/// The [`AskUdp`] of a real network.
+pub fn ask_udp() -> AskUdp {
+    Arc::new(|address, request| {
+        Box::pin(async move {
+            let any: IpAddr = match address {
+                SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+                SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+            };
+            let socket = UdpSocket::bind((any, 0)).await?;
+            socket.connect(address).await?;
+            socket.send(&request).await?;
+            socket.recv(&mut [0; 512]).await.map(drop)
+        })
+    })
 }
 
 /// The parts of an agent that outlive a term of leadership.
@@ -52,6 +72,8 @@ pub struct Replica {
     pub network: Network,
     /// The way to other pods.
     pub open_tcp: OpenTcp,
+    /// The way to the cluster's DNS servers.
+    pub ask_udp: AskUdp,
     /// Connects to the bucket for backups.
     pub open_bucket: OpenBucket,
     /// Monotonic, and counts suspended time.

@@ -44,6 +44,7 @@ pub fn offline() -> Context {
         connect: Arc::new(move |_| Ok(admin.clone())),
         network: ichor_talos::Network::default(),
         open_tcp: crate::runtime::replica::open_tcp(),
+        ask_udp: crate::runtime::replica::ask_udp(),
         open_bucket: Arc::new(ichor_backup::store::Store::new),
         clock: Arc::new(Since(Instant::now())),
         metrics: Arc::default(),

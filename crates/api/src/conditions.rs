@@ -87,6 +87,29 @@ pub const SCHEDULABLE: &str = "Schedulable";
 pub const IMAGE_CHANGED: &str = "ImageChanged";
 /// `ExtensionsLost` on a TalosMachine: such a change has dropped system extensions or the overlay.
 pub const EXTENSIONS_LOST: &str = "ExtensionsLost";
+/// `TrialUnhealthy` on a TalosMachine: a check fails during a configuration trial, or has failed that trial.
+pub const TRIAL_UNHEALTHY: &str = "TrialUnhealthy";
+
+reasons! {
+    /// Reasons of `TrialUnhealthy`.
+    #[non_exhaustive]
+    TrialReason {
+        /// Talos, etcd, the Node or a Kubernetes component is unhealthy. That is expected while a component restarts.
+        ComponentUnhealthy,
+        /// The machine is unreachable, or a check could not run.
+        HealthUnknown,
+        /// None of the machine's name servers responds.
+        NameServersFailed,
+        /// None of the machine's time servers responds.
+        TimeServersFailed,
+        /// The pods on the Node have lost their connection to other Nodes.
+        PodNetworkFailed,
+        /// No DNS server responds at the new `clusterDNS`.
+        ClusterDNSFailed,
+        /// A new volume is not ready.
+        VolumeFailed,
+    }
+}
 
 reasons! {
     /// Reasons of `ImageChanged` and `ExtensionsLost`.

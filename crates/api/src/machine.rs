@@ -500,7 +500,7 @@ pub struct MaintenanceStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosMachineStatus {
-    /// The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`, `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked` and `Removal`.
+    /// The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`, `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked`, `TrialUnhealthy` and `Removal`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -556,7 +556,7 @@ pub struct TalosMachineStatus {
     /// Set while extension services keep the machine in the Talos stage `booting`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_wait: Option<crate::recovery::BootWait>,
-    /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss, except that its workloads stay until the rollout ends.
+    /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss, except that its workloads stay until the rollout ends, and its changed settings until the next healthy boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,
     /// The check that blocks the machine's next configuration change.

@@ -119,6 +119,10 @@ table! {
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
         Complete Skipped UnderPressure VersionChanged SchematicChanged;
+    // These explain a trial, whose result `ConfigApplied` reports.
+    Fine =>
+        ComponentUnhealthy HealthUnknown NameServersFailed TimeServersFailed PodNetworkFailed
+        ClusterDNSFailed VolumeFailed;
     // These summarize other work, whose steps have bounds.
     Fine =>
         Upgrading TearingDown Teardown;

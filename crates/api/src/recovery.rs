@@ -1,5 +1,6 @@
 //! The record of whether a machine can run the same workloads as before its last change.
 
+mod settings;
 mod workloads;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::settings::{ChangedSettings, RegistryProbe};
 pub use self::workloads::{ExpectedWorkload, WorkloadLoss, WorkloadRecord};
 use crate::rollout::AwaitedDaemonSet;
 use crate::{TalosMachine, names};
@@ -60,7 +62,7 @@ pub struct Recovery {
     /// Whether a user with the RBAC verb `override` skipped the machine, so that its losses block no other machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
-    /// Whether the machine itself has no unproven change, so that only `workloads` applies.
+    /// Whether the machine itself has no unproven change, so that only `workloads` and `sinceHealthyBoot` apply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proven: bool,
     /// The applications that the change may affect.
@@ -69,6 +71,12 @@ pub struct Recovery {
     /// The pods that the agent could connect to before a trial of network settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reachable_pods: Vec<PodEndpoint>,
+    /// The registries that the machine has yet to reach after a change of their settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub registries: Vec<RegistryProbe>,
+    /// The configuration changes since the machine's last healthy boot, oldest first. A correction of these changes does not wait for the machine's health.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub since_healthy_boot: Vec<ChangedSettings>,
 }
 
 /// A port of a pod in the pod network.
@@ -110,7 +118,7 @@ pub struct BootWait {
 pub enum LossKind {
     /// The Node has another name.
     NodeName,
-    /// The Node has a new pressure or network condition.
+    /// The Node has a new pressure or network condition, or cannot pull images.
     NodeCondition,
     /// The pod of a DaemonSet is not Ready.
     DaemonSet,
@@ -125,7 +133,7 @@ pub enum LossKind {
 pub struct Loss {
     /// The type of the loss.
     pub kind: LossKind,
-    /// The new name of the Node, the type of the condition, the DaemonSet as `NAMESPACE/NAME`, or the digest of the health check.
+    /// The new name of the Node, the type of the condition, the repository that cannot be pulled, the DaemonSet as `NAMESPACE/NAME`, or the digest of the health check.
     pub name: String,
     /// A description of the loss.
     pub message: String,
@@ -165,6 +173,8 @@ impl Recovery {
             proven: false,
             workloads: None,
             reachable_pods: Vec::new(),
+            registries: Vec::new(),
+            since_healthy_boot: Vec::new(),
         }
     }
 

@@ -5,6 +5,7 @@ mod cluster;
 mod etcd;
 mod evacuation;
 mod eviction;
+mod failed_boot;
 mod health_checks;
 mod machine;
 mod membership;
@@ -331,7 +332,7 @@ pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<
         Some(ObservingReason::FinishingWork) => advisor.doctor(
             "Wait until the condition Observing is True before you change machines without Ichor. If no work is in progress, check the agent:",
         ),
-        _ => advisor.in_mode(for_subject(&advisor, matter)),
+        _ => advisor.in_mode(advisor.with_failed_boot(matter, for_subject(&advisor, matter))),
     }
 }
 

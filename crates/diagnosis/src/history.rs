@@ -266,11 +266,9 @@ fn brief_cause(reason: &str, machine: &str) -> ChangeCause {
 
 /// Keeps the first message of a problem, because its counters and ages would cause further writes.
 fn set_cause(change: &mut ChangeRecord, cause: ChangeCause) {
-    if change
-        .cause
-        .as_ref()
-        .is_none_or(|own| (&own.reason, &own.machine) != (&cause.reason, &cause.machine))
-    {
+    if change.cause.as_ref().is_none_or(|own| {
+        own.message.is_empty() || (&own.reason, &own.machine) != (&cause.reason, &cause.machine)
+    }) {
         change.cause = Some(cause);
     }
 }

@@ -9,8 +9,9 @@ use ichor_api::reason::Reason;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::{
-    affects_network, is_restarting, only_undo, precedes_boot, restarts_api_server,
+    affects_network, is_restarting, precedes_boot, restarts_api_server,
 };
+use ichor_machine_config::repair::{corrections, only_fixes};
 use ichor_machine_config::{
     Change, Effect, ParsedPatch, Wanted, boot, changes, due, is_held, is_of, on_record, risk,
 };
@@ -79,10 +80,11 @@ impl<'a> Patching<'a> {
     /// that pass the gates. `None` if the machine cannot receive a change.
     pub fn next(self, machine: &TalosMachine) -> Option<(Option<Wait>, Vec<String>)> {
         let (due, recorded) = (due(self.patches, machine, self.all), on_record(machine));
-        let changes = outstanding(&only_undo(&due, machine).unwrap_or(due), recorded, machine);
+        let changes = outstanding(&only_fixes(&due, machine).unwrap_or(due), recorded, machine);
         let is_recorded = |(entry, _): &Change| recorded.iter().any(|old| is_of(old, entry));
-        let is_repair =
-            machine.ready_reason() == Some(NodeNotReady) && changes.iter().all(is_recorded);
+        let is_repair = (machine.ready_reason() == Some(NodeNotReady)
+            && changes.iter().all(is_recorded))
+            || !corrections(machine, &changes).is_empty();
         if changes.is_empty() || !is_managed(machine) || !(machine.is(READY) || is_repair) {
             return None;
         }

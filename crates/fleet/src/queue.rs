@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{
-    CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason as Reason, JOINING,
+    CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason as Reason, JOINING, READY,
 };
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::disruption::has_same_value;
 use ichor_machine_config::{
-    Change, Effect, Entry, ParsedPatch, RecordIndex, is_newer, is_of, on_record, risk, wanted,
+    Change, Effect, Entry, ParsedPatch, RecordIndex, is_newer, is_of, on_record, repair, risk,
+    wanted,
 };
 use ichor_rollout::queue::{Edit, Failure, Open, Peer};
+use ichor_rollout::repair::awaits_repair;
 use ichor_rollout::stored::name_of;
 use ichor_rollout::{Machine, Wait};
 use ichor_rules::legacy;
@@ -30,17 +32,26 @@ pub fn ahead<'m>(
         Some(_) => changed.contains(&(&theirs.map, &theirs.key)),
         None => changes.iter().any(|(entry, _)| is_of(theirs, entry)),
     };
+    let repairs_etcd = repair::is_etcd_down(machine)
+        && (repair::is_interrupted(machine) || !repair::corrections(machine, changes).is_empty());
     let peer = |other: &'m TalosMachine| {
         // If both have the entry, they are repaired in the order of their names.
         let is_first = other.metadata.name < machine.metadata.name;
         let mut open =
             open_entries(other).filter(|theirs| is_first || begun.matching(theirs).is_empty());
+        let open = match open.next() {
+            Some(first) if is_changed(first) || open.any(is_changed) => Open::Edited,
+            Some(_) => Open::Unrelated,
+            None => Open::None,
+        };
+        let is_healthy = other.is_control_plane() && other.is(READY);
+        let is_on_trial = || open_entries(other).any(|entry| entry.state == EntryState::Tried);
         Peer {
             machine: Machine::reported(other),
-            open: match open.next() {
-                Some(first) if is_changed(first) || open.any(is_changed) => Open::Edited,
-                Some(_) => Open::Unrelated,
-                None => Open::None,
+            open: if repairs_etcd && awaits_repair(is_healthy, is_on_trial()) {
+                Open::None
+            } else {
+                open
             },
             failure: failure(other),
             rejects_edits: rejects(other, changes, patches),

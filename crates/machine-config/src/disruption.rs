@@ -123,7 +123,11 @@ fn can_wait(entry: &Entry) -> bool {
 }
 
 /// The patches that set `entry`, or that set it before its current change.
-fn authors<'a>(entry: &Entry, wanted: &'a Wanted, recorded: &'a Record<'_>) -> Vec<&'a String> {
+pub(crate) fn authors<'a>(
+    entry: &Entry,
+    wanted: &'a Wanted,
+    recorded: &'a Record<'_>,
+) -> Vec<&'a String> {
     let own = recorded.get(entry);
     let patches = [
         wanted.get(entry).map(|(_, patch)| patch),
@@ -151,7 +155,11 @@ pub fn precedes_boot(change: &Change, machine: &TalosMachine) -> bool {
 }
 
 /// `wanted` without the selected changes, unless they have begun.
-fn without_new(wanted: &Wanted, machine: &TalosMachine, which: impl Fn(&Change) -> bool) -> Wanted {
+pub(crate) fn without_new(
+    wanted: &Wanted,
+    machine: &TalosMachine,
+    which: impl Fn(&Change) -> bool,
+) -> Wanted {
     let (mut rest, recorded) = (wanted.clone(), read_record(on_record(machine)));
     for change in changes(wanted, on_record(machine)) {
         let own = recorded.get(&change.0);

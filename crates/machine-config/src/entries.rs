@@ -11,6 +11,7 @@ use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, is_within, moved_into};
 use crate::forms::Form;
 use crate::merge::{deletion, is_deletion, without_deletions};
+use crate::network::{Check, mtu};
 use crate::patch_text::limits::{ENTRIES, Limit, RENDERED};
 use crate::patch_text::{self, PatchError};
 use crate::record::codec::{self, LongStrings, Seal};
@@ -95,6 +96,10 @@ pub struct Preview {
     pub risk: Risk,
     /// The names that `spec.allow` needs, unless the machine already has the value.
     pub guards: Vec<String>,
+    /// What no health check can tell about the change.
+    pub untested: BTreeSet<&'static str>,
+    /// Whether the entry sets an MTU above 1500.
+    pub has_jumbo_frames: bool,
     /// The Talos version that the entry waits for.
     pub needs_talos: Option<String>,
 }
@@ -224,6 +229,11 @@ impl Entries {
                     edit: self.edit(entry, &values),
                     risk: risk::of_paths(&paths, talos_version),
                     guards,
+                    untested: values
+                        .iter()
+                        .flat_map(|value| risk::untested(entry, value))
+                        .collect(),
+                    has_jumbo_frames: mtu::is_part(&entry.map) && values.iter().any(mtu::is_jumbo),
                     needs_talos: values.iter().find_map(|value| {
                         risk::needs_talos(entry, &without_deletions(value)?, talos_version)
                     }),
@@ -304,15 +314,13 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
                 .map(|path| PatchError::at(path, problem)),
         );
     }
+    let names = || risk::guarded_paths().chain(Check::ALL.map(Check::name));
     for name in spec
         .allow
         .iter()
-        .filter(|name| !risk::guarded_paths().any(|path| path == *name))
+        .filter(|name| !names().any(|known| known == *name))
     {
-        let problem = format!(
-            "not a guarded path{}",
-            schema::suggest(name, risk::guarded_paths())
-        );
+        let problem = format!("not a guarded path{}", schema::suggest(name, names()));
         refused.push(PatchError::at(&format!("spec.allow[{name}]"), &problem));
     }
     PatchError::all(refused)

@@ -21,9 +21,11 @@ mod etcd_arguments;
 pub mod extension_services;
 pub mod forms;
 mod merge;
+pub mod network;
 pub mod patch_text;
 mod plan;
 mod record;
+pub mod repair;
 mod risk;
 pub mod schema;
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod adoption;
 mod files;
 mod holds;
 mod left_behind;
+mod network;
 mod node;
 mod order;
 mod ownership;
@@ -25,6 +26,8 @@ use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
 use crate::config::Config;
 use crate::forms::{Component, carry_images};
+use crate::network::Surroundings;
+use crate::network::firewall::Closure;
 use crate::record::codec::{self, ABSENT};
 use crate::record::migrate::migrate;
 use crate::record::regroup::regroup;
@@ -52,6 +55,8 @@ pub struct Context<'a> {
     /// The configurations of the machines that a joining machine [inherits](crate::inherit) values
     /// from. They supply the long strings, which records hold only as hashes.
     pub peer_configurations: &'a [String],
+    /// Without these facts, as in a join, no firewall or MTU change is held.
+    pub surroundings: Option<&'a Surroundings>,
 }
 
 impl<'a> Context<'a> {
@@ -65,6 +70,7 @@ impl<'a> Context<'a> {
             seal: None,
             manages_kubernetes: false,
             peer_configurations: &[],
+            surroundings: None,
         }
     }
 }
@@ -118,6 +124,8 @@ pub struct Plan {
     pub left_behind: Vec<LeftBehind>,
     /// What the recorded entries require of a worker's Node.
     pub node: NodeChanges,
+    /// The services that the changes may close to other machines.
+    pub closures: Vec<Closure>,
 }
 
 impl fmt::Debug for Plan {
@@ -143,6 +151,7 @@ impl Plan {
             released: Vec::new(),
             left_behind: crate::remembered(context.machine).to_vec(),
             node: NodeChanges::default(),
+            closures: Vec::new(),
         }
     }
 
@@ -220,6 +229,7 @@ pub fn plan(
         left_behind: left_behind::update(&store, &config, &record, released.collect()),
         effect,
         held,
+        closures: network::closures(context, &config, &steps),
         arrived: true,
         ..Plan::recording(context, Vec::with_capacity(steps.len()))
     };
@@ -414,6 +424,10 @@ fn decide<'e>(
         (steps, held)
     };
     let (steps, mut held) = run(wanted);
+    for (entry, why) in network::holds(store.context, config, &steps) {
+        let old = recorded.get(entry).copied();
+        held.push(held_change(entry, old, wanted.get(entry), &why));
+    }
     if held.is_empty() {
         return (steps, held);
     }

@@ -186,11 +186,22 @@ pub(crate) fn refusal(path: &str, deletes: bool) -> Option<&'static str> {
     paths.or_else(arguments).or_else(ancestors)
 }
 
-/// All names that `spec.allow` accepts.
+/// The paths that `spec.allow` accepts.
 pub fn guarded_paths() -> impl Iterator<Item = &'static str> {
     table::GUARDED
         .iter()
         .flat_map(|(_, paths)| paths.split(' '))
+}
+
+/// What no health check can tell about the patch value `value` of `entry`.
+pub(crate) fn untested(entry: &Entry, value: &Value) -> impl Iterator<Item = &'static str> + use<> {
+    let named = named_paths(entry.ty(), &entry.path(), value);
+    let rows = table::UNTESTED.iter();
+    let rows = rows.filter(move |(_, paths)| named.iter().any(|(path, _)| covers(paths, path)));
+    let sets_proxy = covers("machine.env EnvironmentConfig", &entry.map)
+        && value.to_string().to_lowercase().contains("_proxy\":");
+    rows.map(|(note, _)| *note)
+        .chain(sets_proxy.then_some(table::PROXY))
 }
 
 /// The keys that lead from `entry` to the image of a Kubernetes component, if it has one.

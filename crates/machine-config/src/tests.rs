@@ -5,6 +5,7 @@ mod forms;
 mod joining;
 mod machine;
 mod migration;
+mod network;
 mod node;
 mod parsing;
 mod paths;

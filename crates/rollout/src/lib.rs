@@ -11,6 +11,8 @@ pub mod gates;
 pub mod order;
 mod purpose;
 pub mod queue;
+pub mod registries;
+pub mod repair;
 mod schedule;
 pub mod standing;
 pub mod stored;

@@ -156,6 +156,10 @@ pub fn observe(
     record.losses.retain(Loss::blocks_others);
     record.losses.extend(failed);
     compare(record, node, timing);
+    let mut blocking = record.losses.iter().filter(|loss| loss.blocks_others());
+    if blocking.any(|loss| is_lasting(loss, timing.now.0)) {
+        crate::repair::blame_settings(record);
+    }
     let passed = checks
         .iter()
         .filter(|c| has_returned && c.passes == Some(true));
@@ -167,6 +171,7 @@ pub fn observe(
         record.healthy_since = healthy_since.or(Some(timing.now.clone()));
     }
     match &record.healthy_since {
+        _ if crate::registries::is_undecided(record) => Standing::of(Some(record)),
         Some(since) if age(since, timing.now.0) >= timing.watch => Standing::Proven,
         _ => Standing::of(Some(record)),
     }
@@ -188,6 +193,7 @@ pub fn compare(record: &mut Recovery, node: &Node, timing: &Timing) {
     }
     let sets = record.daemon_sets.iter();
     losses.extend(sets.filter_map(|set| daemon_set_loss(set, record, node, timing)));
+    losses.extend(crate::registries::losses(record, now));
     losses.extend(record.losses.drain(..).filter(|loss| !loss.blocks_others()));
     record.losses = losses;
     attribute(record);
@@ -220,7 +226,7 @@ fn daemon_set_loss(
 }
 
 /// A later entry is a possible cause unless every loss began before it.
-fn attribute(record: &mut Recovery) {
+pub(crate) fn attribute(record: &mut Recovery) {
     let newest = record.losses.iter().map(|loss| &loss.since).max();
     let later = &mut record.later_entries;
     record.entries.retain(|entry| !later.contains_key(entry));

@@ -109,21 +109,25 @@ pub fn recovery(
     workloads: Option<Box<WorkloadRecord>>,
     now: &Time,
 ) -> Option<Box<Recovery>> {
-    let mut record = unproven.or_else(|| {
-        workloads.as_ref()?;
-        // The token of `accept-loss` stays the same.
-        let changed_at = machine
-            .unaccepted_recovery()
-            .map_or(now, |stored| &stored.changed_at);
-        let mut record = Recovery::new(
-            machine.identity().node_name.unwrap_or_default(),
-            changed_at.clone(),
-        );
-        record.proven = true;
-        Some(Box::new(record))
-    })?;
-    record.workloads = workloads;
+    let settings = machine.since_healthy_boot();
+    let is_needed = workloads.is_some() || !settings.is_empty();
+    let mut record = unproven.or_else(|| is_needed.then(|| proven(machine, now)))?;
+    (record.workloads, record.since_healthy_boot) = (workloads, settings.to_vec());
     Some(record)
+}
+
+/// The record of a machine without an unproven change.
+pub fn proven(machine: &TalosMachine, now: &Time) -> Box<Recovery> {
+    // The token of `accept-loss` stays the same.
+    let changed_at = machine
+        .unaccepted_recovery()
+        .map_or(now, |stored| &stored.changed_at);
+    let mut record = Recovery::new(
+        machine.identity().node_name.unwrap_or_default(),
+        changed_at.clone(),
+    );
+    record.proven = true;
+    Box::new(record)
 }
 
 pub fn name_of(machine: &TalosMachine) -> &str {

@@ -16,6 +16,7 @@ mod health;
 pub mod irreversible;
 pub mod kubernetes;
 pub mod lifecycle;
+pub mod links;
 pub mod maintenance;
 pub mod model;
 pub mod proto;

@@ -39,6 +39,9 @@ pub async fn confirmed(
         let probed = wait::for_machine(session, name, Duration::from_secs(5), probed).await?;
         machine = probed.unwrap_or(machine);
     }
+    if machine.maintenance().is_some() {
+        Box::pin(warn_of_firewall(session, &machine, io)).await;
+    }
     let status = machine.status.as_ref();
     let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
         return Ok(None);
@@ -83,6 +86,19 @@ pub async fn confirmed(
     Err(Error::failed(format!(
         "fingerprint not confirmed; {name} will not join the cluster"
     )))
+}
+
+/// Rules that list single addresses exclude every new machine.
+async fn warn_of_firewall(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) {
+    let (Ok(patches), Ok(all)) = tokio::join!(
+        super::patch::parsed_patches(session),
+        resources::machines(session, Some(&session.namespace), None)
+    ) else {
+        return;
+    };
+    for warning in crate::plan::firewall::exclusions(machine, &patches, &all) {
+        io.note(&format!("Warning: {}. Add the address to the patch with the NetworkRuleConfig before the machine joins.", printable(&warning)));
+    }
 }
 
 /// A base that was derived from another machine can name that machine's disk.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::network::Check;
+use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
 use ichor_machine_config::{
     Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
     forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
@@ -11,6 +13,7 @@ use ichor_machine_config::{
 };
 
 use crate::client::resources::name_of;
+use crate::plan::firewall;
 use crate::view::config::plan::{Action, Change, Patch, Report};
 
 /// Adds each machine's changes to `report`, which has one entry for each of the patches `all`.
@@ -32,7 +35,7 @@ pub(crate) fn predict(
         .iter()
         .filter(|machine| machine.spec.approved && !machine.is_being_deleted())
     {
-        add_changes(report, &all, &replaced, machine);
+        add_changes(report, &all, &replaced, machine, machines);
     }
 }
 
@@ -86,6 +89,7 @@ fn add_changes(
     all: &[ParsedPatch],
     replaced: &[ParsedPatch],
     machine: &TalosMachine,
+    machines: &[TalosMachine],
 ) {
     let target = Target {
         machine,
@@ -96,8 +100,10 @@ fn add_changes(
             .map(|own| name_of(&own.patch.metadata))
             .collect(),
         version: Context::new(all, machine).talos_version,
+        allows_mtu: Check::Mtu.is_skipped(all, machine),
     };
     let prediction = forms::predict(&target.wanted, target.version);
+    let closures = firewall::closures(machine, &target.wanted, all, machines);
     for (patch, proposed) in report
         .patches
         .iter_mut()
@@ -127,6 +133,7 @@ fn add_changes(
         }
         add_conflicts(patch, &prediction, &new, machine);
         changes.extend(target.dropped(proposed, old, named));
+        add_closures(patch, &mut changes, closures.as_deref());
         if proposed.reaches(machine) || !changes.is_empty() {
             patch.add(name_of(&machine.metadata), changes);
         }
@@ -140,6 +147,7 @@ struct Target<'a> {
     /// The names of its patches that have `spec.adopt`.
     adopters: BTreeSet<&'a str>,
     version: Option<&'a str>,
+    allows_mtu: bool,
 }
 
 impl Target<'_> {
@@ -227,6 +235,12 @@ impl Target<'_> {
         let allowed = &proposed.patch.spec.allow;
         let guards = preview.guards.iter().filter(|g| !allowed.contains(g));
         notes.extend(guards.map(|guard| format!("to change it, add {guard} to spec.allow")));
+        notes.extend(preview.untested.iter().map(|&note| note.to_owned()));
+        if preview.has_jumbo_frames {
+            notes.push("not checked: whether the network carries this MTU".to_owned());
+            let consent = "to raise the MTU for the machine's address, add mtu to spec.allow";
+            notes.extend((!self.allows_mtu).then(|| consent.to_owned()));
+        }
         let files = Entry::new("machine.files", "");
         let changes_files = self
             .wanted
@@ -312,6 +326,43 @@ impl Target<'_> {
             changes.push(change);
         }
         changes
+    }
+}
+
+/// Reports the services that the firewall closes, if the patch has `changes` to it.
+fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Closure]>) {
+    let is_sent = |action| {
+        matches!(
+            action,
+            Action::Set | Action::Delete | Action::Revert | Action::Remove
+        )
+    };
+    for change in changes
+        .iter_mut()
+        .filter(|c| is_sent(c.action) && is_firewall(&c.path))
+    {
+        let Some(closures) = closures else {
+            patch.warn(
+                "only the agent can check the firewall, because a Secret holds some rules"
+                    .to_owned(),
+            );
+            continue;
+        };
+        if let Some(refusal) = refusal(closures) {
+            change.action = Action::Held;
+            change.notes.clear();
+            // The message for each further machine would differ only in the names of its peers.
+            if !patch
+                .warnings
+                .iter()
+                .any(|known| known.ends_with(firewall::LIMITS))
+            {
+                patch.warn(format!("{refusal}. {}", firewall::LIMITS));
+            }
+        }
+        for closure in closures.iter().filter(|closure| !closure.is_certain()) {
+            patch.warn(closure.to_string());
+        }
     }
 }
 

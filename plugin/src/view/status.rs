@@ -403,6 +403,16 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
     }
     if let Some(activity) = activity(group) {
         told(AnsiColor::Green, &activity, &quorum)
+    } else if let Some(machine) = group
+        .machines
+        .iter()
+        .find(|m| m.is(ichor_api::conditions::TRIAL_UNHEALTHY))
+    {
+        let rest = format!(
+            ": {} has not passed its checks{quorum}",
+            name_of(&machine.metadata)
+        );
+        told(AnsiColor::Yellow, "trying a patch", &rest)
     } else {
         let rollout = unfinished_rollout(group).unwrap_or_default();
         told(AnsiColor::Green, "healthy", &format!(", {size}{rollout}"))

@@ -4,11 +4,13 @@ mod boot_time;
 mod dropping;
 pub(super) mod fixture;
 mod forms;
+mod late_damage;
 mod lifetime;
 mod overrides;
 mod ownership;
 mod pod_network;
 mod random;
+mod repairs;
 mod reverts;
 mod risks;
 mod scale;
@@ -51,6 +53,10 @@ fn create(world: &World, name: &str, target: &str, patch: &str) {
 
 fn replace(world: &World, name: &str, patch: &str) {
     world.edit(PATCH, name, json!({"spec": {"patch": patch}}));
+}
+
+fn allow(world: &World, name: &str, check: &str) {
+    world.edit(PATCH, name, json!({"spec": {"allow": [check]}}));
 }
 
 fn delete(world: &World, name: &str) {

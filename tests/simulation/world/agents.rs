@@ -252,6 +252,7 @@ impl World {
                 })
             }),
             network,
+            ask_udp: Arc::new(super::network::ask_cluster_dns),
             open_tcp: Arc::new(self.pod_network(node.clone())),
             open_bucket: Arc::new(move |config| bucket.open(config, reaches_bucket.clone())),
             clock: Arc::new(clock::Monotonic),

@@ -14,6 +14,17 @@ use crate::api::text;
 /// Maps the host that an agent dials to the address that receives the connection.
 pub type Router = Box<dyn FnMut(&World, &str) -> Option<Ipv4Addr> + Send>;
 
+/// The cluster has two DNS Services. Nothing responds at any other address.
+pub(super) fn ask_cluster_dns(
+    address: SocketAddr,
+    _: Vec<u8>,
+) -> BoxFuture<'static, std::io::Result<()>> {
+    match address.to_string().as_str() {
+        "10.96.0.10:53" | "10.96.0.53:53" => Box::pin(async { Ok(()) }),
+        _ => Box::pin(std::future::pending()),
+    }
+}
+
 impl World {
     /// Redirects each new connection of an agent for which `router` returns an address. From then
     /// on, the agents use their own TLS and HTTP/2 transport.

@@ -97,7 +97,7 @@ fn describe(
     machine: &TalosMachine,
 ) -> (PatchState, String, String) {
     let mut sent = outstanding.iter().filter(|own| own.patch.is_empty());
-    if let Some((reason, message)) = sent.find_map(|own| refusal(own)) {
+    if let Some((reason, message)) = sent.find_map(|own| refusal(machine, own)) {
         return (PatchState::Refused, reason.to_string(), message);
     }
     let waiting = format!("waiting to remove {}", list(titles));

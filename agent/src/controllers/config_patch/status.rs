@@ -401,7 +401,11 @@ fn progress_of(
         let reason = ConfigurationReason::Reverted;
         return item(machine, PatchState::Refused, reason, message);
     }
-    if let Some((reason, message)) = recorded.iter().flatten().find_map(|own| refusal(own)) {
+    if let Some((reason, message)) = recorded
+        .iter()
+        .flatten()
+        .find_map(|own| refusal(machine, own))
+    {
         return item(machine, PatchState::Refused, reason, message);
     }
     let states: Vec<EntryState> = recorded

@@ -133,10 +133,10 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         {
             // Local volumes are pinned to the old name, also if Ichor did not cause the reboot.
             let mut record = Box::new(Recovery::new(old, stamp()));
-            record.workloads = status
-                .recovery
-                .take_if(|stored| stored.proven)
-                .and_then(|stored| stored.workloads);
+            if let Some(stored) = status.recovery.take_if(|stored| stored.proven) {
+                record.workloads = stored.workloads;
+                record.since_healthy_boot = stored.since_healthy_boot;
+            }
             status.recovery.get_or_insert(record);
         }
         status.identity = Some(identity);

@@ -13,6 +13,7 @@ use ichor_rules::peers::Peers;
 use kube::ResourceExt as _;
 
 use super::assess::Observed;
+use super::new_pods;
 use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::probe::machines::related;
@@ -64,6 +65,14 @@ impl Start<'_> {
             observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
         } else if is_starting && self.holds_lock {
             observed.baseline = Box::pin(self.baseline(ctx, observed, !begins_restart)).await?;
+            if let Some(mut record) = observed.baseline.take() {
+                if self.is_canary(observed) {
+                    let unchecked = new_pods::expect_registries(ctx, observed, &mut record);
+                    let unchecked = Box::pin(unchecked).await?;
+                    observed.unchecked.extend(unchecked);
+                }
+                observed.baseline = Some(record);
+            }
             if let Some(record) = &observed.baseline
                 && self.cluster.is_local()
                 && !observed.network_patches().is_empty()
@@ -75,6 +84,12 @@ impl Start<'_> {
             }
         }
         Ok(())
+    }
+
+    fn is_canary(&self, observed: &Observed) -> bool {
+        let entries = observed.snapshot.plan.iter().flat_map(|plan| &plan.entries);
+        let open: Vec<_> = entries.filter(|entry| entry.is_open()).collect();
+        ichor_fleet::queue::is_canary(&observed.machine, &open, self.all)
     }
 
     /// Checks whether the healthy machine may restart its components now.

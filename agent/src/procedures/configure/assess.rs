@@ -12,16 +12,20 @@ use ichor_api::recovery::{PodEndpoint, Recovery};
 use ichor_fleet::queue::{self, reported_reason};
 
 use ichor_machine_config::disruption::{is_disruptive, restarts_api_server};
+use ichor_machine_config::repair::is_etcd_down;
 use ichor_machine_config::{
     Change, Effect, ParsedPatch, Plan, RecordIndex, Trial, Wanted, boot, on_record, title,
 };
+use ichor_rollout::registries;
+use ichor_rollout::repair::{awaits_repair, borrows_lock};
 use ichor_talos::TalosClient;
 
 use super::contract::Order;
 use super::decide::{Snapshot, begins_restart};
-use super::health::{Unhealthy, restarts_one};
+use super::health::{Unhealthy, is_network, restarts_one};
 use super::planning::{PlanError, Planned};
 use super::record::{Record, Warning};
+use super::repair::{Lender, Repair};
 use super::report::{Withheld, reverted};
 use super::state::{State, Timer};
 use super::trial::{self, Verdict};
@@ -48,6 +52,10 @@ pub(super) struct Observed {
     /// The record as it should be stored, and the Event that announces it.
     pub record: Record,
     pub warning: Option<Warning>,
+    /// The Events about checks that could not run, to emit once the call is sent.
+    pub unchecked: Vec<Warning>,
+    /// Whether another control plane may need the lock for the repair of its etcd member.
+    pub yields_lock: bool,
     /// Whether the cluster's work is held after an etcd restore.
     pub is_restored: bool,
     /// The time until the patches count as settled.
@@ -102,9 +110,18 @@ impl Observed {
             && entries.any(|own| is_disruptive(own) && restarts_api_server(&own.map))
     }
 
-    /// Whether the change needs no trial, and the machine's boot may be waiting for it.
-    pub fn unblocks_boot(&self) -> bool {
-        self.awaits_services && matches!(&self.snapshot.plan, Ok(plan) if is_live(plan))
+    /// Whether `lender` may be waiting for this call: a repair, the end of its trial, or a live
+    /// change for the machine's extension services.
+    pub fn may_borrow(&self, lender: &Lender) -> bool {
+        let (Ok(plan), Some(boot_id)) = (&self.snapshot.plan, &self.boot_id) else {
+            return false;
+        };
+        let has_booted = borrows_lock(lender.left_boot.as_deref(), boot_id);
+        if plan.trial != Trial::None {
+            return has_booted;
+        }
+        let is_repair = has_booted && self.snapshot.repair.is_some() && !self.begins_disruption();
+        lender.awaits_machine && (is_repair || (self.awaits_services && is_live(plan)))
     }
 
     /// The patches whose network settings the call begins to try. A deleted patch has no name.
@@ -116,7 +133,7 @@ impl Observed {
             .filter(|plan| plan.effect == Effect::Tried && plan.trial == Trial::None);
         let entries = plan
             .flat_map(|plan| &plan.entries)
-            .filter(|own| super::health::is_network(own));
+            .filter(|own| is_network(own));
         entries.map(|own| own.patch.as_str()).collect()
     }
 
@@ -144,6 +161,11 @@ pub(super) struct Readings<'a> {
     pub boot_id: Option<&'a str>,
     /// The machine has booted since its trial began. Talos does not reboot for a trial.
     pub is_new_boot: bool,
+    pub repair: Option<Repair>,
+    /// The repair has passed the queue, and its record no longer tells it from another change.
+    pub has_turn: bool,
+    /// Why etcd cannot spare the machine's member.
+    pub quorum_risk: Option<String>,
     /// Extension services keep the machine in the stage `booting`.
     pub awaits_services: bool,
     pub talos: Option<TalosClient>,
@@ -229,6 +251,8 @@ pub(super) fn assess(
         record.is_trial_disturbed = false;
     }
     let intent = machine.intent();
+    // A failed read, or the fault of a peer, is no cause for a repair.
+    let repair = read.repair.filter(|_| is_observable);
     let (mut repairs, mut replaces_unverified) = (true, false);
     if let Ok(plan) = &mut plan {
         if reverts {
@@ -249,7 +273,7 @@ pub(super) fn assess(
         }
         repairs =
             may_repair(plan, &recorded, &health) && !(awaits_trial && plan.effect == Effect::Tried);
-        repairs |= read.awaits_services && is_live(plan);
+        repairs |= repair.is_some() || (read.awaits_services && is_live(plan));
         let replacing = RecordIndex::new(plan.entries.iter().filter(|new| new.is_open()));
         replaces_unverified = recorded
             .iter()
@@ -257,7 +281,8 @@ pub(super) fn assess(
         // These plans are carried out without a health check, because they may be the repair.
         let is_gated = read.halt.is_some()
             || (health.is_ok() && begins_restart(plan, &recorded, awaits_trial));
-        if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live && !is_gated) {
+        let may_fix = plan.effect == Effect::Live || (repair.is_some() && health.is_err());
+        if is_reverting || (plan.text.is_some() && may_fix && !is_gated) {
             plan.keep_unverified(&recorded);
         }
     }
@@ -274,12 +299,21 @@ pub(super) fn assess(
             .is_some_and(|f| f.operation.is_none())
     {
         None
-    } else if let Some(first) = queue::ahead(&machine, &read.changes, read.patches, read.all) {
+    } else if !read.has_turn
+        && let Some(first) = queue::ahead(&machine, &read.changes, read.patches, read.all)
+    {
         Some(queue::behind(first).to_string())
     } else if let Some(why) = health.as_ref().err().filter(|_| !given && !repairs) {
         Some(format!(
             "waiting for the health check to pass before applying patches: {why}"
         ))
+    } else if let Some(risk) = read.quorum_risk
+        && health.is_err()
+        && plan
+            .as_ref()
+            .is_ok_and(|plan| plan.effect == Effect::Tried && plan.entries.iter().any(is_network))
+    {
+        Some(risk)
     } else {
         is_starting = settled && !is_trial && sent.is_some();
         None
@@ -308,9 +342,14 @@ pub(super) fn assess(
     let watch = settings.configuration_watch.min(read.settle);
     let watched = watch.saturating_sub(reverted_for.or(monitored).unwrap_or_default());
     let is_partial = read.wanted != ichor_machine_config::wanted(read.patches, &machine);
+    let awaits_pull = !was_tried && machine.recovery().is_some_and(registries::is_undecided);
     let observed = Observed {
         order,
+        unchecked: Vec::new(),
+        yields_lock: awaits_repair(matches!(health, Err(Unhealthy::Peer(_))), was_tried)
+            && read.all.iter().any(|other| is_etcd_down(other)),
         snapshot: Snapshot {
+            repair,
             recorded,
             is_outdated: record != Record::of(&machine),
             is_reverting,
@@ -337,6 +376,7 @@ pub(super) fn assess(
             patience: settings.return_wait,
             watched: match verdict {
                 Some(Verdict::KeepIn(left)) => left,
+                _ if awaits_pull => settings.wipe_poll,
                 _ if !is_monitored => Duration::ZERO,
                 _ => watched,
             },

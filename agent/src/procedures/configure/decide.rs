@@ -10,6 +10,7 @@ use ichor_rules::deletion::list;
 use super::health::Unhealthy;
 use super::planning::PlanError;
 use super::record::{confirmed, has_unconfirmed};
+use super::repair::Repair;
 use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
 use ichor_machine_config::disruption::is_disruptive;
@@ -23,6 +24,8 @@ pub(super) struct Snapshot {
     pub is_outdated: bool,
     /// Whether a boot-time change is being reverted, which does not wait for health.
     pub is_reverting: bool,
+    /// Set if the change may fix the machine, and so does not wait for its health.
+    pub repair: Option<Repair>,
     /// Whether a trial that has ended is repeated, because the change did not cause its failure.
     pub retries_trial: bool,
     /// Whether the open entries were reverted, and their trial has not been repeated yet.
@@ -149,7 +152,9 @@ pub(super) fn next(s: &Snapshot) -> Step {
     let plan = match &s.plan {
         Ok(plan) => plan,
         Err(why) if given => return unhealthy(why),
-        Err(why) if s.health.is_ok() => return Step::Blocked(Reason::Conflict, why.to_string()),
+        Err(why) if s.health.is_ok() && !matches!(why, PlanError::Surroundings(_)) => {
+            return Step::Blocked(Reason::Conflict, why.to_string());
+        }
         Err(why) => {
             return Step::Blocked(
                 Reason::Waiting,
@@ -200,10 +205,13 @@ pub(super) fn next(s: &Snapshot) -> Step {
     let went_back = |own: &ConfigurationEntry| {
         own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
     };
-    if s.recorded.iter().any(went_back) {
+    let repair = s.repair.filter(|_| s.health.is_err());
+    // A correction replaces the trial that has ended.
+    let is_replaced = repair == Some(Repair::New) && plan.effect != Effect::Live;
+    if !is_replaced && s.recorded.iter().any(went_back) {
         // A change that applies immediately may fix the machine, so it does not wait for health.
         // Waiting for another control plane would block its repair.
-        if plan.effect != Effect::Live && !s.is_reverting {
+        if plan.effect != Effect::Live && !s.is_reverting && repair.is_none() {
             if let Err(why) = &s.health
                 && !matches!(why, Unhealthy::Peer(_))
             {
@@ -317,6 +325,7 @@ mod tests {
             recorded: Vec::new(),
             is_outdated: false,
             is_reverting: false,
+            repair: None,
             retries_trial: false,
             awaits_trial: false,
             is_held: false,
@@ -330,6 +339,7 @@ mod tests {
                 released: Vec::new(),
                 left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
+                closures: Vec::new(),
             }),
             settled: true,
             settle: Duration::from_mins(2),
@@ -359,6 +369,7 @@ mod tests {
                 released: Vec::new(),
                 left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
+                closures: Vec::new(),
             }),
             ..lacks()
         }

@@ -14,15 +14,15 @@ use super::decide::{Step, next};
 use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
-use super::report::{OUTDATED_CRD, Scope, report, set_applied, verdict};
+use super::repair::Lender;
+use super::report::{OUTDATED_CRD, Scope, report, set_applied, set_trial_health, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
+use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
-use crate::engine::state::Slot;
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::engine::virtual_ip::{self, Next};
-use crate::engine::{Outcome, Pool};
 use crate::error::PassError;
 use crate::probe::volumes;
 use crate::runtime::context::Context;
@@ -39,7 +39,7 @@ pub(super) struct Configure<'a>(
     pub &'a Key,
     pub &'static dyn Order,
     pub &'a Semaphore,
-    pub Option<&'a Slot<Pool>>,
+    pub Option<&'a Lender>,
 );
 
 impl Procedure for Configure<'_> {
@@ -54,7 +54,7 @@ impl Procedure for Configure<'_> {
         } else {
             self.2.acquire().await.ok()
         };
-        observe(ctx, self.0, self.1, run, false).await
+        observe(ctx, self.0, self.1, run, None).await
     }
 
     fn decide(observed: &Observed) -> Step {
@@ -97,7 +97,11 @@ impl Procedure for Configure<'_> {
             Some(Next::Wait(cause)) => Step::Wait(cause),
             None => step,
         };
-        if step == Step::AcquireLock && observed.unblocks_boot() && run.borrow(self.3).await {
+        if step == Step::AcquireLock
+            && let Some(lender) = self.3
+            && observed.may_borrow(lender)
+            && run.borrow(&lender.pool).await
+        {
             let outcome = Box::pin(apply(ctx, key, run, &observed)).await;
             run.release(ctx).await;
             return outcome.map(Pass::Over);
@@ -233,6 +237,9 @@ impl Procedure for Configure<'_> {
                     && !plan.is_ok_and(|plan| plan.arrived)
                     && machine.intent().map(Intent::call) == Some(IntentStep::Configure);
                 run.settle(ctx, machine, |status| {
+                    if let Some(trial) = &mut status.trial {
+                        trial.disturbed |= is_lost;
+                    }
                     for own in &mut status.configuration {
                         // The request never arrived, so the trial is repeated.
                         if is_lost && own.state == EntryState::Tried {
@@ -245,13 +252,22 @@ impl Procedure for Configure<'_> {
             Step::Wait(message) => {
                 let is_urgent = run.state.was_late && observed.is_in_trial();
                 // Workers need no lock here, because the rollout order holds the others back.
-                let lock = if machine.is_control_plane() || is_urgent {
+                let lock = if (machine.is_control_plane() && !observed.yields_lock) || is_urgent {
                     WhileWaiting::Keep { completes: false }
                 } else {
                     WhileWaiting::Release
                 };
-                run.wait(ctx, report(ctx, machine, Reason::Sending, &message), lock)
-                    .await?;
+                let status = write(&ctx.client, machine, |status| {
+                    set_trial_health(status, generation, &observed.snapshot);
+                    set_applied(
+                        status,
+                        generation,
+                        Scope::Machine,
+                        Reason::Sending,
+                        &message,
+                    );
+                });
+                run.wait(ctx, status, lock).await?;
                 // Return to the controller, which keeps the machine's `Ready` condition current.
                 Ok(Outcome::After(ctx.settings.wipe_poll))
             }
@@ -308,6 +324,9 @@ async fn apply(
                 async move { events::pod_network_not_checked(&ctx, &machine, &patch).await },
             );
         }
+    }
+    if sent.is_ok() {
+        announce_unchecked(ctx, observed);
     }
     let is_withdrawn = matches!(sent, Err(Unsent::Changed(_)));
     let was_withdrawn = std::mem::replace(&mut run.state.was_withdrawn, is_withdrawn);
@@ -376,6 +395,31 @@ async fn apply(
             );
             Ok(Outcome::After(ctx.settings.retry))
         }
+    }
+}
+
+/// Reports what the agent cannot tell about the change that it has sent.
+fn announce_unchecked(ctx: &Context, observed: &Observed) {
+    let trials = observed
+        .snapshot
+        .plan
+        .iter()
+        .filter(|plan| plan.effect == Effect::Tried);
+    let closures: Vec<_> = trials
+        .flat_map(|plan| &plan.closures)
+        .map(ToString::to_string)
+        .collect();
+    let firewall = (!closures.is_empty()).then(|| ("FirewallNotChecked", closures.join("; ")));
+    let others = observed
+        .unchecked
+        .iter()
+        .map(|w| (w.reason, w.note.clone()));
+    for (reason, note) in others.chain(firewall) {
+        // In the background, because the call has to be settled first.
+        let (ctx, machine) = (ctx.clone(), observed.machine.clone());
+        tokio::spawn(
+            async move { events::configuration_warning(&ctx, &machine, reason, &note).await },
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks that a machine is healthy before and after a configuration change.
 
 use ichor_api::TalosMachine;
+use ichor_api::conditions::TrialReason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::recovery::Recovery;
 use ichor_machine_config::disruption::affects_network;
@@ -44,8 +45,18 @@ pub(super) enum Unhealthy {
     #[error("{}", printable(.0))]
     Peer(String),
     /// A volume or a network service is failing.
-    #[error("{}", printable(.0))]
-    Dependency(String),
+    #[error("{}", printable(.1))]
+    Dependency(TrialReason, String),
+}
+
+impl Unhealthy {
+    pub fn reason(&self) -> TrialReason {
+        match self {
+            Self::Machine(_) | Self::Peer(_) => TrialReason::ComponentUnhealthy,
+            Self::Unknown(_) => TrialReason::HealthUnknown,
+            Self::Dependency(reason, _) => *reason,
+        }
+    }
 }
 
 /// Checks Talos, the Node and etcd.
@@ -55,10 +66,11 @@ pub(super) fn check_machine(
     node: &NodeFact,
     etcd: Option<&Observation>,
     plan: Option<&Plan>,
+    is_repair: bool,
 ) -> Result<(), Unhealthy> {
     let recorded = on_record(machine);
     let restarts = plan.is_some_and(|plan| plan.entries.iter().chain(recorded).any(restarts_one));
-    if restarts && !answer.lacks.is_empty() {
+    if (restarts || is_repair) && !answer.lacks.is_empty() {
         return Err(Unhealthy::Machine(format!(
             "Talos reports {}",
             answer.lacks
@@ -190,10 +202,13 @@ pub(super) fn is_network(own: &ConfigurationEntry) -> bool {
 async fn check_pod_network(ctx: &Context, record: &Recovery) -> Result<(), Unhealthy> {
     match pod_network::lost(ctx, &record.reachable_pods, &record.node_name).await {
         Ok(None) => Ok(()),
-        Ok(Some(pod)) => Err(Dependency(format!(
-            "the pod network is broken: the agent on Node {} can no longer connect to {} on Node {}",
-            ctx.instance.node_name, pod.address, pod.node
-        ))),
+        Ok(Some(pod)) => Err(Dependency(
+            TrialReason::PodNetworkFailed,
+            format!(
+                "the pod network is broken: the agent on Node {} can no longer connect to {} on Node {}",
+                ctx.instance.node_name, pod.address, pod.node
+            ),
+        )),
         Err(error) => Err(Unhealthy::Unknown(format!(
             "failed to check the pod network: {error}"
         ))),
@@ -210,10 +225,9 @@ async fn check_network(
     if !plan.entries.iter().any(is_network) {
         return Ok(());
     }
-    let answers = talos
-        .name_servers()
-        .await
-        .map_err(|error| Dependency(format!("failed to check the name servers: {error}")))?;
+    let answers = talos.name_servers().await.map_err(|error| {
+        Unhealthy::Unknown(format!("failed to check the name servers: {error}"))
+    })?;
     let found = answers.is_empty() || answers.contains(&true);
     if plan.trial == Trial::None {
         state.finds_names = found;
@@ -223,6 +237,7 @@ async fn check_network(
         && (state.finds_names || changes(plan, ["machine.network.nameservers", "ResolverConfig"]))
     {
         return Err(Dependency(
+            TrialReason::NameServersFailed,
             "none of the machine's name servers responds".to_owned(),
         ));
     }
@@ -234,6 +249,7 @@ async fn check_network(
         futures::future::join_all(servers.iter().map(|server| talos.tells_time(server))).await;
     if !servers.is_empty() && !responses.iter().any(Result::is_ok) {
         return Err(Dependency(
+            TrialReason::TimeServersFailed,
             "none of the machine's time servers responds".to_owned(),
         ));
     }
@@ -284,18 +300,23 @@ async fn check_volumes(
         return Ok(());
     }
     let volumes = talos.volume_statuses().await;
-    let volumes =
-        volumes.map_err(|error| Dependency(format!("failed to check the volumes: {error}")))?;
+    let volumes = volumes
+        .map_err(|error| Unhealthy::Unknown(format!("failed to check the volumes: {error}")))?;
     for name in names {
         match volumes.iter().find(|volume| volume.id == name) {
             Some(volume) if volume.phase == VolumePhase::Ready => {}
             Some(volume) if !volume.error.is_empty() => {
-                return Err(Dependency(format!(
-                    "volume {name} failed: {}",
-                    volume.error
-                )));
+                return Err(Dependency(
+                    TrialReason::VolumeFailed,
+                    format!("volume {name} failed: {}", volume.error),
+                ));
             }
-            _ => return Err(Dependency(format!("volume {name} is not ready"))),
+            _ => {
+                return Err(Dependency(
+                    TrialReason::VolumeFailed,
+                    format!("volume {name} is not ready"),
+                ));
+            }
         }
     }
     Ok(())

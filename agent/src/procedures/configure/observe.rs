@@ -11,7 +11,8 @@ use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_fleet::patch::{outstanding, settle_time};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::{only_boot_changes, only_undo};
+use ichor_machine_config::disruption::only_boot_changes;
+use ichor_machine_config::repair::only_fixes;
 use ichor_machine_config::{ParsedPatch, Wanted, on_record};
 use ichor_rollout::stored::undoes_at_boot;
 use ichor_rules::legacy::Capability;
@@ -21,8 +22,10 @@ use super::admit::Start;
 use super::assess::{Observed, Readings, assess, unchanged_for};
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
+use super::new_pods::check_dns;
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::Record;
+use super::repair::{Repair, quorum_risk};
 use super::state::State;
 use crate::engine::steps::Run;
 use crate::error::PassError;
@@ -40,14 +43,14 @@ use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
 
-/// `is_sending_restart` is set for the final check before a restart, which the machine's record
-/// already shows as in progress.
+/// `before` is set for the final check before a call, which the machine's record already shows as
+/// in progress.
 pub(super) async fn observe(
     ctx: &Context,
     key: &Key,
     order: &'static dyn Order,
     run: &mut Run<State>,
-    is_sending_restart: bool,
+    before: Option<&Observed>,
 ) -> Result<Observed, PassError> {
     let machine: Option<TalosMachine> = ctx.reader.get(&key.namespace, &key.name).await?;
     let cluster = key.read_cluster(ctx).await?;
@@ -107,8 +110,9 @@ pub(super) async fn observe(
     }
     let others = sorted(&machine, &rest);
     let due = cached.unwrap_or_else(|| ichor_machine_config::due(&patches, &machine, &others));
-    let wanted = if let Some(undo) = only_undo(&due, &machine) {
-        Cow::Owned(undo)
+    let unchanged = before.map_or(&machine, |before| &before.machine);
+    let wanted = if let Some(fixes) = only_fixes(&due, unchanged) {
+        Cow::Owned(fixes)
     } else if order.stages_first(ctx, &cluster, &machine) {
         Cow::Owned(only_boot_changes(&due, &machine))
     } else {
@@ -163,20 +167,38 @@ pub(super) async fn observe(
         reboots: &reboots,
         key: seal,
         settled,
+        kubernetes: kubernetes.as_ref().ok(),
     };
-    let mut record = Record::of(&machine);
+    let (mut record, mut unchecked, mut repair) = (Record::of(&machine), Vec::new(), None);
     let (planned, health, boot_id) = match (&target, &talos) {
         (TargetFact::Answers(answer), Some(talos))
             if machine.identity().node_id.as_ref() == Some(&answer.node_id) =>
         {
             let planned = Box::pin(planner.run(talos, &answer.boot_id, state, &mut record)).await;
             let plan = planned.as_ref().ok().map(|planned| &planned.plan);
+            repair = match before {
+                Some(before) => before.snapshot.repair,
+                None => Repair::of(&machine, &changes, plan, &ctx.settings),
+            };
             let health = match (
-                check_machine(&machine, answer, &node, observation.as_ref(), plan),
+                check_machine(
+                    &machine,
+                    answer,
+                    &node,
+                    observation.as_ref(),
+                    plan,
+                    repair.is_some(),
+                ),
                 &planned,
             ) {
                 (Ok(()), Ok(planned)) => {
-                    check_entries(ctx, &machine, talos, planned, &recorded, state).await
+                    let checks = async {
+                        check_entries(ctx, &machine, talos, planned, &recorded, state).await?;
+                        check_dns(ctx, &machine, &patches, planned, cluster.is_local()).await
+                    };
+                    Box::pin(checks)
+                        .await
+                        .map(|warning| unchecked.extend(warning))
                 }
                 (health, _) => health,
             };
@@ -210,6 +232,9 @@ pub(super) async fn observe(
     let readings = Readings {
         halt: is_halted.then(|| ichor_rules::mode::cause(&cluster)),
         is_new_boot,
+        repair,
+        has_turn: before.is_some() && repair.is_some(),
+        quorum_risk: observation.and_then(|etcd| quorum_risk(&machine, &etcd)),
         awaits_services: target
             .answer()
             .is_some_and(|answer| !answer.waiting_services.is_empty())
@@ -233,6 +258,7 @@ pub(super) async fn observe(
     };
     let now = ctx.clock.now();
     let (mut observed, is_starting) = assess(readings, state, &ctx.settings, now);
+    observed.unchecked = unchecked;
     if let (Ok(client), NodeFact::Present { name, .. }) = (kubernetes, node) {
         observed.node = Some((client, name));
     }
@@ -257,6 +283,7 @@ pub(super) async fn observe(
         reads_directly: run.reads_directly(),
         holds_lock: run.lock.is_held(),
     };
+    let is_sending_restart = before.is_some_and(Observed::begins_disruption);
     Box::pin(start.admit(ctx, &mut observed, is_starting, is_sending_restart)).await?;
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
     let own = run.operation.to_string();

@@ -1,8 +1,11 @@
 //! Reads a machine's configuration from Talos, and plans the change that it may receive now.
 
+use ichor_api::conditions::READY;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, names};
+use ichor_k8s::DirectReader;
 use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::network::{Surroundings, firewall, mtu};
 use ichor_machine_config::virtual_ip::{StillWithdrawn, is_withdrawn};
 use ichor_machine_config::{
     Context, Effect, Entry, Plan, Trial, Wanted, is_in_between, is_of, on_record, plan, title,
@@ -13,6 +16,7 @@ use ichor_talos::{CallError, TalosClient};
 
 use super::record::{Record, Warning, confirmed};
 use super::state::State;
+use crate::probe::surroundings;
 use crate::runtime::seal::Key;
 use crate::status::overwrite::Overwritten;
 
@@ -27,6 +31,8 @@ pub(super) enum PlanError {
     Handover(#[from] StillWithdrawn),
     #[error("{0}")]
     Unreachable(String),
+    #[error("failed to read the links and addresses that a network change affects: {0}")]
+    Surroundings(String),
 }
 
 /// The inputs of a plan.
@@ -39,6 +45,8 @@ pub(super) struct Planner<'a> {
     /// Without the key, entries that contain secrets are left as they are.
     pub key: Option<&'a Key>,
     pub settled: bool,
+    /// The client of the machine's cluster.
+    pub kubernetes: Option<&'a kube::Client>,
 }
 
 /// A plan, with the facts that were found while making it.
@@ -81,7 +89,12 @@ impl Planner<'_> {
         let is_contended = (!is_written && talos.has_changed().await.unwrap_or(true))
             || is_in_between(&active, &base, self.recorded);
 
-        let (context, wanted) = (&self.context, self.wanted);
+        let surroundings = Box::pin(self.surroundings(talos)).await;
+        let context = &Context {
+            surroundings: surroundings.as_ref().ok().and_then(Option::as_ref),
+            ..self.context
+        };
+        let wanted = self.wanted;
         let (postponed, recorded) = self.without_postponed_trial();
         let plan_for = |wanted: &Wanted| {
             let mut wanted = std::borrow::Cow::Borrowed(wanted);
@@ -95,6 +108,10 @@ impl Planner<'_> {
             Ok::<_, PlanError>(plan)
         };
         let mut plan = plan_for(wanted)?;
+        // A running trial needs no such facts to end.
+        if let (Err(error), Trial::None) = (&surroundings, plan.trial) {
+            return Err(error.clone());
+        }
         let (mut hold, mut warning) = (None, None);
         if let Some(observed) = boot::observe(context, &record.entries, &base, boot_id) {
             record.entries = observed;
@@ -143,6 +160,7 @@ impl Planner<'_> {
             (plan.text, plan.arrived) = (Some(base.clone()), false);
             plan.entries = self.recorded.to_vec();
             plan.released.clear();
+            plan.closures.clear();
         } else if theirs.is_some() {
             plan.text.get_or_insert_with(|| base.clone());
         }
@@ -155,6 +173,34 @@ impl Planner<'_> {
             hold,
             warning,
         })
+    }
+
+    /// The facts for a change of the firewall or the links, if there is one.
+    async fn surroundings(&self, talos: &TalosClient) -> Result<Option<Surroundings>, PlanError> {
+        let changes = ichor_machine_config::changes(self.wanted, self.recorded);
+        let has = |is_part: fn(&str) -> bool| changes.iter().any(|(entry, _)| is_part(&entry.map));
+        if !has(firewall::is_part) && !has(mtu::is_part) {
+            return Ok(None);
+        }
+        let peers = if has(firewall::is_part) {
+            self.all
+        } else {
+            &[]
+        };
+        let mut around = Surroundings::of(self.context.machine, peers.iter().copied());
+        if has(mtu::is_part) {
+            let links = surroundings::links(talos).await;
+            around.links = links.map_err(|error| PlanError::Surroundings(error.to_string()))?;
+        }
+        if let Some(client) = self.kubernetes {
+            let read =
+                surroundings::add_addresses(&DirectReader::new(client.clone()), &mut around).await;
+            // The change may be the repair of that cluster's API.
+            if self.context.machine.is(READY) {
+                read.map_err(|error| PlanError::Surroundings(error.to_string()))?;
+            }
+        }
+        Ok(Some(around))
     }
 
     /// Splits off the entries of a trial that waits to be repeated. The revert of a failed boot passes

@@ -1,15 +1,18 @@
 //! Builds the reason and message of a TalosMachine's `ConfigApplied` condition.
 
 use ichor_api::common::{find_condition, set_condition};
-use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason as Reason};
+use ichor_api::conditions::{
+    CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason as Reason, TRIAL_UNHEALTHY,
+};
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
-use ichor_machine_config::{Entry, title};
+use ichor_machine_config::{Entry, Trial, title};
 use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
 
+use super::decide::Snapshot;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::status::{Conditions, write};
@@ -72,7 +75,7 @@ pub(super) fn verdict(
         );
     }
     let refused = of(EntryState::Failed).or(of(EntryState::Conflict));
-    if let Some(refused) = refused.and_then(refusal) {
+    if let Some(refused) = refused.and_then(|entry| refusal(machine, entry)) {
         return refused;
     }
     if let Some(message) = &withheld.reverted {
@@ -132,16 +135,18 @@ pub fn held_reason(change: &HeldChange) -> Reason {
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
-pub fn refusal(entry: &ConfigurationEntry) -> Option<(Reason, String)> {
+pub fn refusal(machine: &TalosMachine, entry: &ConfigurationEntry) -> Option<(Reason, String)> {
     if !matches!(entry.state, EntryState::Failed | EntryState::Conflict) {
         return None;
     }
     let (title, patch) = (title(&entry.map, &entry.key), &entry.patch);
+    let cause = machine.condition(TRIAL_UNHEALTHY);
+    let cause = cause.map_or_else(String::new, |cause| format!(" ({})", cause.message));
     match entry.state {
         EntryState::Failed if patch.is_empty() => Some((
             Reason::Refused,
             format!(
-                "the removal of {title} was reverted because the machine did not stay healthy. Add the setting to a patch again, or remove it with talosctl edit machineconfig"
+                "the removal of {title} was reverted because the machine did not stay healthy{cause}. Add the setting to a patch again, or remove it with talosctl edit machineconfig"
             ),
         )),
         EntryState::Failed => {
@@ -153,7 +158,7 @@ pub fn refusal(entry: &ConfigurationEntry) -> Option<(Reason, String)> {
             Some((
                 Reason::Refused,
                 format!(
-                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}"
+                    "the trial of {title} was reverted because the machine did not stay healthy{cause}, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}"
                 ),
             ))
         }
@@ -177,6 +182,32 @@ pub async fn report(
     })
     .await?;
     Ok(())
+}
+
+/// Records the check that fails during a trial. The restarts of the revert must not replace that cause.
+pub(super) fn set_trial_health(
+    status: &mut TalosMachineStatus,
+    generation: Option<i64>,
+    seen: &Snapshot,
+) {
+    let all = &mut status.conditions;
+    let may_run = match &seen.plan {
+        Ok(plan) => plan.trial == Trial::Runs,
+        Err(_) => find_condition(all, TRIAL_UNHEALTHY).is_none(),
+    };
+    match &seen.health {
+        _ if !may_run => {}
+        Ok(()) => all.retain(|condition| condition.type_ != TRIAL_UNHEALTHY),
+        Err(cause) => {
+            let (reason, message) = (cause.reason().as_str(), cause.to_string());
+            Conditions(all, generation).set(
+                TRIAL_UNHEALTHY,
+                ConditionStatus::True,
+                reason,
+                &message,
+            );
+        }
+    }
 }
 
 /// The subject of the reasons `Refused` and `Conflict`.
@@ -205,6 +236,10 @@ pub(super) fn set_applied(
     let told = told.filter(|told| waits && told.status == so);
     let since = told.map_or_else(time::now, |told| told.last_transition_time.0);
     let all = &mut status.conditions;
+    let mut states = status.configuration.iter().map(|entry| entry.state);
+    if !states.any(|state| matches!(state, EntryState::Tried | EntryState::Failed)) {
+        all.retain(|condition| condition.type_ != TRIAL_UNHEALTHY);
+    }
     set_condition(
         all,
         CONFIG_APPLIED,

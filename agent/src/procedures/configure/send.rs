@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{BlockedReason, IntentStep};
+use ichor_api::conditions::{BlockedReason, IntentStep, TRIAL_UNHEALTHY};
 use ichor_api::machine::{ConfigurationEntry, Intent, TalosMachineStatus};
 use ichor_lock::Permit;
 use ichor_machine_config::{Effect, Trial, on_record};
@@ -12,6 +12,7 @@ use ichor_talos::{ApplyMode, CallError, TalosClient};
 use super::assess::Observed;
 use super::decide::{Step, next};
 use super::observe::observe;
+use super::repair;
 use super::report::OUTDATED_CRD;
 use super::state::State;
 use crate::engine::clearance::Clearance;
@@ -60,6 +61,9 @@ impl Request for Reconfigure {
         if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
             volumes::invalidate(&observed.machine, status);
+            if let Some(boot_id) = &observed.boot_id {
+                repair::remember(&observed.machine, plan, boot_id, status);
+            }
             if let Some(trial) = &mut status.trial {
                 // Saving the boot configuration passes no gate, so the trial after it must still do so.
                 trial.waiting &= plan.effect == Effect::AtBoot
@@ -74,6 +78,7 @@ impl Request for Reconfigure {
                 if plan.trial == Trial::None {
                     trial.started_at = Some(stamp());
                     trial.disturbed = false;
+                    status.conditions.retain(|c| c.type_ != TRIAL_UNHEALTHY);
                     if let Some(record) = &mut status.recovery {
                         record.reachable_pods.clone_from(&observed.reachable_pods);
                     }
@@ -96,14 +101,7 @@ impl Request for Reconfigure {
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let key = Key::of(&before.machine);
-        let mut now = Box::pin(observe(
-            ctx,
-            &key,
-            before.order,
-            run,
-            before.begins_disruption(),
-        ))
-        .await?;
+        let mut now = Box::pin(observe(ctx, &key, before.order, run, Some(before))).await?;
         // The intent that was just observed has not been sent yet.
         run.state.untried = false;
         let plan = before.snapshot.plan.as_ref();

@@ -145,6 +145,7 @@ impl ApiServer {
             connect: Arc::new(ichor_k8s::connect::client),
             network: ichor_talos::Network::default(),
             open_tcp: crate::runtime::replica::open_tcp(),
+            ask_udp: crate::runtime::replica::ask_udp(),
             open_bucket: Arc::new(ichor_backup::store::Store::new),
             clock: self.clone(),
             metrics: Arc::default(),

@@ -3,6 +3,7 @@
 use ichor_api::conditions::{
     BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready,
 };
+use ichor_api::config_record::HeldReason;
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
@@ -318,6 +319,10 @@ Some(Ready::IdentityMismatch) => self.run(
             {
                 Advice::note("The machine keeps the ExtensionServiceConfig until you remove its extension.")
             }
+            Some(ConfigurationReason::Refused) if let Some(patch) = self.guarded_patch(machine) => {
+                let (text, command) = super::correct_patch(patch);
+                self.run(text, command)
+            }
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
@@ -330,6 +335,14 @@ Some(ConfigurationReason::Waiting) => {
             None => self.configuration_gate(machine, reason),
             _ => Advice::note(AUTOMATIC),
         }
+    }
+
+    /// A patch whose change needs a correction, or consent in `spec.allow`.
+    fn guarded_patch(&self, machine: &TalosMachine) -> Option<&TalosConfigPatch> {
+        let held = machine.held_changes().first()?;
+        self.group
+            .patch(&held.patch)
+            .filter(|_| held.reason == HeldReason::Guarded)
     }
 
     fn reverted(&self, machine: &TalosMachine) -> Advice {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ichor_api::conditions::{ConfigurationReason, PatchReason};
+use ichor_api::conditions::{ConfigurationReason, PatchReason, TRIAL_UNHEALTHY, TrialReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::machine::EntryState;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::on_record;
+use ichor_machine_config::{is_from_patch, on_record};
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -101,6 +101,22 @@ impl PatchSummary {
     }
 }
 
+/// Why `machine` has reverted the trial of `patch`. The message of the condition could quote the patch.
+fn failed_trial(machine: &TalosMachine, patch: &str) -> Option<String> {
+    let mut entries = on_record(machine).iter();
+    entries.find(|entry| entry.state == EntryState::Failed && is_from_patch(entry, patch))?;
+    let cause = match TrialReason::parse(&machine.condition(TRIAL_UNHEALTHY)?.reason)? {
+        TrialReason::ComponentUnhealthy => "Talos, etcd or a Kubernetes component was unhealthy",
+        TrialReason::NameServersFailed => "none of the name servers responded",
+        TrialReason::TimeServersFailed => "none of the time servers responded",
+        TrialReason::PodNetworkFailed => "the pod network was broken",
+        TrialReason::ClusterDNSFailed => "the new clusterDNS did not respond",
+        TrialReason::VolumeFailed => "a volume was not ready",
+        _ => "the machine could not be reached or checked",
+    };
+    Some(format!("trial reverted: {cause}"))
+}
+
 impl<'g> Log<'_, 'g> {
     /// `known` has the last recorded revision of each patch.
     pub(super) fn patches(&mut self, all: &[PatchSummary], known: &mut BTreeMap<String, String>) {
@@ -150,7 +166,15 @@ impl<'g> Log<'_, 'g> {
             Some(PatchReason::Applied | PatchReason::Pending) if !is_rolling_out => None,
             Some(reason) if !is_rolling_out => {
                 let cause = match &patch.refusal {
-                    Some((reason, machine)) => brief_cause(reason, machine),
+                    Some((reason, machine)) => {
+                        let mut cause = brief_cause(reason, machine);
+                        let failed = self
+                            .group
+                            .machine(machine)
+                            .and_then(|m| failed_trial(m, &patch.name));
+                        cause.message = failed.unwrap_or_default();
+                        cause
+                    }
                     None => brief_cause(reason.as_str(), ""),
                 };
                 Some(Present::blocked(cause, None))

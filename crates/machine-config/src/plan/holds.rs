@@ -16,6 +16,12 @@ use crate::{checks, extension_services, risk};
 pub(super) enum Held {
     #[error("the machine has another value, and changing it can break the cluster. To confirm the change, add it to the patch: spec.allow: [{}]", .0.join(", "))]
     Guarded(Vec<&'static str>),
+    #[error("{0}")]
+    Firewall(String),
+    #[error(
+        "the new link settings raise the MTU for the machine's address above 1500, which Ichor cannot test. If the network drops such frames, new connections hang, and etcd fails after the next reboot. Test two hosts with that MTU on the same switches (for 9000: ping -M do -s 8972 ADDRESS), then add this to the patch: spec.allow: [mtu]"
+    )]
+    Mtu,
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
     NeedsUpgrade(String),
     #[error(
@@ -67,7 +73,7 @@ impl Held {
 
     pub fn reason(&self) -> HeldReason {
         match self {
-            Self::Guarded(_) => HeldReason::Guarded,
+            Self::Guarded(_) | Self::Firewall(_) | Self::Mtu => HeldReason::Guarded,
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
             Self::NeedsFile => HeldReason::NeedsFile,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,

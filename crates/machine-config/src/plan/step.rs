@@ -13,6 +13,7 @@ use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
 use super::{files, left_behind};
 use crate::config::Config;
+use crate::network::mtu;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
 use crate::record::{Record, applied, is_secret};
@@ -54,6 +55,10 @@ pub(super) struct Step {
     pub record: Option<ConfigurationEntry>,
     /// The value to write. `None` inside removes the entry.
     pub change: Option<(Batch, Option<Value>)>,
+    /// Whether the change returns to the last working value.
+    pub is_return: bool,
+    /// For a change of links, the value without any patch.
+    pub original: Option<Value>,
     /// Whether the machine lacks a value that is recorded as sent.
     pub is_missing: bool,
     pub released: Vec<LeftBehind>,
@@ -173,8 +178,12 @@ impl<'p> Planner<'p> {
         } else {
             let paths = slot.differing(&own.actual, &own.target);
             // Returning to the last working value needs no consent.
-            if !is_revert && own.replaced.first() != Some(&own.target) {
+            step.is_return = is_revert || own.replaced.first() == Some(&own.target);
+            if !step.is_return {
                 holds::check(self, &own, &paths)?;
+            }
+            if mtu::is_part(&entry.map) {
+                step.original = own.original.get().cloned();
             }
             let risk = risk::of_paths(&paths, self.store.context.talos_version);
             if previous.is_none() && (risk.class == Class::Reboot || self.reloads_module(&own, old))

@@ -79,6 +79,14 @@ fn page() -> Result<String, std::fmt::Error> {
     for (subject, paths) in table::GUARDED {
         writeln!(out, "| {subject} | {} |", code(paths))?;
     }
+    let checks = crate::network::Check::ALL.map(crate::network::Check::name);
+    let subject = "[Network checks](patches.md#damage-that-shows-later)";
+    writeln!(out, "| {subject} | {} |", code(&checks.join(" ")))?;
+    out += "\n## Effects that show later\n\n| Paths | Note in `config plan` |\n|---|---|\n";
+    for (note, paths) in table::UNTESTED {
+        writeln!(out, "| {} | {note} |", code(paths))?;
+    }
+    writeln!(out, "| Proxy variables | {} |", table::PROXY)?;
     writeln!(
         out,
         "\n## Secrets\n\nThese require `spec.patchFrom`: URLs with credentials, {}, {}.",

@@ -133,6 +133,41 @@ pub const RISKS: [(Risk, &str); 15] = [
     ),
 ];
 
+/// The settings that decide how a machine reaches registries.
+pub const REGISTRIES: &str = "machine.registries RegistryAuthConfig RegistryMirrorConfig RegistryTLSConfig TrustedRootsConfig";
+
+/// The note for proxy variables in the machine's environment.
+pub const PROXY: &str = "not checked: image pulls through the proxy";
+
+/// The settings whose effect shows only in new pods or new connections, with their note in a plan.
+pub const UNTESTED: [(&str, &str); 5] = [
+    (
+        "affects only new pods; not checked: an address outside the Service subnet, or in another cluster than the agent's",
+        "machine.kubelet.clusterDNS machine.kubelet.extraConfig.clusterDNS \
+        machine.kubelet.extraArgs.cluster-dns KubeletConfig.clusterDNS",
+    ),
+    (
+        "affects only new image pulls; not checked: registries that the cluster does not use yet, and whether a mirror has every image",
+        REGISTRIES,
+    ),
+    (
+        "affects only new connections; not checked: clients outside the cluster, and the ports of applications",
+        "NetworkDefaultActionConfig NetworkRuleConfig",
+    ),
+    (
+        "not checked: the effect on new pods",
+        "machine.baseRuntimeSpecOverrides machine.features.hostDNS machine.kubelet.credentialProviderConfig \
+        machine.kubelet.defaultRuntimeSeccompProfileEnabled machine.kubelet.extraMounts machine.seccompProfiles \
+        cluster.apiServer.admissionControl CRIBaseRuntimeSpecConfig CRICustomizationConfig \
+        ImageVerificationConfig KubeAdmissionControlConfig KubeCredentialProviderConfig \
+        KubeletConfig.defaultRuntimeSeccompProfileEnabled ResolverConfig.hostDNS",
+    ),
+    (
+        "not checked: the effect on new connections",
+        "machine.network.extraHostEntries StaticHostConfig",
+    ),
+];
+
 /// Paths that need a reboot before Talos 1.14.
 pub const REBOOT_BEFORE_1_14: &str = "machine.udev machine.baseRuntimeSpecOverrides";
 

@@ -87,6 +87,7 @@ pub struct Machine {
     pub released: Vec<Entry>,
     /// What the plans have asked of the Node.
     pub node: Vec<crate::NodeChanges>,
+    pub surroundings: Option<crate::network::Surroundings>,
     boots: usize,
 }
 
@@ -103,6 +104,7 @@ impl Machine {
             held: Vec::new(),
             released: Vec::new(),
             node: Vec::new(),
+            surroundings: None,
             boots: 0,
         }
     }
@@ -117,6 +119,7 @@ impl Machine {
             talos_version: Some(self.version),
             seal: self.key.as_ref().map(|key| key as &dyn Seal),
             manages_kubernetes: self.manages_kubernetes,
+            surroundings: self.surroundings.as_ref(),
             ..Context::new(patches, &self.object)
         };
         plan(

@@ -7,6 +7,7 @@ mod agent;
 mod applications;
 mod assessment;
 mod queue;
+mod repair;
 mod world;
 
 use std::collections::HashSet;

@@ -310,7 +310,7 @@ spec:
               conditions:
                 description: >-
                   The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`,
-                  `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked` and `Removal`.
+                  `Joined`, `Joining`, `ConfigApplied`, `ConfigBlocked`, `TrialUnhealthy` and `Removal`.
                 items:
                   description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
@@ -1100,7 +1100,7 @@ spec:
                 description: >-
                   The state of the machine before its last reboot, upgrade or configuration
                   change. Removed after five minutes without a loss, except that its workloads stay
-                  until the rollout ends.
+                  until the rollout ends, and its changed settings until the next healthy boot.
                 nullable: true
                 properties:
                   bootID:
@@ -1191,8 +1191,8 @@ spec:
                           type: string
                         name:
                           description: >-
-                            The new name of the Node, the type of the condition, the DaemonSet as
-                            `NAMESPACE/NAME`, or the digest of the health check.
+                            The new name of the Node, the type of the condition, the repository that cannot
+                            be pulled, the DaemonSet as `NAMESPACE/NAME`, or the digest of the health check.
                           type: string
                         since:
                           description: When the agent first saw the loss.
@@ -1215,8 +1215,8 @@ spec:
                     type: string
                   proven:
                     description: >-
-                      Whether the machine itself has no unproven change, so that only `workloads`
-                      applies.
+                      Whether the machine itself has no unproven change, so that only `workloads` and
+                      `sinceHealthyBoot` apply.
                     type: boolean
                   reachablePods:
                     description: The pods that the agent could connect to before a trial of network settings.
@@ -1249,6 +1249,40 @@ spec:
                     items:
                       type: string
                     type: array
+                  registries:
+                    description: >-
+                      The registries that the machine has yet to reach after a change of their
+                      settings.
+                    items:
+                      description: A registry that responded to the machine before a change of its settings.
+                      properties:
+                        error:
+                          description: Why the last pull failed. Absent if the registry responded.
+                          nullable: true
+                          type: string
+                        lost:
+                          description: Whether the failure has lasted. `losses` then lists it too.
+                          type: boolean
+                        repository:
+                          description: >-
+                            The repository from which the machine pulls a nonexistent tag, such as
+                            `ghcr.io/siderolabs/kubelet`.
+                          type: string
+                        settings:
+                          description: The configuration entries that changed.
+                          type: string
+                        since:
+                          description: >-
+                            Since when the pulls have failed or succeeded. Absent before the first pull
+                            after the change.
+                          format: date-time
+                          nullable: true
+                          type: string
+                      required:
+                      - repository
+                      - settings
+                      type: object
+                    type: array
                   shared:
                     description: >-
                       The other machines that had the damaging values when a user first edited these
@@ -1269,6 +1303,27 @@ spec:
                       required:
                       - entries
                       - machines
+                      type: object
+                    type: array
+                  sinceHealthyBoot:
+                    description: >-
+                      The configuration changes since the machine's last healthy boot, oldest first.
+                      A correction of these changes does not wait for the machine's health.
+                    items:
+                      description: The configuration changes that a machine received during one boot.
+                      properties:
+                        bootID:
+                          description: The boot during which the machine received the changes.
+                          type: string
+                        entries:
+                          additionalProperties:
+                            type: string
+                          description: >-
+                            The configuration entries that were set or removed, each with the name of its
+                            TalosConfigPatch. A trial is listed only after it is kept.
+                          type: object
+                      required:
+                      - bootID
                       type: object
                     type: array
                   skipped:

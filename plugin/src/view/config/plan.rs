@@ -29,7 +29,7 @@ pub struct Group {
 
 #[derive(PartialEq, Serialize)]
 pub struct Change {
-    path: String,
+    pub path: String,
     pub action: Action,
     effect: Effect,
     pub notes: Vec<String>,

@@ -83,6 +83,7 @@ fn broken_network_dns_or_ntp_config_is_reverted_and_valid_config_stays() {
         }
         let right = document("LinkConfig", "name: eth0\nmtu: 9000");
         create(world, "mtu", "worker", &right);
+        super::allow(world, "mtu", "mtu");
         until(world, "mtu", "Applied").await;
         assert_eq!(having(world, "mtu: 9000"), WORKERS);
         remove(world, "mtu").await;

@@ -221,6 +221,8 @@ impl EtcdService {
     pub(super) fn isolate(&self, is_isolated: bool) {
         if let Some((model, host)) = &self.model {
             model.isolate(*host, is_isolated);
+        } else {
+            self.hold(is_isolated);
         }
     }
 

@@ -288,7 +288,13 @@ impl Node {
     /// Pulls `image`, and returns its name with a digest.
     pub fn pull(&self, image: &str) -> Result<String, Status> {
         if !self.pulled().iter().any(|pulled| pulled == image) {
-            let is_unpublished = image.contains("/siderolabs/installer:v1.14.");
+            if let Some(error) = super::network::mirror_error(&self.active_config(), image) {
+                return Err(Status::unknown(format!(
+                    "failed to pull image {image:?}: {error}"
+                )));
+            }
+            let is_unpublished =
+                image.contains("/siderolabs/installer:v1.14.") || image.ends_with("-nonexistent");
             if is_unpublished || self.image_fault(image) == Some(ImageFault::Missing) {
                 return Err(Status::not_found(format!(
                     "error pulling image: {image}: not found"

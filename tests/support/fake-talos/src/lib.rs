@@ -22,6 +22,7 @@ mod apid;
 mod calls;
 mod certs;
 mod config;
+mod defects;
 mod direct;
 mod etcd;
 mod etcd_daemon;

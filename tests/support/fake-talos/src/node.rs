@@ -142,6 +142,7 @@ pub(super) struct Inner {
     pub(super) cut_off: bool,
     /// Canceling this token cancels the automatic rollback of try mode.
     pub(super) trial: CancellationToken,
+    pub(super) defects: super::defects::Defects,
     pub(super) kubelet_crashes: bool,
     pub(super) graceful_shutdowns: u32,
     pub(super) events: EventBus,
@@ -233,6 +234,7 @@ impl Node {
             racing_write: None,
             cut_off: false,
             trial: no_trial,
+            defects: super::defects::Defects::default(),
             kubelet_crashes: false,
             graceful_shutdowns: 0,
             events: EventBus::default(),
@@ -552,7 +554,7 @@ impl Node {
         self.etcd.freeze(true);
     }
 
-    /// Blocks or opens the peer port of a modeled etcd member, which still responds to Talos.
+    /// Blocks or opens the peer port of a modeled etcd member, which still responds to Talos. A real one stops.
     pub fn isolate_etcd(&self, is_isolated: bool) {
         self.etcd.isolate(is_isolated);
     }
@@ -775,7 +777,7 @@ impl Node {
     pub(super) fn rewire(&self) {
         self.sync_static_pods();
         self.sync_kubernetes();
-        let crashes = kubelet::crashes(&self.active_config());
+        let crashes = self.sync_defects() || kubelet::crashes(&self.active_config());
         self.update(|inner| inner.kubelet_crashes = crashes);
         let is_cut_off = network::is_cut_off(&self.active_config());
         let was = self.update(|inner| std::mem::replace(&mut inner.cut_off, is_cut_off));

@@ -316,6 +316,18 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             ),
             None => none(),
         },
+        ("network", "LinkStatuses.net.talos.dev") => {
+            let mtu = network::mtu(&node.active_config());
+            one("eth0", Vec::new(), format!("index: 2\nmtu: {mtu}\n"))
+        }
+        ("network", "AddressStatuses.net.talos.dev") => {
+            let address = format!("{}/24", node.address());
+            one(
+                &format!("eth0/{address}"),
+                Vec::new(),
+                format!("address: {address}\nlinkName: eth0\n"),
+            )
+        }
         ("network", "DNSUpstreams.net.talos.dev") => {
             let healthy = network::finds_names(&node.active_config());
             let yaml = format!("addr: 192.0.2.53:53\nhealthy: \"{healthy}\"\n");

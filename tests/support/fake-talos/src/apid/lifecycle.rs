@@ -33,6 +33,12 @@ impl ImageService for Apid {
             &request,
             written,
             |caller| async move {
+                // Talos 1.13 retries these errors.
+                if caller.node.version() < crate::TalosVersion::V1_14
+                    && crate::network::mirror_error(&caller.node.active_config(), &image).is_some()
+                {
+                    tokio::time::sleep(std::time::Duration::from_mins(20)).await;
+                }
                 // A progress message has no name.
                 let names = [String::new(), caller.node.pull(&image)?];
                 Ok(stream::iter(names.map(|name| Ok(ImageServicePullResponse { name }))).boxed())

@@ -1,0 +1,112 @@
+//! Checks the settings that only new pods use: the cluster's DNS address, and registries.
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::TrialReason;
+use ichor_api::recovery::Recovery;
+use ichor_k8s::DirectReader;
+use ichor_machine_config::network::Check;
+use ichor_machine_config::network::cluster_dns::DnsChange;
+use ichor_machine_config::network::registries::{self, RegistryChange};
+use ichor_machine_config::{ParsedPatch, Plan, Trial, title};
+use ichor_rollout::registries::{expect, registry_of};
+use ichor_rollout::stored::undoes;
+use ichor_text::abridged;
+use kube::ResourceExt as _;
+
+use super::assess::Observed;
+use super::health::Unhealthy;
+use super::planning::Planned;
+use super::record::Warning;
+use crate::error::PassError;
+use crate::probe::{cluster_dns, registries::responding};
+use crate::runtime::context::Context;
+use crate::safeguards::mode::{self, Work};
+
+/// The titles of the unconfirmed entries whose field or document is selected.
+fn open_titles(plan: &Plan, select: fn(&str) -> bool) -> Vec<String> {
+    let open = plan
+        .entries
+        .iter()
+        .filter(|entry| entry.is_open() && select(&entry.map));
+    open.map(|entry| title(&entry.map, &entry.key)).collect()
+}
+
+/// Checks a `clusterDNS` that is on trial. Returns a warning if that is impossible.
+pub(super) async fn check_dns(
+    ctx: &Context,
+    machine: &TalosMachine,
+    patches: &[ParsedPatch],
+    planned: &Planned,
+    is_local: bool,
+) -> Result<Option<Warning>, Unhealthy> {
+    let titles = open_titles(&planned.plan, |map| map.to_lowercase().contains("kubelet"));
+    let is_tested = planned.plan.trial == Trial::Runs
+        && !titles.is_empty()
+        && !Check::ClusterDns.is_skipped(patches, machine)
+        && !undoes(machine, titles);
+    let change = is_tested.then(|| DnsChange::between(&planned.persistent, &planned.active));
+    let Some(change) = change.flatten() else {
+        return Ok(None);
+    };
+    let cause = if !is_local {
+        "the agent runs in another cluster"
+    } else if !change.is_service {
+        "an address is outside the Service subnet"
+    } else if cluster_dns::responds(ctx, &change.new, &change.domain).await {
+        return Ok(None);
+    } else if cluster_dns::responds(ctx, &change.old, &change.domain).await {
+        let message =
+            "no DNS server responds at the new clusterDNS, so new pods could not resolve names";
+        return Err(Unhealthy::Dependency(
+            TrialReason::ClusterDNSFailed,
+            message.to_owned(),
+        ));
+    } else {
+        "neither the old nor the new address responds to the agent"
+    };
+    Ok(Some(Warning {
+        reason: "ClusterDNSNotChecked",
+        note: format!(
+            "the new clusterDNS was not checked, because {cause}. Resolve a name from a new pod on this Node"
+        ),
+    }))
+}
+
+/// Adds the registries to `record` that respond before the plan changes their settings. Returns a
+/// warning if some settings cannot be checked.
+pub(super) async fn expect_registries(
+    ctx: &Context,
+    observed: &Observed,
+    record: &mut Recovery,
+) -> Result<Option<Warning>, PassError> {
+    let (Ok(plan), Some((talos, before)), Some((client, _))) =
+        (&observed.snapshot.plan, &observed.talos, &observed.node)
+    else {
+        return Ok(None);
+    };
+    let (machine, titles) = (&observed.machine, open_titles(plan, registries::is_part));
+    let after = plan.text.as_ref().filter(|_| !titles.is_empty());
+    let Some(change) = after.and_then(|after| RegistryChange::between(before, after)) else {
+        return Ok(None);
+    };
+    let (namespace, cluster) = (
+        machine.namespace().unwrap_or_default(),
+        &machine.spec.cluster_ref.name,
+    );
+    // The same refusal stops the change itself.
+    let Ok(_admitted) = mode::admit(ctx, &namespace, cluster, Work::on(machine)).await else {
+        return Ok(None);
+    };
+    let settings = abridged(&titles, 3);
+    for repository in responding(&DirectReader::new(client.clone()), talos, &change).await? {
+        expect(record, repository, &settings);
+    }
+    let is_checked = |host: &String| {
+        let mut probes = record.registries.iter();
+        probes.any(|probe| change.applies(host, registry_of(&probe.repository)))
+    };
+    Ok((!change.hosts.iter().all(is_checked)).then(|| Warning {
+        reason: "RegistryNotChecked",
+        note: format!("the change to {settings} was not checked for some registries, because no running pod uses them, or a test pull already failed before the change"),
+    }))
+}

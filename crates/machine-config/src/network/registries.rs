@@ -1,0 +1,78 @@
+//! Finds the registries whose settings differ between two configurations.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::config::Config;
+use crate::risk::{covers, table};
+use crate::schema::LEGACY;
+
+/// Whether the field or document `map` decides how a machine reaches registries.
+pub fn is_part(map: &str) -> bool {
+    covers(table::REGISTRIES, map)
+}
+
+/// A change of mirrors, credentials or trusted certificates.
+pub struct RegistryChange {
+    /// The hosts whose settings differ. `*` stands for all.
+    pub hosts: BTreeSet<String>,
+    /// The image of the kubelet, which no pod names.
+    pub kubelet_image: Option<String>,
+    settings: Vec<(String, Value)>,
+}
+
+impl RegistryChange {
+    /// The change between two configurations, if there is one.
+    pub fn between(before: &str, after: &str) -> Option<Self> {
+        let (before, after) = (Config::parse(before)?, Config::parse(after)?);
+        let (old, new) = (settings(&before), settings(&after));
+        let all = old.iter().chain(&new);
+        let changed = all.filter(|setting| old.contains(setting) != new.contains(setting));
+        let hosts: BTreeSet<_> = changed.map(|(host, _)| host.clone()).collect();
+        let image = before.field("KubeletConfig", "image");
+        let image = image.or(before.field(LEGACY, "machine.kubelet.image"));
+        (!hosts.is_empty()).then(|| Self {
+            hosts,
+            kubelet_image: image.and_then(Value::as_str).map(str::to_owned),
+            settings: new,
+        })
+    }
+
+    /// Whether the settings of `host` apply to pulls from `registry`, also as those of its mirror.
+    pub fn applies(&self, host: &str, registry: &str) -> bool {
+        let is_mirror = |(name, setting): &(String, Value)| {
+            (name == registry || name == "*")
+                && setting["endpoints"]
+                    .to_string()
+                    .contains(&format!("://{host}"))
+        };
+        ["*", registry].contains(&host)
+            || (registry == "docker.io" && host.ends_with(".docker.io"))
+            || self.settings.iter().any(is_mirror)
+    }
+}
+
+/// Each setting with its host.
+fn settings(config: &Config) -> Vec<(String, Value)> {
+    let documents = config.iter().filter(|(entry, _)| is_part(&entry.map));
+    let documents = documents.map(|(entry, content)| match entry.map.as_str() {
+        "TrustedRootsConfig" => ("*".to_owned(), content.clone()),
+        _ => (entry.key, content.clone()),
+    });
+    let maps = ["machine.registries.mirrors", "machine.registries.config"].into_iter();
+    let maps = maps.filter_map(|path| config.field(LEGACY, path)?.as_object());
+    documents.chain(maps.flat_map(Clone::clone)).collect()
+}
+
+/// The repository of an image, with its registry: `docker.io/library/nginx` for `nginx:1`.
+pub fn repository(image: &str) -> String {
+    let name = image.split('@').next().unwrap_or_default();
+    let untagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    let name = untagged.map_or(name, |(name, _)| name);
+    match name.split_once('/') {
+        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => name.to_owned(),
+        Some(_) => format!("docker.io/{name}"),
+        None => format!("docker.io/library/{name}"),
+    }
+}
