@@ -34,7 +34,7 @@ pub enum Error {
     Certificate(#[from] rcgen::Error),
     #[error(transparent)]
     Talos(#[from] CallError),
-    #[error("cannot read from Kubernetes: {0}. Check --kubeconfig and --context")]
+    #[error("cannot read from Kubernetes: {}. Check --kubeconfig and --context", ichor_k8s::errors::chain(.0.as_ref()))]
     Kubernetes(Cause),
     #[error(
         "no TalosCluster matches. Check --kubeconfig and --context, and compare with: kubectl get talosclusters -A"

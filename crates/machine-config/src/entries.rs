@@ -320,7 +320,11 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
         .iter()
         .filter(|name| !names().any(|known| known == *name))
     {
-        let problem = format!("not a guarded path{}", schema::suggest(name, names()));
+        let mut hint = schema::suggest(name, names());
+        if hint.is_empty() {
+            hint = format!(", or one of {}", Check::ALL.map(Check::name).join(", "));
+        }
+        let problem = format!("not a guarded path{hint}");
         refused.push(PatchError::at(&format!("spec.allow[{name}]"), &problem));
     }
     PatchError::all(refused)

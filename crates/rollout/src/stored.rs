@@ -146,6 +146,11 @@ pub fn title(map: &str, key: &str) -> String {
     }
 }
 
+/// The field path or document kind in a [`title`].
+pub fn map_of(title: &str) -> &str {
+    title.split([' ', '[']).next().unwrap_or_default()
+}
+
 /// Whether a change of the entries with these `titles` only undoes the damage of `machine`.
 pub fn undoes(machine: &TalosMachine, titles: impl IntoIterator<Item = String>) -> bool {
     let damage = machine.damage();

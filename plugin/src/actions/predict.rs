@@ -237,9 +237,9 @@ impl Target<'_> {
         notes.extend(guards.map(|guard| format!("to change it, add {guard} to spec.allow")));
         notes.extend(preview.untested.iter().map(|&note| note.to_owned()));
         if preview.has_jumbo_frames {
-            notes.push("not checked: whether the network carries this MTU".to_owned());
-            let consent = "to raise the MTU for the machine's address, add mtu to spec.allow";
+            let consent = "refused without mtu in spec.allow, if this raises the MTU for the machine's address";
             notes.extend((!self.allows_mtu).then(|| consent.to_owned()));
+            notes.push("not checked: whether the network carries this MTU".to_owned());
         }
         let files = Entry::new("machine.files", "");
         let changes_files = self

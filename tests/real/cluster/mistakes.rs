@@ -258,7 +258,7 @@ fn other_mistakes_are_caught_or_marked_on_one_node_with_the_previous_talos() {
         let script = format!(
             "cat >jumbo.yaml <<<'{}'; talosctl -n {} patch machineconfig -p @jumbo.yaml
             kubectl ichor config import jumbo.yaml --of main >imported.yaml; kubectl apply -f imported.yaml
-            kubectl wait -f imported.yaml --for=condition=Ready --timeout=2m",
+            kubectl wait tcp/jumbo-controlplane --for=condition=Ready --timeout=2m",
             link(9000),
             address(1)
         );

@@ -1,7 +1,9 @@
 //! Advice for a machine that is unhealthy, not yet joined or not fully configured.
 
+use std::collections::BTreeSet;
+
 use ichor_api::conditions::{
-    BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready,
+    BlockedReason, CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason as Ready,
 };
 use ichor_api::config_record::HeldReason;
 use ichor_api::machine::EntryState;
@@ -27,6 +29,26 @@ fn failed_patch(machine: &TalosMachine) -> Option<&str> {
     let mut entries = on_record(machine).iter();
     let failed = entries.find(|own| own.state == EntryState::Failed && !own.patch.is_empty());
     failed.map(|own| own.patch.as_str())
+}
+
+/// The refusals that `ConfigApplied` omits, because a condition reports only one.
+fn further_refusals(machine: &TalosMachine) -> impl Iterator<Item = Advice> {
+    let reported = machine.condition(CONFIG_APPLIED).map(|c| &c.message);
+    let mut seen = BTreeSet::from_iter(reported);
+    machine
+        .held_changes()
+        .iter()
+        .filter(move |held| {
+            held.reason == HeldReason::Guarded
+                && !held.patch.is_empty()
+                && seen.insert(&held.message)
+        })
+        .map(|held| {
+            Advice::note(format!(
+                "A change of TalosConfigPatch {} is also refused: {}.",
+                held.patch, held.message
+            ))
+        })
 }
 
 impl Advisor<'_> {
@@ -276,6 +298,14 @@ Some(Ready::IdentityMismatch) => self.run(
     }
 
     pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
+        let mut advice = self.reported_configuration(machine, reason);
+        if reason == ConfigurationReason::Refused.as_str() {
+            advice.steps.splice(0..0, further_refusals(machine));
+        }
+        advice
+    }
+
+    fn reported_configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
         // An upgrade that is not running may itself be waiting for the reboot.
         let is_upgrading = self.group.operations.iter().any(|operation| {
             operation.upgrade_request().is_some() && operation.phase() == OperationPhase::Running

@@ -19,7 +19,7 @@ pub(super) enum Held {
     #[error("{0}")]
     Firewall(String),
     #[error(
-        "the new link settings raise the MTU for the machine's address above 1500, which Ichor cannot test. If the network drops such frames, new connections hang, and etcd fails after the next reboot. Test two hosts with that MTU on the same switches (for 9000: ping -M do -s 8972 ADDRESS), then add this to the patch: spec.allow: [mtu]"
+        "the new link settings raise the MTU for the machine's address above 1500, which Ichor cannot test. If the network drops such frames, new connections hang, and a rebooted control plane cannot rejoin etcd. Test two hosts with that MTU on the same switches (for 9000: ping -M do -s 8972 ADDRESS), then add this to the patch: spec.allow: [mtu]"
     )]
     Mtu,
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]

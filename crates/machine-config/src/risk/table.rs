@@ -142,16 +142,16 @@ pub const PROXY: &str = "not checked: image pulls through the proxy";
 /// The settings whose effect shows only in new pods or new connections, with their note in a plan.
 pub const UNTESTED: [(&str, &str); 5] = [
     (
-        "affects only new pods; not checked: an address outside the Service subnet, or in another cluster than the agent's",
+        "the trial queries the new address, if the address is in the Service subnet of the agent's cluster",
         "machine.kubelet.clusterDNS machine.kubelet.extraConfig.clusterDNS \
         machine.kubelet.extraArgs.cluster-dns KubeletConfig.clusterDNS",
     ),
     (
-        "affects only new image pulls; not checked: registries that the cluster does not use yet, and whether a mirror has every image",
+        "the canary tests an image pull; not checked: registries that the cluster does not use yet, and whether a mirror has every image",
         REGISTRIES,
     ),
     (
-        "affects only new connections; not checked: clients outside the cluster, and the ports of applications",
+        "the ports between machines are checked; not checked: clients outside the cluster, and the ports of applications",
         "NetworkDefaultActionConfig NetworkRuleConfig",
     ),
     (

@@ -70,6 +70,10 @@ fn a_firewall_is_held_whole_until_it_admits_the_peers() {
         until(world, "sysctl", "Applied").await;
         until(world, "half", "Refused").await;
         prints(world, WHY, 4, &causes).await;
+        create(world, "jumbo", "controlplane", &link(9000));
+        until(world, "jumbo", "Refused").await;
+        prints(world, WHY, 4, &[causes[0], "spec.allow: [mtu]"]).await;
+        delete(world, "jumbo");
         assert!(world.trials().is_empty());
 
         create(
@@ -123,7 +127,7 @@ fn jumbo_frames_need_consent_unless_the_machine_has_them() {
             format!("{}---\n{}", first.config(), link(9000)),
             ApplyMode::Now,
         );
-        plans(world, &link(9000), &["add mtu to spec.allow"]).await;
+        plans(world, &link(9000), &["refused without mtu in spec.allow"]).await;
         world.create(
             PATCH,
             "adopted",
@@ -162,7 +166,7 @@ fn a_silent_cluster_dns_fails_its_first_trial_and_keeps_the_cause() {
             V1_14 => document("KubeletConfig", &format!("clusterDNS: [{address}]")),
         };
         on_cluster(topology, 0, version, async |world| {
-            plans(world, &dns("10.96.0.100"), &["only new pods"]).await;
+            plans(world, &dns("10.96.0.100"), &["queries the new address"]).await;
             create(world, "dns", "controlplane", &dns("10.96.0.100"));
             world
                 .until(5, "the trial", || !world.trials().is_empty())
@@ -256,6 +260,21 @@ fn a_dead_mirror_stays_on_its_canary_until_it_is_fixed() {
             assert!(world.trials().is_empty() && world.events("RegistryNotChecked").is_empty());
         });
     }
+}
+
+#[test]
+fn only_registry_settings_are_blamed_for_failed_pulls() {
+    on_cluster(Single, 0, V1_14, async |world| {
+        create(world, "sysctl", "controlplane", SYSCTL);
+        create(world, "mirror", "controlplane", &mirror("203.0.113.5"));
+        clock::minutes(20).await;
+        assert_mentions(
+            &world.follow_advice("NotRecovered").await,
+            &["undo tcp/mirror"],
+        );
+        clock::minutes(5).await;
+        prints(world, WHY, 0, &[]).await;
+    });
 }
 
 #[test]
