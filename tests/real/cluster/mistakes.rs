@@ -247,30 +247,17 @@ fn jumbo_frames_with_consent_are_repaired_during_the_stuck_reboot() {
     });
 }
 
-#[test]
-fn other_mistakes_are_caught_or_marked_on_one_node_with_the_previous_talos() {
-    let layout = Layout {
+fn one_node_with_previous_talos() -> Layout {
+    Layout {
         previous_talos: true,
         ..Layout::control_planes(1)
-    };
-    scenario_with(layout, async |cluster| {
-        prepare(cluster).await;
-        let script = format!(
-            "cat >jumbo.yaml <<<'{}'; talosctl -n {} patch machineconfig -p @jumbo.yaml
-            kubectl ichor config import jumbo.yaml --of main >imported.yaml; kubectl apply -f imported.yaml
-            kubectl wait tcp/jumbo-controlplane --for=condition=Ready --timeout=2m",
-            link(9000),
-            address(1)
-        );
-        run(cluster, &script).await;
-        create_patch(cluster, "mirror", &mirror("https://10.77.0.1:5000")).await;
-        why_names(cluster, "a test pull times out").await;
-        run(cluster, "kubectl ichor undo tcp/mirror --yes").await;
-        until_machines(cluster, "the loss to end", 3 * MINUTE, |all| {
-            all[0].damage().is_none()
-        })
-        .await;
+    }
+}
 
+#[test]
+fn one_node_reverts_a_wrong_time_server_node_ip_and_kubelet_mount() {
+    scenario_with(one_node_with_previous_talos(), async |cluster| {
+        prepare(cluster).await;
         let time = document(
             "TimeSyncConfig",
             "enabled: true, ntp: {servers: [10.77.0.99]}",
@@ -296,7 +283,28 @@ fn other_mistakes_are_caught_or_marked_on_one_node_with_the_previous_talos() {
             run(cluster, &format!("kubectl delete tcp {name}")).await;
         }
         assert_eq!(judge::reboot(cluster, 1).await, []);
-        super::agents(cluster).await;
+    });
+}
+
+#[test]
+fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
+    scenario_with(one_node_with_previous_talos(), async |cluster| {
+        prepare(cluster).await;
+        let script = format!(
+            "cat >jumbo.yaml <<<'{}'; talosctl -n {} patch machineconfig -p @jumbo.yaml
+            kubectl ichor config import jumbo.yaml --of main >imported.yaml; kubectl apply -f imported.yaml
+            kubectl wait tcp/jumbo-controlplane --for=condition=Ready --timeout=2m",
+            link(9000),
+            address(1)
+        );
+        run(cluster, &script).await;
+        create_patch(cluster, "mirror", &mirror("https://10.77.0.1:5000")).await;
+        why_names(cluster, "a test pull times out").await;
+        run(cluster, "kubectl ichor undo tcp/mirror --yes").await;
+        until_machines(cluster, "the loss to end", 3 * MINUTE, |all| {
+            all[0].damage().is_none()
+        })
+        .await;
 
         create_patch(
             cluster,
