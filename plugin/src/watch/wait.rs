@@ -72,7 +72,7 @@ pub async fn retry_briefly<T>(mut read: impl AsyncFnMut() -> Result<T, Error>) -
     loop {
         match read().await {
             Err(error) if error.is_outage() && (is_first || Instant::now() < end) => {
-                is_first = false
+                is_first = false;
             }
             result => return result,
         }
