@@ -60,6 +60,8 @@ async fn healthy_boot<'m>(
     if machine.since_healthy_boot().first()?.boot_id == *boot
         || is_pending
         || !machine.is(READY)
+        // A crashing service runs briefly.
+        || elapsed(&machine.condition(READY)?.last_transition_time) < ctx.settings.configuration_watch
         || machine.unready_control_plane().is_some()
     {
         return None;

@@ -71,6 +71,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             found.extend(unready(machine).filter(|_| has_moved(machine)));
             found.extend(unreported_by(&matter, machine, group));
             found.push(matter);
+            found.extend(machine::refused_repair(machine));
         } else if is_joining(machine, group) {
             found.extend(join(machine));
         } else if let Some(trouble) = unready(machine)
@@ -78,6 +79,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             && !machine.is(READY)
         {
             found.push(trouble);
+            found.extend(machine::refused_repair(machine));
         } else {
             found.extend(control_plane(machine).or_else(|| join(machine)));
             found.extend(damage(machine));

@@ -66,6 +66,15 @@ pub fn is_interrupted(machine: &TalosMachine) -> bool {
         && on_record(machine).iter().any(corrects)
 }
 
+/// Whether the record has a trial that began after the machine's [`fault`], and so has not caused it.
+pub fn was_tried(machine: &TalosMachine) -> bool {
+    let trial = machine.status.as_ref().and_then(|s| s.trial.as_ref());
+    let start = trial.and_then(|trial| trial.started_at.as_ref());
+    let mut entries = on_record(machine).iter();
+    fault(machine).is_some_and(|fault| start > Some(&fault.last_transition_time))
+        && entries.any(|e| e.state == EntryState::Tried && has_changed(machine, &Entry::of(e)))
+}
+
 /// Whether the record has such a setting as sent, and no change that is on trial or being staged.
 pub fn is_being_sent(machine: &TalosMachine) -> bool {
     let mut open = on_record(machine).iter().filter(|entry| entry.is_open());
@@ -86,9 +95,10 @@ fn only_corrections(wanted: &Wanted, machine: &TalosMachine) -> Option<Wanted> {
     let authors = |entry: &Entry| authors(entry, wanted, &recorded);
     // The values of one patch may be valid only together.
     let joint: BTreeSet<_> = fixes.iter().flat_map(|entry| authors(entry)).collect();
+    let awaits_services = machine.status.as_ref()?.boot_wait.is_some();
     let is_unrelated = |(entry, _): &Change| {
-        // The boot may also be waiting for this document.
-        entry.map != "ExtensionServiceConfig" && !authors(entry).iter().any(|p| joint.contains(p))
+        let may_unblock_boot = awaits_services && entry.map == "ExtensionServiceConfig";
+        !may_unblock_boot && !authors(entry).iter().any(|p| joint.contains(p))
     };
     (!fixes.is_empty() || is_interrupted(machine))
         .then(|| without_new(wanted, machine, is_unrelated))

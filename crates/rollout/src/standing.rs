@@ -112,12 +112,7 @@ pub fn begin(
     if record.losses.is_empty() || step.entries.keys().any(|e| !record.entries.contains(e)) {
         merge(&mut record.health_checks, step.checks);
     }
-    for entry in step.entries.into_keys() {
-        if !record.entries.contains(&entry) {
-            record.later_entries.insert(entry, timing.now.clone());
-        }
-    }
-    attribute(&mut record);
+    suspect(&mut record, step.entries.into_keys(), &timing.now);
     if step.talos_target.is_some() || step.kubernetes_target.is_some() {
         let is_lost = |check: &String| record.losses.iter().any(|loss| loss.name == *check);
         record.recovered_checks.retain(is_lost);
@@ -223,6 +218,16 @@ fn daemon_set_loss(
     };
     let message = || format!("the pod of DaemonSet {name} is not Ready");
     is_lost.then(|| record.lose(LossKind::DaemonSet, &name, &message(), &timing.now))
+}
+
+/// Makes the entries with these `titles` possible causes of the losses that begin after `now`.
+pub fn suspect(record: &mut Recovery, titles: impl IntoIterator<Item = String>, now: &Time) {
+    for title in titles {
+        if !record.entries.contains(&title) {
+            record.later_entries.insert(title, now.clone());
+        }
+    }
+    attribute(record);
 }
 
 /// A later entry is a possible cause unless every loss began before it.

@@ -65,14 +65,6 @@ impl Start<'_> {
             observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
         } else if is_starting && self.holds_lock {
             observed.baseline = Box::pin(self.baseline(ctx, observed, !begins_restart)).await?;
-            if let Some(mut record) = observed.baseline.take() {
-                if self.is_canary(observed) {
-                    let unchecked = new_pods::expect_registries(ctx, observed, &mut record);
-                    let unchecked = Box::pin(unchecked).await?;
-                    observed.unchecked.extend(unchecked);
-                }
-                observed.baseline = Some(record);
-            }
             if let Some(record) = &observed.baseline
                 && self.cluster.is_local()
                 && !observed.network_patches().is_empty()
@@ -81,6 +73,9 @@ impl Start<'_> {
                 if pod_network::has_path(ctx, &pods, &record.node_name) {
                     observed.reachable_pods = pods;
                 }
+            }
+            if self.is_canary(observed) {
+                Box::pin(new_pods::expect_registries(ctx, observed)).await?;
             }
         }
         Ok(())

@@ -333,6 +333,8 @@ pub(super) fn assess(
     let waited = state
         .timers
         .note(&Timer::Unhealthy, given && health.is_err(), now);
+    // A repair is tried on a machine that has been unhealthy for longer.
+    let waited = waited.map(|all| all.min(state.timers.lasted(&Timer::Trial).unwrap_or(all)));
     // Health after a boot must be continuous, because a crashing service runs briefly.
     let monitored = state.timers.note(
         &Timer::Monitored,

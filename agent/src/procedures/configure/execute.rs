@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use super::assess::Observed;
 use super::contract::Order;
 use super::decide::{Step, next};
+use super::new_pods::expect_registries;
 use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
@@ -102,7 +103,10 @@ impl Procedure for Configure<'_> {
             && observed.may_borrow(lender)
             && run.borrow(&lender.pool).await
         {
-            let outcome = Box::pin(apply(ctx, key, run, &observed)).await;
+            let outcome = match Box::pin(expect_registries(ctx, &mut observed)).await {
+                Ok(()) => Box::pin(apply(ctx, key, run, &observed)).await,
+                Err(error) => Err(error),
+            };
             run.release(ctx).await;
             return outcome.map(Pass::Over);
         }

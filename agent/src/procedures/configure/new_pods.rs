@@ -2,13 +2,13 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::TrialReason;
-use ichor_api::recovery::Recovery;
 use ichor_k8s::DirectReader;
 use ichor_machine_config::network::Check;
 use ichor_machine_config::network::cluster_dns::DnsChange;
 use ichor_machine_config::network::registries::{self, RegistryChange};
 use ichor_machine_config::{ParsedPatch, Plan, Trial, title};
 use ichor_rollout::registries::{expect, registry_of};
+use ichor_rollout::standing::suspect;
 use ichor_rollout::stored::undoes;
 use ichor_text::abridged;
 use kube::ResourceExt as _;
@@ -20,6 +20,7 @@ use super::record::Warning;
 use crate::error::PassError;
 use crate::probe::{cluster_dns, registries::responding};
 use crate::runtime::context::Context;
+use crate::runtime::time::stamp;
 use crate::safeguards::mode::{self, Work};
 
 /// The titles of the unconfirmed entries whose field or document is selected.
@@ -72,22 +73,20 @@ pub(super) async fn check_dns(
     }))
 }
 
-/// Adds the registries to `record` that respond before the plan changes their settings. Returns a
+/// Adds the registries that respond before the plan changes their settings to the baseline, and a
 /// warning if some settings cannot be checked.
 pub(super) async fn expect_registries(
     ctx: &Context,
-    observed: &Observed,
-    record: &mut Recovery,
-) -> Result<Option<Warning>, PassError> {
-    let (Ok(plan), Some((talos, before)), Some((client, _))) =
-        (&observed.snapshot.plan, &observed.talos, &observed.node)
-    else {
-        return Ok(None);
+    observed: &mut Observed,
+) -> Result<(), PassError> {
+    let (Ok(plan), Some((talos, before))) = (&observed.snapshot.plan, &observed.talos) else {
+        return Ok(());
     };
     let (machine, titles) = (&observed.machine, open_titles(plan, registries::is_part));
-    let after = plan.text.as_ref().filter(|_| !titles.is_empty());
+    let is_new = !titles.is_empty() && plan.trial == Trial::None;
+    let after = plan.text.as_ref().filter(|_| is_new);
     let Some(change) = after.and_then(|after| RegistryChange::between(before, after)) else {
-        return Ok(None);
+        return Ok(());
     };
     let (namespace, cluster) = (
         machine.namespace().unwrap_or_default(),
@@ -95,18 +94,35 @@ pub(super) async fn expect_registries(
     );
     // The same refusal stops the change itself.
     let Ok(_admitted) = mode::admit(ctx, &namespace, cluster, Work::on(machine)).await else {
-        return Ok(None);
+        return Ok(());
     };
     let settings = abridged(&titles, 3);
-    for repository in responding(&DirectReader::new(client.clone()), talos, &change).await? {
-        expect(record, repository, &settings);
+    // A repair has no baseline, so the record of the machine's reboot or damage follows its pulls.
+    let record = observed.baseline.as_deref().or(machine.recovery());
+    let mut cause = "the machine's Node was not Ready";
+    if let (Some(record), Some((client, _))) = (record.filter(|r| !r.proven), &observed.node) {
+        let mut record = Box::new(record.clone());
+        for repository in responding(&DirectReader::new(client.clone()), talos, &change).await? {
+            expect(&mut record, repository, &settings);
+        }
+        let is_checked = change.hosts.iter().all(|host| {
+            let mut probes = record.registries.iter();
+            probes.any(|probe| change.applies(host, registry_of(&probe.repository)))
+        });
+        if observed.baseline.is_none() {
+            suspect(&mut record, titles, &stamp());
+        }
+        observed.baseline = Some(record);
+        if is_checked {
+            return Ok(());
+        }
+        cause = "no running pod uses them, or a test pull already failed before the change";
     }
-    let is_checked = |host: &String| {
-        let mut probes = record.registries.iter();
-        probes.any(|probe| change.applies(host, registry_of(&probe.repository)))
-    };
-    Ok((!change.hosts.iter().all(is_checked)).then(|| Warning {
+    observed.unchecked.push(Warning {
         reason: "RegistryNotChecked",
-        note: format!("the change to {settings} was not checked for some registries, because no running pod uses them, or a test pull already failed before the change"),
-    }))
+        note: format!(
+            "the change to {settings} was not checked for some registries, because {cause}"
+        ),
+    });
+    Ok(())
 }

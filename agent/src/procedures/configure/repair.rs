@@ -28,6 +28,8 @@ pub(super) enum Repair {
     New,
     /// The request was lost or its trial was interrupted, so the correction is repeated.
     Interrupted,
+    /// The trial has ended without fixing the machine. Only a recorded failure can be resumed.
+    Reverted,
 }
 
 impl Repair {
@@ -46,7 +48,12 @@ impl Repair {
             return Some(Self::New);
         }
         let is_lost = plan.is_some_and(|plan| !plan.arrived) && repair::is_being_sent(machine);
-        (is_lost || repair::is_interrupted(machine)).then_some(Self::Interrupted)
+        if is_lost || repair::is_interrupted(machine) {
+            return Some(Self::Interrupted);
+        }
+        let has_ended = plan.is_some_and(|plan| plan.trial == Trial::None);
+        (has_ended && machine.intent().is_none() && repair::was_tried(machine))
+            .then_some(Self::Reverted)
     }
 }
 

@@ -99,6 +99,12 @@ pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     (reason != ConfigurationReason::Applied).then(|| finding.moving(moving))
 }
 
+/// A refused change of an unhealthy machine, which may need that change in order to recover.
+pub(crate) fn refused_repair(machine: &TalosMachine) -> Option<Finding<'_>> {
+    ichor_machine_config::repair::fault(machine)?;
+    configuration(machine).filter(|found| found.on.reason == ConfigurationReason::Refused.as_str())
+}
+
 /// A configuration change that waits at a gate, under the reason of that gate.
 pub(crate) fn gated_configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let obstacle = machine.configuration_obstacle()?;

@@ -34,7 +34,7 @@ pub(super) fn link(mtu: u32) -> String {
     document("LinkConfig", &format!("name: eth0\nmtu: {mtu}"))
 }
 
-fn mirror(host: &str) -> String {
+pub(super) fn mirror(host: &str) -> String {
     document(
         "RegistryMirrorConfig",
         &format!("name: ghcr.io\nskipFallback: true\nendpoints: [{{url: 'https://{host}'}}]"),

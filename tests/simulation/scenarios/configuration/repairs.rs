@@ -1,10 +1,11 @@
 //! A correction reaches the machine that its patch has broken, without another command.
 
+use ichor_bed::sim::Fault;
 use ichor_bed::sim::TalosVersion::V1_14;
 use serde_json::json;
 
 use super::fixture::{on_cluster, until_unlocked};
-use super::late_damage::{MACHINES, NOBODY, link, rule};
+use super::late_damage::{MACHINES, NOBODY, link, mirror, rule};
 use super::{allow, create, delete, document, entries, having, machine, replace, until};
 use crate::cases::procedures::reboot;
 use crate::clock;
@@ -245,6 +246,13 @@ fn a_stuck_reboot_names_the_patch_and_lends_its_lock_to_the_repair_alone() {
                 "controlplane",
                 &Class::Service.patch("unrelated"),
             );
+            let service = "name: tool\nenvironment: [TOOL=unrelated]";
+            create(
+                world,
+                "service",
+                "controlplane",
+                &document("ExtensionServiceConfig", service),
+            );
             match &right {
                 Some(right) => replace(world, "net", right),
                 None => delete(world, "net"),
@@ -401,4 +409,98 @@ fn a_repair_whose_request_is_lost_is_repeated_during_the_reboot() {
             );
         });
     }
+}
+
+#[test]
+fn a_repair_is_not_repeated_after_a_lost_response_and_waits_for_manage_mode() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        strand(world, "cp-2", &link(9216), "mtu").await;
+        let node = world.machine("cp-2");
+        node.reconfigure(node.config(), ichor_talos::ApplyMode::Now);
+        world.edit_cluster(json!({"mode": "Observe", "rollout": closed_window()}));
+        replace(world, "net", &link(1500));
+        clock::minutes(4).await;
+        assert_eq!(world.trials().len(), 3);
+        node.fault("ApplyConfiguration", Fault::AnswerLate);
+        world.edit_cluster(json!({"mode": "Manage"}));
+        until_repaired(world, "cp-2", "9216").await;
+        assert_eq!(world.trials().len(), 4);
+    });
+}
+
+#[test]
+fn a_dead_mirror_in_a_repair_reaches_no_second_machine() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        strand(world, "cp-2", &link(9216), "mtu").await;
+        let patch = format!("{}---\n{}", link(1500), mirror("203.0.113.5"));
+        replace(world, "net", &patch);
+        clock::minutes(30).await;
+        assert_eq!(having(world, "203.0.113.5"), ["cp-2"]);
+        prints(world, "kubectl ichor why", 4, &["cannot pull images"]).await;
+        replace(world, "net", &link(1500));
+        until(world, "net", "Applied").await;
+    });
+}
+
+#[test]
+fn a_repair_whose_trial_fails_can_be_resumed() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        super::fixture::pin_agents(world).await;
+        create(world, "net", "cp-2", &Class::Network.patch("harmless"));
+        until(world, "net", "Applied").await;
+        let node = world.machine("cp-2");
+        world.faults().hung_boots.insert(node.now().boot_id);
+        clock::minutes(3).await;
+        replace(world, "net", &Class::Network.patch("corrected"));
+        super::until_not_applied(world, "cp-2", "Refused").await;
+        assert_mentions(&world.follow_advice("Refused").await, &["resume tcp/net"]);
+        world.until(5, "the trial", || node.is_on_trial()).await;
+        world.faults().hung_boots.clear();
+        until(world, "net", "Applied").await;
+        assert_eq!(world.trials().len(), 3);
+    });
+}
+
+#[test]
+fn the_trial_of_a_late_repair_is_not_reported_as_overdue() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        create(world, "net", "cp-2", &Class::Network.patch("harmless"));
+        until(world, "net", "Applied").await;
+        world.edit_cluster(json!({"configuration": {"settle": "2m"}}));
+        create(world, "tool", "cp-2", &Class::Live.patch("breaks-now"));
+        super::until_not_applied(world, "cp-2", "NotWell").await;
+        replace(world, "net", &Class::Network.patch("edited"));
+        let node = world.machine("cp-2");
+        world.until(5, "the trial", || node.is_on_trial()).await;
+        clock::minutes(1).await;
+        let machine = machine(world, "cp-2");
+        let applied = machine.condition("ConfigApplied").unwrap();
+        assert_mentions(&applied.message, &["trial in progress"]);
+    });
+}
+
+#[test]
+fn a_machine_that_is_ready_only_briefly_after_a_boot_gets_its_repair() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        super::fixture::pin_agents(world).await;
+        create(world, "net", "cp-2", &Class::Network.patch("harmless"));
+        until(world, "net", "Applied").await;
+        clock::minutes(10).await;
+        world.cut_power("cp-2").await;
+        clock::minutes(3).await;
+        world.restore_power("cp-2").await;
+        world
+            .until(5, "the boot", || machine(world, "cp-2").is("Ready"))
+            .await;
+        let boot = world.machine("cp-2").now().boot_id;
+        world.faults().hung_boots.insert(boot);
+        clock::minutes(5).await;
+        prints(
+            world,
+            "kubectl ichor why",
+            4,
+            &["last healthy boot", "TalosConfigPatch net"],
+        )
+        .await;
+    });
 }
