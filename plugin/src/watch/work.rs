@@ -6,14 +6,12 @@ use ichor_api::cluster::Reboots;
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::history::TalosHistoryStatus;
-use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::findings::patch::readiness;
 use ichor_diagnosis::{Group, State, findings};
 use ichor_machine_config::boot::reboot_command;
-use ichor_machine_config::on_record;
 use ichor_rules::availability::is_off;
 use tokio::time::Instant;
 
@@ -152,12 +150,9 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
             return Frame::lines([format!("The agent does not apply patch {name}.")])
                 .ending(exit::WAIT);
         };
-        // A removal that has been sent no longer names its patch.
-        let machines = group.machines.iter().filter(|m| !is_off(m));
-        let is_removing = group.patch(name).is_none()
-            && machines
-                .flat_map(|m| on_record(m))
-                .any(|entry| entry.state == EntryState::TakenBack);
+        let mut machines = group.machines.iter().filter(|m| !is_off(m));
+        let is_removing =
+            group.patch(name).is_none() && machines.any(|m| findings::patch::is_removing(m));
         let state = present
             .map(|present| present.state)
             .or(is_removing.then_some(State::Running))

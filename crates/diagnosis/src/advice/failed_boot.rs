@@ -9,6 +9,7 @@ use ichor_api::reason::Reason;
 use ichor_machine_config::boot::{is_reverting, is_verifying};
 use ichor_machine_config::{on_record, repair};
 use ichor_text::abridged;
+use ichor_text::shell::Command;
 
 use super::{Advice, Advisor, revert_patch};
 use crate::objects::name_of;
@@ -16,6 +17,9 @@ use crate::{Finding, Subject};
 
 /// How long a reachable machine may be unhealthy in an ordinary boot.
 const STARTUP: Duration = Duration::from_mins(2);
+
+/// The most patches for which the advice prints a command each.
+const MAX_CHOICES: usize = 3;
 
 impl Advisor<'_> {
     /// Adds the patches to `advice`, before any offer to remove the machine.
@@ -34,7 +38,7 @@ impl Advisor<'_> {
             _ => false,
         };
         let mut machines = self.group.machines.iter().filter(concerns);
-        if let Some((machine, step)) =
+        if let Some((machine, steps)) =
             machines.find_map(|m| Some((m, self.patches_since_boot(m, matter)?)))
         {
             // An upgrade is the newer change, so its undo stays first.
@@ -42,12 +46,16 @@ impl Advisor<'_> {
             let at = first
                 .filter(|_| is_upgraded(machine))
                 .map_or(0, |first| first + 1);
-            advice.steps.insert(at, step);
+            advice.steps.splice(at..at, steps);
         }
         advice
     }
 
-    fn patches_since_boot(&self, machine: &TalosMachine, matter: &Finding<'_>) -> Option<Advice> {
+    fn patches_since_boot(
+        &self,
+        machine: &TalosMachine,
+        matter: &Finding<'_>,
+    ) -> Option<Vec<Advice>> {
         let (first, record) = (machine.since_healthy_boot().first()?, machine.recovery());
         // The agent reverts a boot-time change by itself.
         if machine.is_being_deleted()
@@ -90,13 +98,22 @@ impl Advisor<'_> {
             name_of(&machine.metadata),
             abridged(&patches.iter().map(describe).collect::<Vec<_>>(), 10)
         );
-        let only = patches
-            .keys()
-            .next()
-            .filter(|_| patches.len() == 1 && is_stuck && !is_upgraded(machine));
-        Some(match only.and_then(|name| self.group.patch(name)) {
-            Some(patch) => revert_patch(patch, &text, true, &self.here),
-            None => Advice::note(text),
+        let names = patches.keys().filter(|_| is_stuck && !is_upgraded(machine));
+        let suspects: Vec<_> = names.filter_map(|name| self.group.patch(name)).collect();
+        let revert = |patch, text: &str| revert_patch(patch, text, true, &self.here);
+        Some(match suspects[..] {
+            [only] if patches.len() == 1 => vec![revert(only, &text)],
+            _ if suspects.len() > MAX_CHOICES => {
+                let text = format!("{text} To see the order of the changes:");
+                vec![self.run(text, Command::new("kubectl ichor history"))]
+            }
+            _ => {
+                let choices = suspects.into_iter().map(|patch| {
+                    let name = name_of(&patch.metadata);
+                    revert(patch, &format!("One possible cause is {name}."))
+                });
+                [Advice::note(text)].into_iter().chain(choices).collect()
+            }
         })
     }
 }

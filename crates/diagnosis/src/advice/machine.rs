@@ -351,7 +351,7 @@ Some(Ready::IdentityMismatch) => self.run(
             }
             Some(ConfigurationReason::Refused) if let Some(patch) = self.guarded_patch(machine) => {
                 let (text, command) = super::correct_patch(patch);
-                self.run(text, command)
+                self.run(text, command).or([super::patch::consent(patch, &self.here)])
             }
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",

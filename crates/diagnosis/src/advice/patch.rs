@@ -57,6 +57,20 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
     advice.map(|(text, command)| Advice::run(text, command, here))
 }
 
+/// How to add a name to `spec.allow`, which `update-patch` does not edit.
+pub(super) fn consent(patch: &TalosConfigPatch, here: &str) -> Advice {
+    let (name, text) = (
+        name_of(&patch.metadata),
+        "If the change is intended, set spec.allow",
+    );
+    if is_from_git(patch) {
+        let find = ichor("where", &format!("tcp/{name}"));
+        return Advice::run(format!("{text} in Git. To find the file:"), find, here);
+    }
+    let edit = Command::new("kubectl edit tcp").arg(name);
+    Advice::run(format!("{text}:"), edit, here)
+}
+
 /// How to revert the last change of `patch`, after `text`. `is_whole` means that none of its settings should stay.
 pub fn revert_patch(patch: &TalosConfigPatch, text: &str, is_whole: bool, here: &str) -> Advice {
     if let Some(undo) = undo_patch(patch, text, is_whole, here) {

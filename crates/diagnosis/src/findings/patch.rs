@@ -52,6 +52,13 @@ pub fn awaits_schedule(machine: &TalosMachine) -> bool {
     )
 }
 
+/// Whether the machine's record has an unfinished removal of a setting, which may be on trial or
+/// have failed. Once a removal is sent, its entry no longer names the patch.
+pub fn is_removing(machine: &TalosMachine) -> bool {
+    let recorded = ichor_machine_config::on_record(machine);
+    recorded.iter().any(|entry| entry.patch.is_empty())
+}
+
 /// The patches, including deleted ones, whose last change has yet to be sent to one of `targets`.
 pub fn pending<'a>(
     patches: &'a [TalosConfigPatch],

@@ -13,7 +13,7 @@ use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Log, MORE, Present, bound_names, brief_cause, has_reached, number};
-use crate::findings::patch::{LISTED, machines, readiness};
+use crate::findings::patch::{LISTED, is_removing, machines, readiness};
 use crate::objects::{name_of, namespace_of};
 use crate::{State, Subject, findings};
 
@@ -247,9 +247,8 @@ impl<'g> Log<'_, 'g> {
     fn deletion(&mut self, mut change: ChangeRecord) -> bool {
         let has_values = |machine: &&&TalosMachine| {
             let had_values = has_reached(&change, name_of(&machine.metadata));
-            on_record(machine).iter().any(|entry| {
-                entry.patch == change.name || (had_values && entry.state == EntryState::TakenBack)
-            })
+            let mut entries = on_record(machine).iter();
+            entries.any(|entry| entry.patch == change.name) || (had_values && is_removing(machine))
         };
         let pending = self
             .group

@@ -1,5 +1,5 @@
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use serde_json::{Value, from_value, json};
 
 use super::*;
@@ -189,4 +189,26 @@ fn the_estimate_ignores_skipped_machines_and_interrupted_upgrades() {
         Component::ALL.map(|component| pace.seconds(component, 3)),
         [Some(300), None]
     );
+}
+
+#[test]
+fn a_deletion_lasts_through_every_state_of_the_removal() {
+    let mut history = TalosHistoryStatus::default();
+    history.patches.insert("p".to_owned(), "p/1".to_owned());
+    let mut result = |entries: Value| {
+        let machine: TalosMachine = from_value(json!({
+            "metadata": {"name": "m"}, "status": {"configuration": entries},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+        }))
+        .unwrap();
+        let group = crate::group_all([], [&machine], [], None).remove(0);
+        update(&mut history, &group, Some(&[]), at(100));
+        (history.changes[0].done, history.changes[0].result)
+    };
+    let entry = |patch, state| json!([{"map": "LinkConfig", "key": "eth0", "value": "{}", "patch": patch, "state": state}]);
+    assert_eq!(result(entry("p", "Applied")), (0, None));
+    for state in ["Tried", "Failed", "Sending", "TakenBack"] {
+        assert_eq!(result(entry("", state)), (0, None), "{state}");
+    }
+    assert_eq!(result(json!([])), (1, Some(ChangeResult::Complete)));
 }

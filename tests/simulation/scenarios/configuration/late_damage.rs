@@ -145,7 +145,12 @@ fn jumbo_frames_need_consent_unless_the_machine_has_them() {
             world,
             WHY,
             4,
-            &["LinkConfig eth0", "ping -M do", "spec.allow: [mtu]"],
+            &[
+                "LinkConfig eth0",
+                "ping -M do",
+                "spec.allow: [mtu]",
+                "kubectl edit tcp jumbo",
+            ],
         )
         .await;
         assert_unchanged(world);

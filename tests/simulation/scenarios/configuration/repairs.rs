@@ -278,6 +278,35 @@ fn a_stuck_reboot_names_the_patch_and_lends_its_lock_to_the_repair_alone() {
 }
 
 #[test]
+fn a_watched_deletion_ends_after_its_last_trial() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        strand(world, "cp-2", &link(9216), "mtu").await;
+        let delete = "kubectl ichor config delete-patch net --yes -w";
+        prints(world, delete, 0, &["(3 of 3 machines done)"]).await;
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            assert_eq!(entries(world, name), [], "{name}");
+        }
+    });
+}
+
+#[test]
+fn each_of_several_suspects_has_its_command() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        create(world, "other", "cp-2", &Class::Live.patch("harmless"));
+        let broken = Class::Network.patch("breaks-after-boot");
+        create(world, "tool", "cp-2", &broken);
+        until(world, "tool", "Applied").await;
+        clock::minutes(10).await;
+        reboot(world, "reboot", "cp-2");
+        clock::minutes(5).await;
+        let commands = ["undo tcp/other", "undo tcp/tool"];
+        prints(world, "kubectl ichor why", 0, &commands).await;
+        world.types("kubectl ichor undo tcp/tool --yes").await;
+        until_repaired(world, "cp-2", "breaks-after-boot").await;
+    });
+}
+
+#[test]
 fn a_rolling_reboot_continues_after_the_advised_undo() {
     on_cluster(AllPurpose, 0, V1_14, async |world| {
         world.edit_cluster(json!({"configuration": {"settle": "2m"}}));
