@@ -1,5 +1,6 @@
 //! Tests the alerts and the dashboard queries with promtool and a real Prometheus.
 
+mod inhibition;
 mod picture;
 mod prometheus;
 

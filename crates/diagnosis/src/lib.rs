@@ -15,6 +15,7 @@ pub mod operation;
 pub mod progress;
 pub mod reachability;
 mod reader;
+pub mod restarts;
 mod state;
 mod suspects;
 

@@ -18,6 +18,11 @@ pub struct Prometheus {
 
 impl Prometheus {
     pub async fn start(env: &TestEnv) -> Self {
+        Self::alerting(env, &json!({"groups": []}), &[]).await
+    }
+
+    /// Also evaluates `more` rules, and sends the alerts to `alertmanagers`.
+    pub async fn alerting(env: &TestEnv, more: &Value, alertmanagers: &[&str]) -> Self {
         let program = build_script("prometheus", |line| eprintln!("{line}")).await;
         let folder = tempfile::tempdir().unwrap();
         // Lower the alert's threshold from 30 minutes.
@@ -25,10 +30,12 @@ impl Prometheus {
         let sooner = rules.replace("> 1800", "> 20");
         assert_ne!(rules, sooner);
         std::fs::write(folder.path().join("rules.yaml"), sooner).unwrap();
+        std::fs::write(folder.path().join("more.yaml"), more.to_string()).unwrap();
         let agent = &env.bed.agents().unwrap().status().await[0];
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": ["rules.yaml"],
+            "rule_files": ["rules.yaml", "more.yaml"],
+            "alerting": {"alertmanagers": [{"static_configs": [{"targets": alertmanagers}]}]},
             "scrape_configs": [{
                 "job_name": "ichor-metrics",
                 "honor_labels": shipped("service-monitor.yaml")["spec"]["endpoints"][0]["honorLabels"],

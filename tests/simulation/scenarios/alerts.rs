@@ -166,3 +166,39 @@ fn the_removal_alert_ignores_exactly_the_reasons_that_are_only_queued() {
         "{queued:?}"
     );
 }
+
+/// The Nodes in `ichor_node_restarting`.
+fn restarting(world: &World) -> Vec<String> {
+    let scrape = world.agents.scrape();
+    let lines = scrape
+        .lines()
+        .filter(|line| line.starts_with("ichor_node_restarting"));
+    lines
+        .map(|line| line.rsplit('"').nth(1).unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn a_node_counts_as_restarting_until_it_returns_or_the_work_needs_action() {
+    on_workers(2, async |world| {
+        let patch = json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}});
+        world.create_patch("pods", "worker-2", &patch);
+        world
+            .until(2, "the trial", || restarting(world) == ["worker-2"])
+            .await;
+        world.settle().await;
+        assert_eq!(restarting(world), [""; 0]);
+
+        crate::cases::procedures::reboot(world, "reboot", "worker-1");
+        world.reach("after-Reboot", "worker-1").await;
+        world.cut_power("worker-1").await;
+        let mut minutes = 0;
+        while world.why().await.0 == 0 {
+            assert_eq!(restarting(world), ["worker-1"], "after {minutes} minutes");
+            clock::minutes(1).await;
+            minutes += 1;
+        }
+        assert!((5..=31).contains(&minutes), "{minutes}");
+        assert_eq!(restarting(world), [""; 0]);
+    });
+}

@@ -1,5 +1,5 @@
-//! Exports the findings that make `kubectl ichor why` exit with 4, and the versions, progress and
-//! window that `kubectl ichor status` shows.
+//! Exports the findings that make `kubectl ichor why` exit with 4, and the versions, progress,
+//! restarts and window that `kubectl ichor status` shows.
 
 use std::fmt;
 use std::sync::PoisonError;
@@ -8,7 +8,7 @@ use ichor_api::upgrade::Component;
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::objects::{is_active_rollout, name_of};
 use ichor_diagnosis::progress::{Progress, running_versions};
-use ichor_diagnosis::{Group, State, findings, group_all};
+use ichor_diagnosis::{Group, State, findings, group_all, restarts};
 use ichor_schedule::window::{Closed, check_windows};
 use kube::runtime::reflector::Store;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -76,7 +76,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
 type Labels = Vec<(&'static str, String)>;
 type OfGroup = fn(&Group<'_>) -> Vec<(Labels, i64)>;
 
-const OF_GROUPS: [(&str, &str, OfGroup); 3] = [
+const OF_GROUPS: [(&str, &str, OfGroup); 4] = [
     (
         "machines_by_version",
         "Machines that run a version of Talos or of the kubelet",
@@ -91,6 +91,11 @@ const OF_GROUPS: [(&str, &str, OfGroup); 3] = [
         "next_window_timestamp_seconds",
         "Unix time at which the next maintenance window opens, or 0 while one is open; absent without valid windows",
         window,
+    ),
+    (
+        "node_restarting",
+        "1 for each Node that Ichor is draining, rebooting or restarting a service on, until that work ends or needs action; otherwise absent",
+        restarting,
     ),
 ];
 
@@ -133,4 +138,13 @@ fn window(group: &Group<'_>) -> Vec<(Labels, i64)> {
         Some(Err(Closed::Until(next))) => vec![(Vec::new(), next.timestamp().as_second())],
         _ => Vec::new(),
     }
+}
+
+fn restarting(group: &Group<'_>) -> Vec<(Labels, i64)> {
+    let named = restarts::expected(group).into_iter().filter_map(|machine| {
+        let name = name_of(&machine.metadata).to_owned();
+        let labels = vec![("machine", name), ("node", machine.identity().node_name?)];
+        Some((labels, 1))
+    });
+    named.collect()
 }

@@ -485,9 +485,10 @@ mod tests {
         let mut member = machine("w-2", "True");
         (member.metadata.deletion_timestamp, member.spec.approved) = (None, true);
         member.metadata.finalizers = Some(vec![ichor_api::names::MACHINE_FINALIZER.into()]);
-        member.status =
-            serde_json::from_value(json!({"talosVersion": "v1.14.1", "identity": {"nodeID": "n"}}))
-                .unwrap();
+        member.status = serde_json::from_value(
+            json!({"talosVersion": "v1.14.1", "identity": {"nodeID": "n", "nodeName": "w-2"}}),
+        )
+        .unwrap();
         for machine in [machine("w-1", "False"), member] {
             writer.apply_watcher_event(&Event::Apply(machine));
         }
@@ -500,7 +501,8 @@ mod tests {
         let (operations, mut writer) = reflector::store();
         let spec =
             json!({"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "worker"}}});
-        let reboot = json!({"metadata": {"name": "o", "namespace": "default"}, "spec": spec});
+        let status = json!({"phase": "Running", "machines": [{"name": "w-2", "phase": "Running", "reason": "Sent"}]});
+        let reboot = json!({"metadata": {"name": "o", "namespace": "default"}, "spec": spec, "status": status});
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value(reboot).unwrap()));
         let cache = cache(machines, clusters);
         cache.operations.set(operations).unwrap();
