@@ -3,6 +3,7 @@
 mod argocd;
 mod flow;
 mod flux;
+mod health;
 mod incident;
 mod scenarios;
 

@@ -9,3 +9,4 @@ mod gitops;
 mod install;
 mod monitoring;
 mod real_talos;
+mod renovate;

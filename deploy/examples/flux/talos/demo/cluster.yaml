@@ -43,8 +43,9 @@ spec:
       - apiVersion: kustomize.toolkit.fluxcd.io/v1
         kind: Kustomization
         # With wait: true, the Kustomization of these files is not Ready while a patch waits for this check.
+        # The optional ichor-health is not Ready while an upgrade needs action, and must not block its fix.
         expression: >-
-          metadata.name == 'ichor-clusters' ||
+          metadata.name in ['ichor-clusters', 'ichor-health'] ||
           status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
       # ...and no backup job is running.
       - apiVersion: batch/v1
