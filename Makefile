@@ -31,7 +31,7 @@ help:
 	@echo "make real-talos    Test the simulator and the agent against real Talos (as root)"
 	@echo "make bench         Run the benchmarks and print their ratios to kubectl"
 	@echo "make bench-upgrade Measure what clients notice of an upgrade of real Talos (as root)"
-	@echo "make generate      Regenerate the CRDs, the chart's files and docs/reference"
+	@echo "make generate      Regenerate the CRDs, the JSON schemas, the chart's files and docs/reference"
 	@echo "make image         Build the agent's image archive"
 	@echo "make package       Build install.yaml and the Helm chart"
 	@echo "make install       Install kubectl-ichor and ichor-agent in ~/.cargo/bin (or CARGO_INSTALL_ROOT)"
@@ -158,7 +158,7 @@ crds:
 
 generate: crds
 	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- reference_is_current reference_page_is_current the_charts_files_are_current
+	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- reference_is_current reference_page_is_current the_charts_files_are_current the_schema_files_are_current
 
 install:
 	@deploy/install.sh

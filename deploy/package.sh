@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Generates install.yaml, the chart's archive, and the manifests for monitoring and Argo CD.
-# Requires kubectl, but not Helm.
+# Generates install.yaml, the archives of the chart and the JSON schemas, and the manifests for
+# monitoring and Argo CD. Requires kubectl, but not Helm.
 #
 # Usage: package.sh [DIRECTORY]      (default: target/install)
 # shellcheck source=deploy/lib.sh
@@ -20,4 +20,6 @@ kubectl kustomize "$root/deploy/argocd" >"$out/argocd-health.yaml"
 cp -R "$root/deploy/chart" "$work/ichor"
 publish <"$root/deploy/chart/templates/_helpers.tpl" >"$work/ichor/templates/_helpers.tpl"
 pack "$work" | gzip -n -9 >"$out/ichor-chart.tgz"
+cp -R "$root/deploy/schemas" "$work/ichor-schemas"
+pack "$work/ichor-schemas" | gzip -n -9 >"$out/schemas.tgz"
 ls "$out"/*.yaml "$out"/*.tgz

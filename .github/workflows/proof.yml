@@ -49,7 +49,7 @@ jobs:
             ~/.cache/ichor/*
             !~/.cache/ichor/proof
           key: proof-programs-${{ matrix.shard }}-${{ hashFiles('tests/support/go/**', 'tests/releases/*/schemas.json') }}
-      - run: sudo apt-get update && sudo apt-get install --yes age busybox libarchive-tools redis-server skopeo zstd
+      - run: sudo apt-get update && sudo apt-get install --yes age busybox libarchive-tools prometheus-alertmanager redis-server skopeo zstd
       - if: startsWith(matrix.shard, 'qemu')
         run: sudo apt-get install --yes mtools ovmf qemu-system-x86 systemd-boot-efi
       - name: Install micromamba, which fetches Garage, and Kubernetes for the real cluster

@@ -6,6 +6,7 @@ pub mod add;
 pub mod approve;
 pub mod backup;
 pub mod cancel;
+pub mod check;
 pub mod completion;
 pub mod config;
 pub mod doctor;
@@ -88,6 +89,7 @@ pub enum Command {
         #[command(subcommand)]
         action: OverrideAction,
     },
+    Check(check::CheckArgs),
     Where(where_::WhereArgs),
     Drain(drain::DrainArgs),
     /// Inspect the removal of a machine
@@ -246,6 +248,7 @@ impl Command {
                     start!(override_::list::run, *all_namespaces)
                 }
             },
+            Self::Check(args) => boxed(|| check::run(args, &session.env, io)).await,
             Self::Version(_) => version::run(session, io).await,
             Self::Completion(args) => completion::run(args, io),
             // These describe the command line itself, so the entry point answers them.

@@ -10,6 +10,7 @@ mod checkout;
 mod edit;
 mod error;
 mod files;
+pub mod local;
 mod locate;
 pub mod location;
 mod past;

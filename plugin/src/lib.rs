@@ -134,7 +134,11 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         .enable_all()
         .build()
         .map_err(|error| Error::failed(format!("failed to start the async runtime: {error}")))?;
-    let code = runtime.block_on(connected(cli, env, io));
+    let code = match &cli.command {
+        // It needs no cluster, but waits for git and kubectl.
+        Command::Check(args) => runtime.block_on(commands::check::run(args, env, io)),
+        _ => runtime.block_on(connected(cli, env, io)),
+    };
     // Do not wait for a running credential plugin or DNS lookup.
     runtime.shutdown_background();
     code

@@ -4,5 +4,6 @@ pub mod error;
 pub mod format;
 pub mod interrupt;
 pub mod io;
+pub mod markdown;
 pub mod output;
 pub mod table;

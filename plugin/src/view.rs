@@ -1,6 +1,7 @@
 //! Renders objects as text and reports. These modules do no I/O.
 
 pub mod backup;
+pub mod check;
 pub mod config;
 pub mod drain;
 pub mod history;

@@ -6,6 +6,7 @@ mod admission;
 mod agent_nodes;
 mod agreement;
 mod alerts;
+mod announcements;
 mod applications;
 mod assessment;
 mod automatic_work;

@@ -7,6 +7,7 @@ mod backup;
 mod bed;
 mod bed_playground;
 mod boot_time;
+mod check;
 mod compatibility;
 mod etcd_size;
 mod faults;

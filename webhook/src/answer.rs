@@ -122,6 +122,12 @@ pub enum Refusal {
     },
 }
 
+impl From<ichor_admission::Violation> for Refusal {
+    fn from(violation: ichor_admission::Violation) -> Self {
+        Self::rule(violation.rule, violation.message)
+    }
+}
+
 impl Refusal {
     /// A denial by `rule`.
     pub fn rule(rule: &'static str, message: impl Into<String>) -> Self {

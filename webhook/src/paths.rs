@@ -9,8 +9,9 @@ pub mod namespace;
 pub mod operation;
 pub mod override_gate;
 mod rollout;
-mod switches;
 mod upgrade;
+
+use ichor_admission::switches;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
@@ -181,7 +182,9 @@ impl Entry {
             tokio::join!(override_gate::judge(judge, request), rules(judge, request));
         // Report GitOps ownership first: other errors are moot if the change must go through Git.
         let mut admitted = gate?;
-        admitted.warnings.extend(switches::warnings(request));
+        admitted
+            .warnings
+            .extend(switches::warnings(|key| request.newly_set(key)));
         match rules {
             Err(Refusal::CannotTell { cause }) if self == Self::Holders => {
                 Ok(admitted.unchecked(request, &cause))

@@ -10,6 +10,8 @@ use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
 use age::armor::ArmoredReader;
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, x25519};
+use ichor_backup_settings::recipients::PublicKeys;
+pub use ichor_backup_settings::recipients::RecipientError;
 
 const BUFFER: usize = 128 << 10;
 /// Takes about half the CPU time of the default level, for about 10% larger backups.
@@ -37,27 +39,6 @@ pub enum Error {
     Io(#[from] io::Error),
 }
 
-/// Why recipients are invalid. The messages never quote an entry, which may be a private key.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecipientError {
-    /// The entry at this index is a private key.
-    #[error(
-        "recipients[{0}] is a private key. Replace the key if it was committed, and use the public key from: age-keygen -y KEY_FILE"
-    )]
-    Private(usize),
-    /// The entry at this index is malformed or of an unsupported type.
-    #[error(
-        "recipients[{0}] is not a native age public key. Use the output of: age-keygen -y KEY_FILE"
-    )]
-    Invalid(usize),
-    /// age refuses to combine the two types.
-    #[error("recipients must not mix post-quantum and X25519 keys")]
-    Mixed,
-    /// Nobody could decrypt the backup.
-    #[error("recipients must not be empty")]
-    Empty,
-}
-
 /// age private keys.
 #[derive(Default)]
 pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
@@ -74,51 +55,30 @@ impl Identities {
 }
 
 /// age public keys of one type.
-pub struct Recipients {
-    keys: Vec<Box<dyn age::Recipient + Send + Sync>>,
-    post_quantum: bool,
-}
+pub struct Recipients(PublicKeys);
 
 impl Recipients {
     /// Parses `spec.backup.recipients`.
     pub fn parse(texts: &[String]) -> Result<Self, RecipientError> {
-        let mut keys: Vec<Box<dyn age::Recipient + Send + Sync>> = Vec::new();
-        let (mut classic, mut post_quantum) = (false, false);
-        for (index, text) in texts.iter().enumerate() {
-            if let Ok(key) = text.trim().parse::<x25519::Recipient>() {
-                classic = true;
-                keys.push(Box::new(key));
-            } else if let Ok(key) = text.trim().parse::<pq::Recipient>() {
-                post_quantum = true;
-                keys.push(Box::new(key));
-            } else if text.contains("AGE-SECRET-KEY-") {
-                return Err(RecipientError::Private(index));
-            } else {
-                return Err(RecipientError::Invalid(index));
-            }
-        }
-        match (classic, post_quantum) {
-            (false, false) => Err(RecipientError::Empty),
-            (true, true) => Err(RecipientError::Mixed),
-            _ => Ok(Self { keys, post_quantum }),
-        }
+        PublicKeys::parse(texts).map(Self)
     }
 
     /// Adds a new key, so that the backup can be read back without the user's private key.
     pub(crate) fn add_ephemeral(&mut self) -> Identities {
-        if self.post_quantum {
+        if self.0.post_quantum {
             let identity = pq::Identity::generate();
-            self.keys.push(Box::new(identity.to_public()));
+            self.0.keys.push(Box::new(identity.to_public()));
             Identities(vec![Box::new(identity)])
         } else {
             let identity = x25519::Identity::generate();
-            self.keys.push(Box::new(identity.to_public()));
+            self.0.keys.push(Box::new(identity.to_public()));
             Identities(vec![Box::new(identity)])
         }
     }
 
     fn encrypt<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
         let keys = self
+            .0
             .keys
             .iter()
             .map(|key| key.as_ref() as &dyn age::Recipient);

@@ -3,8 +3,7 @@
 //! Uses only the four requests that every store implements: list, and plain GET, PUT and DELETE.
 
 mod cause;
-mod config;
-mod tls;
+mod client;
 mod transport;
 
 use std::fs::File;
@@ -20,9 +19,9 @@ use serde::Deserialize;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 pub use self::cause::Cause;
-pub use self::config::{Config, ConfigError};
 pub use self::transport::Http;
 use self::transport::{Transport, read_body};
+pub use ichor_backup_settings::bucket::{Config, ConfigError};
 
 /// The limit of S3 for one PUT.
 const MAX_OBJECT: u64 = 5 << 30;

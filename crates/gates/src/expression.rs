@@ -211,7 +211,7 @@ fn children(node: &mut Expr) -> Vec<&mut IdedExpr> {
 }
 
 /// Whole numbers become `int`, as in Kubernetes. The library's own conversion makes them `uint`.
-fn convert(json: &Json) -> Value {
+pub fn convert(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),

@@ -50,7 +50,8 @@ pub use self::plan::{
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::index::RecordIndex;
 pub use self::record::{
-    is_from_patch, is_newer, is_of, is_secret, left_behind, on_record, remembered, undecryptable,
+    assumed_record, is_from_patch, is_newer, is_of, is_secret, left_behind, on_record, remembered,
+    undecryptable,
 };
 pub use self::risk::{
     Class, Effect, Risk, Sensitivity, guarded_paths, is_only_image, risk, risk_of_replacing,

@@ -96,6 +96,13 @@ pub(crate) fn owned_value(own: &ConfigurationEntry) -> Option<&str> {
     (!own.patch.is_empty()).then_some(own.value.as_str())
 }
 
+/// The record of a machine that runs all of `wanted`, and had no such values before.
+pub fn assumed_record(wanted: &crate::Wanted) -> Vec<ConfigurationEntry> {
+    let each = wanted.iter();
+    each.map(|(entry, (value, patch))| applied(entry, value, patch))
+        .collect()
+}
+
 /// An applied entry without a former value.
 pub(crate) fn applied(entry: &Entry, value: &str, patch: &str) -> ConfigurationEntry {
     ConfigurationEntry {

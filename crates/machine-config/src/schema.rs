@@ -146,7 +146,8 @@ impl Type {
     }
 }
 
-pub(crate) fn suggest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
+/// A hint such as ` (did you mean version?)` if a `known` name is similar, or else an empty string.
+pub fn suggest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
     let name: String = name.to_lowercase().chars().take(100).collect();
     let nearest = known
         .map(|known| (strsim::osa_distance(&name, &known.to_lowercase()), known))

@@ -84,7 +84,7 @@ pub(crate) fn check(
 }
 
 /// `all` starts with the proposed patches, in the order of the report.
-fn add_changes(
+pub(crate) fn add_changes(
     report: &mut Report,
     all: &[ParsedPatch],
     replaced: &[ParsedPatch],
@@ -331,15 +331,9 @@ impl Target<'_> {
 
 /// Reports the services that the firewall closes, if the patch has `changes` to it.
 fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Closure]>) {
-    let is_sent = |action| {
-        matches!(
-            action,
-            Action::Set | Action::Delete | Action::Revert | Action::Remove
-        )
-    };
     for change in changes
         .iter_mut()
-        .filter(|c| is_sent(c.action) && is_firewall(&c.path))
+        .filter(|c| c.action.is_sent() && is_firewall(&c.path))
     {
         let Some(closures) = closures else {
             patch.warn(

@@ -12,7 +12,6 @@ pub mod failure;
 pub mod flow;
 pub mod gather;
 pub mod gitops;
-mod markdown;
 pub mod outcome;
 mod unknown;
 mod variables;

@@ -27,7 +27,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Maintain the cluster", &["reboot", "shutdown", "backup"]),
     ("Control a change", &["start", "pause", "resume", "cancel"]),
-    ("Work with Git", &["where", "override"]),
+    ("Work with Git", &["check", "where", "override"]),
     ("Other commands", &["options", "completion", "version"]),
 ];
 

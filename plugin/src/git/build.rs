@@ -12,9 +12,10 @@ use super::process::{command, ended, said};
 use super::source::{Source, Variables};
 use super::tree::{Gap, Tree};
 use super::{Checkout, Error, Object};
+use crate::ui::io::Env;
 
 /// The annotation in which Kustomize reports the file of an object.
-const ORIGIN: &str = "config.kubernetes.io/origin";
+pub(super) const ORIGIN: &str = "config.kubernetes.io/origin";
 
 /// One rendered source.
 #[derive(Debug)]
@@ -150,31 +151,29 @@ impl Rendered<'_> {
             originals.push((file, checkout.read(file).ok()));
             checkout.write(file, Some(&fields.to_string()))?;
         }
-        let output = kustomize(checkout, &self.source.path).await;
+        let output = kustomize(
+            &checkout.git.access.env,
+            checkout.folder(),
+            &self.source.path,
+        )
+        .await;
         for (file, original) in originals {
             checkout.write(file, original.as_deref())?;
         }
-        let output = output?;
-        if !output.status.success() {
-            let root = format!("{}/", checkout.folder().display());
-            let message = String::from_utf8_lossy(&output.stderr).replace(&root, "");
-            let cause = format!("kubectl kustomize: {}", said(message.as_bytes()));
-            self.tree
-                .gaps
-                .insert(0, Gap::because(&self.source.directory(), cause));
-            return Ok(());
-        }
-        // Trailing blank lines are kept: they can belong to a block scalar.
-        for document in String::from_utf8_lossy(&output.stdout).split_inclusive("\n---\n") {
-            let separated = document
-                .strip_suffix("---\n")
-                .filter(|rest| rest.ends_with('\n'));
-            let document = separated.unwrap_or(document);
-            match self.identify(document, object) {
+        let documents = match output? {
+            Ok(documents) => documents,
+            Err(cause) => {
+                let gap = Gap::because(&self.source.directory(), cause);
+                self.tree.gaps.insert(0, gap);
+                return Ok(());
+            }
+        };
+        for document in documents {
+            match self.identify(&document, object) {
                 Ok(Some(value)) => self.object = Some(value),
                 other => {
                     self.tree.gaps.extend(other.err());
-                    self.others.insert(document.to_owned());
+                    self.others.insert(document);
                 }
             }
         }
@@ -254,28 +253,33 @@ impl Rendered<'_> {
 
     /// The manifest that a rendered object comes from, unless a patch replaced its annotations.
     pub fn origin(&self, object: &Value) -> Option<String> {
-        let origin = object["metadata"]["annotations"][ORIGIN].as_str()?;
-        let origin = ichor_yaml_edit::File::read(origin)?;
-        join(&self.source.path, origin.text(0, &["path"])?)
-            .filter(|file| self.tree.manifests.contains(file))
+        origin(object, &self.source.path).filter(|file| self.tree.manifests.contains(file))
     }
+}
+
+/// The file that Kustomize has reported for an object, when it built `directory`.
+pub(super) fn origin(object: &Value, directory: &str) -> Option<String> {
+    let origin = object["metadata"]["annotations"][ORIGIN].as_str()?;
+    let origin = ichor_yaml_edit::File::read(origin)?;
+    join(directory, origin.text(0, &["path"])?)
 }
 
 fn parse(document: &str) -> Option<Value> {
     serde_saphyr::from_str(document).ok()
 }
 
-/// Runs Kustomize on untrusted files, without network access by Git or HTTP.
+/// Runs Kustomize on untrusted files, without network access by Git or HTTP. Returns the documents,
+/// or why the build failed.
 ///
 /// A built-in transformer can still read a local file or send a GET request to the loopback
 /// address, for which Go uses no proxy. Rendered output is therefore never published.
-async fn kustomize(checkout: &Checkout, directory: &str) -> Result<std::process::Output, Error> {
+pub(super) async fn kustomize(
+    env: &Env,
+    folder: &Path,
+    directory: &str,
+) -> Result<Result<Vec<String>, String>, Error> {
     const NOWHERE: &str = "http://127.0.0.1:0";
-    let mut build = command(
-        "kubectl",
-        &checkout.git.access.env,
-        &checkout.folder().join(directory),
-    );
+    let mut build = command("kubectl", env, &folder.join(directory));
     build
         .env("GIT_ALLOW_PROTOCOL", "none")
         .env("HTTPS_PROXY", NOWHERE)
@@ -288,5 +292,22 @@ async fn kustomize(checkout: &Checkout, directory: &str) -> Result<std::process:
             "LoadRestrictionsNone",
             ".",
         ]);
-    ended(build, "").await
+    let output = ended(build, "").await?;
+    if !output.status.success() {
+        let root = format!("{}/", folder.display());
+        let message = String::from_utf8_lossy(&output.stderr).replace(&root, "");
+        return Ok(Err(format!(
+            "kubectl kustomize: {}",
+            said(message.as_bytes())
+        )));
+    }
+    // Trailing blank lines are kept: they can belong to a block scalar.
+    let text = String::from_utf8_lossy(&output.stdout);
+    let documents = text.split_inclusive("\n---\n").map(|document| {
+        let separated = document
+            .strip_suffix("---\n")
+            .filter(|rest| rest.ends_with('\n'));
+        separated.unwrap_or(document).to_owned()
+    });
+    Ok(Ok(documents.collect()))
 }

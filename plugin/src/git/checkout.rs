@@ -28,7 +28,7 @@ pub(super) struct Git {
 }
 
 /// Environment variables that would point git at a different repository.
-const NOT_OURS: [&str; 6] = [
+pub(super) const NOT_OURS: [&str; 6] = [
     "GIT_DIR",
     "GIT_WORK_TREE",
     "GIT_INDEX_FILE",

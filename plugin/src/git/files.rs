@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
+use std::path::Path;
 
 use ichor_yaml_edit::limits;
 
@@ -72,13 +73,7 @@ impl Checkout {
     }
 
     pub(super) fn read(&self, file: &str) -> Result<String, Unreadable> {
-        let mut file = std::fs::File::open(self.folder().join(file))?;
-        if file.metadata()?.len() > limits::SIZE as u64 {
-            return Err(limits::Error::Size.into());
-        }
-        let mut text = String::new();
-        file.read_to_string(&mut text)?;
-        Ok(text)
+        read(self.folder(), file)
     }
 
     /// Reads a file without which there is no answer.
@@ -96,6 +91,16 @@ impl Checkout {
             None => std::fs::remove_file(path),
         }
     }
+}
+
+pub(super) fn read(folder: &Path, file: &str) -> Result<String, Unreadable> {
+    let mut file = std::fs::File::open(folder.join(file))?;
+    if file.metadata()?.len() > limits::SIZE as u64 {
+        return Err(limits::Error::Size.into());
+    }
+    let mut text = String::new();
+    file.read_to_string(&mut text)?;
+    Ok(text)
 }
 
 /// Bounds what Kustomize would expand. Text without aliases cannot grow, and is not parsed.

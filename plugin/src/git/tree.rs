@@ -6,13 +6,14 @@
 mod directory;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use ichor_gitops::repository::shown;
 use ichor_k8s::json::text;
 use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
-use super::files::{Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, join};
+use super::files::{Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, join, read};
 use super::patch::Patch;
 use super::source::{Files, Source};
 use super::{Checkout, Object, items};
@@ -88,10 +89,10 @@ pub(super) struct Tree {
 }
 
 struct Walk<'w> {
-    checkout: &'w Checkout,
+    folder: &'w Path,
     index: &'w Index,
-    source: &'w Source,
-    object: &'w Object,
+    /// The kinds that must be rendered completely.
+    kinds: &'w [&'w str],
     visited: BTreeSet<String>,
     tree: Tree,
 }
@@ -106,41 +107,63 @@ impl Tree {
         earlier: Option<&Self>,
     ) -> Result<Self, Gap> {
         let root = index.kustomization(&source.path);
-        let mut walk = Walk {
-            checkout,
-            index,
-            source,
-            object,
-            visited: BTreeSet::new(),
-            tree: Self::default(),
-        };
-        walk.check_parameters()?;
+        let kinds = [object.kind.as_str()];
+        let mut walk = Walk::new(checkout.folder(), index, &kinds);
+        walk.check_parameters(source)?;
         let (file, mut fields) = match &root {
             Some(file) => (file.clone(), walk.parse(file)?),
             None => (
                 child(&source.path, KUSTOMIZATIONS[0]),
-                json!({"resources": walk.directory(earlier)?}),
+                json!({"resources": walk.directory(source, object, earlier)?}),
             ),
         };
         let own_patches = items(&fields["patches"]).len();
         for (key, more) in &source.overlay {
             merge(&mut fields[key], more);
         }
-        merge(&mut fields["buildMetadata"], &json!(["originAnnotations"]));
-        walk.kustomization(&file, &mut fields, own_patches, 0)?;
-        let mut tree = Self { root, ..walk.tree };
-        if tree.root.is_none() {
+        let mut tree = walk.finish(&file, fields, own_patches)?;
+        if root.is_none() {
             tree.listings
                 .retain(|listing| listing.kustomization != file);
         }
-        tree.rewritten.insert(file, fields);
-        Ok(tree)
+        Ok(Self { root, ..tree })
+    }
+
+    /// Walks the kustomization `file` in `folder`, for all objects of `kinds`.
+    pub fn of_kustomization(
+        folder: &Path,
+        index: &Index,
+        file: &str,
+        kinds: &[&str],
+    ) -> Result<Self, Gap> {
+        let walk = Walk::new(folder, index, kinds);
+        let fields = walk.parse(file)?;
+        walk.finish(file, fields, usize::MAX)
     }
 }
 
-impl Walk<'_> {
+impl<'w> Walk<'w> {
+    fn new(folder: &'w Path, index: &'w Index, kinds: &'w [&'w str]) -> Self {
+        let (visited, tree) = Default::default();
+        Self {
+            folder,
+            index,
+            kinds,
+            visited,
+            tree,
+        }
+    }
+
+    /// Walks the outermost kustomization, and makes it report the file of each object.
+    fn finish(mut self, file: &str, mut fields: Value, own_patches: usize) -> Result<Tree, Gap> {
+        merge(&mut fields["buildMetadata"], &json!(["originAnnotations"]));
+        self.kustomization(file, &mut fields, own_patches, 0)?;
+        self.tree.rewritten.insert(file.to_owned(), fields);
+        Ok(self.tree)
+    }
+
     fn read(&self, file: &str) -> Result<String, Gap> {
-        let read = self.checkout.read(file);
+        let read = read(self.folder, file);
         read.and_then(|content| check_aliases(&content).map(|()| content))
             .map_err(|cause| Gap::unreadable(file, cause))
     }
@@ -158,11 +181,11 @@ impl Walk<'_> {
     }
 
     /// Argo CD's parameter files can rename or patch any object. Image updates cannot.
-    fn check_parameters(&self) -> Result<(), Gap> {
-        if self.source.files == Files::Generated {
+    fn check_parameters(&self, source: &Source) -> Result<(), Gap> {
+        if source.files == Files::Generated {
             return Ok(());
         }
-        let prefix = child(&self.source.path, ".argocd-source");
+        let prefix = child(&source.path, ".argocd-source");
         for file in self
             .index
             .files
@@ -275,7 +298,7 @@ impl Walk<'_> {
 
     fn is_other_kind(&self, value: &Value) -> bool {
         let kind = text(value, "/kind");
-        !matches!(kind, "" | "List") && kind != self.object.kind
+        !matches!(kind, "" | "List") && !self.kinds.contains(&kind)
     }
 
     fn generators(&mut self, file: &str, fields: &mut Value) -> Result<(), Gap> {

@@ -5,6 +5,7 @@
 mod support;
 
 mod backup;
+mod check;
 mod command_line;
 mod commands;
 mod config;

@@ -30,6 +30,8 @@ pub struct Monitor {
     boots: BTreeMap<String, (String, String)>,
     /// The operation and machine of each reboot that a user requested, and that was used.
     requested_reboots: BTreeSet<(String, String)>,
+    /// The kernel modules that each boot has loaded, by its ID. Talos unloads none.
+    modules: BTreeMap<String, BTreeSet<String>>,
     /// When a machine was last changed, or a user last ran a command.
     pub progressed_at: Duration,
     pub calls: Vec<Call>,
@@ -71,6 +73,13 @@ pub fn component_version(machine: &Node, component: &str) -> Option<String> {
             .take_while(|c| c.is_alphanumeric() || *c == '.')
             .collect(),
     )
+}
+
+/// The names in the KernelModuleConfig documents.
+fn modules(config: &str) -> BTreeSet<String> {
+    let documents = config.split("kind: KernelModuleConfig").skip(1);
+    let names = documents.filter_map(|rest| rest.lines().find(|line| line.starts_with("name:")));
+    names.map(str::to_owned).collect()
 }
 
 impl World {
@@ -226,6 +235,8 @@ impl World {
             let mut monitor = self.monitor();
             monitor.progressed_at = clock::elapsed();
             monitor.calls.push(call.clone());
+            let loaded = monitor.modules.entry(boot_id.clone()).or_default();
+            loaded.extend(modules(&machine.active_config()));
             monitor
                 .sent
                 .insert((name.clone(), boot_id.clone(), method.to_owned()))
@@ -354,6 +365,7 @@ impl World {
         // A request justifies one reboot of its own, and a reboot for another cause does not use it up.
         machine.boot_slots()[0] != machine.system()
             || environment(&machine.config()) != environment(&booted)
+            || !monitor.modules[&machine.now().boot_id].is_subset(&modules(&machine.config()))
             || !self.is_healthy(machine)
             || requests.any(|operation| {
                 monitor

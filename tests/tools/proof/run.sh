@@ -47,7 +47,11 @@ prepare() {
   beds) tests/support/go/build.sh etcd-3.7 ;;
   release) for release in e004a3ce "$(<tests/releases/latest)"; do tests/releases/build.sh "$release"; done ;;
   stores) for server in garage minio; do tests/support/go/fetch-s3-server.sh $server; done ;;
-  prometheus) for program in promtool prometheus; do tests/support/go/build.sh $program; done ;;
+  prometheus)
+    command -v prometheus-alertmanager >/dev/null || die "Alertmanager is not installed. Run: apt-get install prometheus-alertmanager"
+    for program in promtool prometheus; do tests/support/go/build.sh $program; done
+    ;;
+  renovate) provide ICHOR_RENOVATE tests/real/renovate/install.sh ;;
   ceph) tests/support/go/fetch-ceph.sh ;;
   gitops) make gitops ;;
   image)

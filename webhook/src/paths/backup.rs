@@ -1,12 +1,7 @@
 //! Admission rules for `spec.backup` of a TalosCluster.
 
-use std::fmt::Display;
-
+use ichor_admission::cluster;
 use ichor_api::TalosCluster;
-use ichor_backup::layers::Recipients;
-use ichor_backup::store::Config;
-use ichor_schedule::window::next_time;
-use ichor_text::printable;
 
 use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
@@ -14,7 +9,6 @@ use crate::judge::Judge;
 use crate::record::OverrideUse;
 use crate::review::{Operation, Request};
 
-const BACKUP: &str = "backup";
 const BACKUP_GATE: &str = "backup-gate";
 
 /// Whether `new` can deliver backups to someone whom `old` did not. Every field of `s3` counts,
@@ -50,30 +44,15 @@ pub(super) async fn authorize(
     })
 }
 
-/// Checks only changed settings, so that stored ones never prevent another change.
 pub(super) fn validate(request: &Request) -> Result<(), Refusal> {
-    let old = match request.operation {
+    let old: Option<TalosCluster> = match request.operation {
         Operation::Create => None,
-        Operation::Update => request.stored::<TalosCluster>()?.spec.backup,
+        Operation::Update => Some(request.stored()?),
         Operation::Delete | Operation::Other => return Ok(()),
     };
-    let new = request.wanted::<TalosCluster>()?.spec.backup;
-    let Some(spec) = new.filter(|new| Some(new) != old.as_ref()) else {
-        return Ok(());
-    };
-    if let Some(schedule) = &spec.schedule {
-        next_time(schedule, spec.time_zone.as_deref(), ichor_clock::now()).map_err(invalid)?;
-    } else if spec.time_zone.is_some() {
-        return Err(invalid("timeZone requires a schedule"));
-    }
-    Recipients::parse(&spec.recipients).map_err(invalid)?;
-    Config::from_spec(&spec.s3).map_err(|error| invalid(format!("s3.{error}")))?;
-    Ok(())
-}
-
-fn invalid(error: impl Display) -> Refusal {
-    Refusal::rule(
-        BACKUP,
-        format!("spec.backup.{}", printable(&error.to_string())),
-    )
+    Ok(cluster::backup(
+        old.as_ref(),
+        &request.wanted()?,
+        ichor_clock::now(),
+    )?)
 }

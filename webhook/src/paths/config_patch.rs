@@ -1,12 +1,12 @@
 //! Validates the content and the target of a TalosConfigPatch.
 
 use futures::future::try_join_all;
+use ichor_admission::patch::{TARGET, named_machines};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::{ReadError, is_object_name};
 use ichor_machine_config::admit;
 use ichor_machine_config::patch_text::PatchError;
-use ichor_rules::deletion::list;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
@@ -14,8 +14,6 @@ use crate::review::{Operation, Request};
 
 /// Name of the rule that a patch must be valid.
 pub const PATCH: &str = "patch";
-/// Name of the rule that validates a patch's target.
-pub const TARGET: &str = "target";
 
 /// For a target with more names than this, all machines are listed.
 const SINGLE_READS: usize = 8;
@@ -114,8 +112,7 @@ async fn machines(
     Ok(try_join_all(reads).await?.into_iter().flatten().collect())
 }
 
-/// Named machines must not belong to another cluster. Missing machines cause only a warning,
-/// because a GitOps sync may create objects in any order.
+/// Returns a warning about missing machines.
 async fn target(
     judge: &Judge,
     request: &Request,
@@ -139,33 +136,11 @@ async fn target(
     let Some(named) = &target.machines else {
         return Ok(None);
     };
-    let cluster = &patch.spec.cluster_ref.name;
     let there = machines(judge, &request.namespace, named).await?;
-    let of = |name: &String| {
+    let find = |name: &str| {
         there
             .iter()
-            .find(|machine| machine.metadata.name.as_ref() == Some(name))
+            .find(|m| m.metadata.name.as_deref() == Some(name))
     };
-    if let Some(other) = named
-        .iter()
-        .filter_map(of)
-        .find(|machine| machine.spec.cluster_ref.name != *cluster)
-    {
-        return Err(Refusal::rule(
-            TARGET,
-            format!(
-                "spec.target of TalosConfigPatch {} lists TalosMachine {}, which belongs to TalosCluster {}. The patch can target only machines of TalosCluster {cluster}",
-                request.name(),
-                other.metadata.name.as_deref().unwrap_or_default(),
-                other.spec.cluster_ref.name
-            ),
-        ));
-    }
-    let missing: Vec<String> = named.iter().filter(|n| of(n).is_none()).cloned().collect();
-    Ok((!missing.is_empty()).then(|| {
-        format!(
-            "spec.target.machines lists names that match no TalosMachine yet: {}",
-            list(&missing)
-        )
-    }))
+    Ok(named_machines(patch, find)?)
 }

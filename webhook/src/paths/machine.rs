@@ -1,5 +1,6 @@
 //! Admission rules for creating, updating and deleting TalosMachines.
 
+use ichor_admission::machine::second_control_plane;
 use ichor_api::cluster::Approval;
 use ichor_api::conditions::TRANSITIONING;
 use ichor_api::{
@@ -7,7 +8,7 @@ use ichor_api::{
 };
 use ichor_rules::availability::has_failed;
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::count::{Basis, count, counts_as_approved};
+use ichor_rules::count::{Basis, count};
 use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::{mode, unique, workers};
@@ -25,8 +26,6 @@ use crate::review::{Operation, Request};
 pub const UNIQUE: &str = "unique";
 /// Name of the rule on labels that patches select by.
 pub const SELECTED: &str = "selected";
-/// Name of the rule that prevents a second control plane if `spec.controlPlane.count` is 1.
-pub const SINGLE_CONTROL_PLANE: &str = "single-control-plane";
 /// The rule that `spec.approval: strict` sends approvals through Git. The plugin enforces it.
 pub const STRICT_APPROVAL: &str = "strict-approval";
 
@@ -369,32 +368,4 @@ async fn selected(
         }
     }
     Ok(())
-}
-
-/// Denies the approval of a second control plane if the cluster declares only one.
-fn second_control_plane(
-    cluster: &TalosCluster,
-    machines: &[TalosMachine],
-    name: &str,
-) -> Result<(), Refusal> {
-    if cluster.spec.control_plane.count != 1 {
-        return Ok(());
-    }
-    let others: Vec<String> = machines
-        .iter()
-        .filter(|m| counts_as_approved(m))
-        .filter_map(|m| m.metadata.name.clone())
-        .filter(|other| other != name)
-        .collect();
-    if others.is_empty() {
-        return Ok(());
-    }
-    Err(Refusal::rule(
-        SINGLE_CONTROL_PLANE,
-        format!(
-            "cannot approve control plane {name}: spec.controlPlane.count is 1 and {} is already approved. \
-             With two control planes, etcd loses quorum if either fails, and neither can be removed. To grow the cluster, first set spec.controlPlane.count to 3",
-            deletion::list(&others),
-        ),
-    ))
 }

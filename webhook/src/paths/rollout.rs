@@ -1,14 +1,10 @@
 //! Admission rules for `spec.rollout` of a TalosCluster.
-//!
-//! Only new entries are checked, so that a stored one never prevents another change, such as a pause.
-
-use std::fmt::Display;
 
 use futures::future::join_all;
+use ichor_admission::cluster;
 use ichor_api::TalosCluster;
-use ichor_api::rollout::{HealthCheck, RolloutSpec};
-use ichor_gates::health::{self, Collection};
-use ichor_schedule::window;
+use ichor_api::rollout::HealthCheck;
+use ichor_gates::health::Collection;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
 
 use crate::answer::{Admitted, Refusal};
@@ -16,8 +12,6 @@ use crate::judge::Judge;
 use crate::policy::NEEDS_OVERRIDE;
 use crate::review::Request;
 
-const WINDOW: &str = "window";
-const HEALTH_CHECK: &str = "health-check";
 const NEEDS_LIST: &str = "needs-list";
 
 pub(super) async fn judge(
@@ -26,28 +20,18 @@ pub(super) async fn judge(
     old: Option<&TalosCluster>,
 ) -> Result<Admitted, Refusal> {
     let new: TalosCluster = request.wanted()?;
-    let empty = RolloutSpec::default();
-    let (before, after) = (old.map_or(&empty, TalosCluster::rollout), new.rollout());
-    for (index, window) in added(&before.windows, &after.windows) {
-        window::closed_until(window, ichor_clock::now())
-            .map_err(|error| invalid(WINDOW, "windows", index, error))?;
-    }
-    // Checks that ran against another cluster were never authorized for this one.
-    let becomes_local = new.is_local() && !old.is_some_and(TalosCluster::is_local);
-    let known = if becomes_local { &empty } else { before };
-    let mut reviews = Vec::new();
-    for (index, check) in added(&known.health_checks, &after.health_checks) {
-        health::compile(check)
-            .map_err(|error| invalid(HEALTH_CHECK, "healthChecks", index, error))?;
-        if new.is_local() {
-            reviews.push(require_list(judge, request, index, check));
-        }
-    }
+    cluster::rollout(old, &new, ichor_clock::now())?;
+    let checks = cluster::new_health_checks(old, &new).into_iter();
+    let reviews = checks
+        .filter(|_| new.is_local())
+        .map(|(index, check)| require_list(judge, request, index, check));
+    let reviews: Vec<_> = reviews.collect();
     let mut admitted = Admitted::default();
     for warning in join_all(reviews).await {
         admitted.warnings.extend(warning?);
     }
-    if after.allow_downtime && !before.allow_downtime && !request.exempt {
+    let was_allowed = old.is_some_and(|old| old.rollout().allow_downtime);
+    if new.rollout().allow_downtime && !was_allowed && !request.exempt {
         let change = "spec.rollout.allowDowntime lets the agent reboot the only control plane or the last worker, so enabling it";
         admitted.crossing = Some(
             judge
@@ -56,18 +40,6 @@ pub(super) async fn judge(
         );
     }
     Ok(admitted)
-}
-
-fn added<'a, T: PartialEq>(before: &[T], after: &'a [T]) -> Vec<(usize, &'a T)> {
-    after
-        .iter()
-        .enumerate()
-        .filter(|(_, entry)| !before.contains(entry))
-        .collect()
-}
-
-fn invalid(rule: &'static str, list: &str, index: usize, error: impl Display) -> Refusal {
-    Refusal::rule(rule, format!("spec.rollout.{list}[{index}].{error}"))
 }
 
 /// The result of a check reveals the objects, so its author must be allowed to read them. Returns

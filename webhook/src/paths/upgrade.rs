@@ -1,9 +1,9 @@
 //! Admission rules for upgrade targets. An installer runs as root, so choosing one is privileged.
 
+use ichor_admission::cluster::unused_consent;
 use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_upgrade::untested;
 
 use super::machine::SELECTED;
 use super::operation::UPGRADE_GATE;
@@ -41,12 +41,7 @@ pub(super) async fn cluster(
                     .await?,
             );
         }
-        if let (None, Some(next)) = (untested::permitted(&new), untested::next()) {
-            admitted.warnings.push(format!(
-                "{ALLOW_UNTESTED} permits nothing now, because this release of Ichor accepts only v{}. A later version takes effect when you upgrade Ichor",
-                next.talos
-            ));
-        }
+        admitted.warnings.extend(unused_consent(&new));
     }
     // Only a warning: a refusal would fail the sync of the whole commit, which may contain the fix.
     if old.is_some_and(|old| {

@@ -45,8 +45,12 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
-        let requests = http(config.client()?.read_timeout(IDLE))?;
-        Ok(Self::over(config, requests, http(config.client()?)?))
+        let requests = http(super::client::builder(config)?.read_timeout(IDLE))?;
+        Ok(Self::over(
+            config,
+            requests,
+            http(super::client::builder(config)?)?,
+        ))
     }
 
     pub(super) fn over(config: &Config, requests: Http, uploads: Http) -> Self {

@@ -5,12 +5,12 @@ use serde_json::Value;
 
 use super::gather::Gathered;
 use super::gitops;
-use super::markdown::escape;
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::git::{Change, Description, Error, Object, Outcome, Proposal, Work};
 use crate::plan::write::PullRequest;
 use crate::ui::error::ichor;
+use crate::ui::markdown::escape;
 
 /// A new machine for a cluster that Git manages.
 #[derive(Clone, Copy, Debug)]

@@ -20,8 +20,8 @@ use crate::view::config::plan::Report;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("config plan -f patches.yaml"))]
 pub struct ConfigPlanArgs {
-    /// A file with TalosConfigPatch manifests and their Secrets, or a Talos patch. Use - for stdin. Can be repeated
-    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    /// A file or directory with TalosConfigPatch manifests and their Secrets, or a Talos patch. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::AnyPath)]
     pub filename: Vec<PathBuf>,
     /// The role that a Talos patch targets. Defaults to both roles. Manifests have their own target
     #[arg(long, value_parser = role())]
@@ -31,7 +31,7 @@ pub struct ConfigPlanArgs {
 /// Exits with 3 if a patch is invalid or refused. It only reads, and prints no values.
 pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "config plan")?;
-    let input = Input::read(&args.filename, io)?;
+    let input = Input::read(&args.filename, &session.env, io).await?;
     let namespace = Some(session.namespace.as_str());
     let (clusters, machines, stored) = tokio::join!(
         resources::clusters(session, namespace, None),
@@ -41,7 +41,10 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
     session.tell(io);
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
     let all = input.patches(&session.namespace, &clusters, &stored, args.role)?;
-    let mut report = Report::default();
+    let mut report = Report {
+        not_checked: input.not_checked.clone(),
+        ..Report::default()
+    };
     for proposed in &all {
         let name = &proposed.patch.spec.cluster_ref.name;
         let Some(cluster) = clusters

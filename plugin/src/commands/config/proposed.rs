@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use crate::client::resources::name_of;
 use crate::commands::config::files::{self, unreadable};
+use crate::git::local::{Manifests, Place};
 use crate::ui::error::Error;
-use crate::ui::io::Io;
+use crate::ui::io::{Env, Io};
 
 #[derive(Default)]
 pub struct Input {
@@ -23,12 +24,26 @@ pub struct Input {
     secrets: BTreeMap<(String, String), String>,
     /// Talos patches without a manifest.
     bare: Vec<(PathBuf, String)>,
+    /// Ichor's other objects, and the parts of a directory that were not read.
+    pub not_checked: Vec<String>,
 }
 
 impl Input {
-    pub fn read(paths: &[PathBuf], io: &mut Io<'_>) -> Result<Self, Error> {
+    pub async fn read(paths: &[PathBuf], env: &Env, io: &mut Io<'_>) -> Result<Self, Error> {
         let mut input = Self::default();
-        for path in paths {
+        let (directories, files): (Vec<_>, Vec<_>) = paths.iter().partition(|path| path.is_dir());
+        for path in directories {
+            let mut found = Manifests::default();
+            found.read(&Place::new(path)?, env).await?;
+            for manifest in &found.all {
+                input.add(
+                    manifest.file.as_ref().map_or(path.as_path(), Path::new),
+                    &manifest.object,
+                )?;
+            }
+            input.not_checked.extend(found.gaps);
+        }
+        for path in files {
             let documents = files::read(path, io)?;
             if documents.objects.is_empty() {
                 input.bare.push((path.clone(), documents.text));
@@ -38,12 +53,18 @@ impl Input {
             }
         }
         if input.manifests.is_empty() && input.bare.is_empty() {
-            return Err(Error::usage("the input contains no TalosConfigPatch"));
+            let next = "To check Ichor's other objects: kubectl ichor check --help";
+            let error = Error::usage("the input contains no TalosConfigPatch");
+            return Err(error.note(if input.not_checked.is_empty() {
+                ""
+            } else {
+                next
+            }));
         }
         Ok(input)
     }
 
-    /// Ignores other kinds, so that the output of `kustomize build` can be previewed.
+    /// Accepts other kinds, so that the output of `kustomize build` can be previewed.
     fn add(&mut self, path: &Path, object: &Value) -> Result<(), Error> {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         if object["kind"] == "TalosConfigPatch" {
@@ -60,6 +81,11 @@ impl Input {
                 ));
             }
             self.manifests.push(patch);
+        } else if ichor_manifests::is_ichor(object) {
+            self.not_checked.push(format!(
+                "{} {name}",
+                object["kind"].as_str().unwrap_or_default()
+            ));
         } else if object["kind"] == "Secret"
             && object["sops"].is_null()
             && let Ok(secret) = ichor_import::decode::<Secret>(object)

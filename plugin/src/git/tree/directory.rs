@@ -3,15 +3,21 @@
 use std::collections::BTreeSet;
 
 use super::{Gap, Tree, Walk};
-use crate::git::files::{below, child};
+use crate::git::Object;
+use crate::git::files::{below, child, read};
 use crate::git::pattern::{alternatives, wildcard};
-use crate::git::source::Files;
+use crate::git::source::{Files, Source};
 
 impl Walk<'_> {
     /// The `resources` of a generated kustomization. Files that cannot affect the object are left
     /// out, which keeps large repositories fast.
-    pub(super) fn directory(&mut self, earlier: Option<&Tree>) -> Result<BTreeSet<String>, Gap> {
-        let (index, source) = (self.index, self.source);
+    pub(super) fn directory(
+        &mut self,
+        source: &Source,
+        object: &Object,
+        earlier: Option<&Tree>,
+    ) -> Result<BTreeSet<String>, Gap> {
+        let index = self.index;
         let is_flux = source.files == Files::Generated;
         let (recurse, include, exclude) = match &source.files {
             Files::Documents {
@@ -58,11 +64,13 @@ impl Walk<'_> {
                 continue;
             }
             match (path.rsplit('.').next(), is_flux) {
-                (Some("yaml" | "yml"), _) | (Some("json"), false) => match self.is_relevant(file) {
-                    Ok(false) if earlier.is_none_or(|tree| !tree.manifests.contains(file)) => {}
-                    Ok(_) => resources.extend([format!("./{path}")]),
-                    Err(gap) => self.tree.gaps.push(gap),
-                },
+                (Some("yaml" | "yml"), _) | (Some("json"), false) => {
+                    match self.is_relevant(source, object, file) {
+                        Ok(false) if earlier.is_none_or(|tree| !tree.manifests.contains(file)) => {}
+                        Ok(_) => resources.extend([format!("./{path}")]),
+                        Err(gap) => self.tree.gaps.push(gap),
+                    }
+                }
                 (Some("jsonnet"), false) => self
                     .tree
                     .gaps
@@ -73,12 +81,8 @@ impl Walk<'_> {
         Ok(resources)
     }
 
-    fn is_relevant(&self, file: &str) -> Result<bool, Gap> {
-        let (source, object) = (self.source, self.object);
-        let content = self
-            .checkout
-            .read(file)
-            .map_err(|cause| Gap::unreadable(file, cause))?;
+    fn is_relevant(&self, source: &Source, object: &Object, file: &str) -> Result<bool, Gap> {
+        let content = read(self.folder, file).map_err(|cause| Gap::unreadable(file, cause))?;
         if source.files != Files::Generated && content.contains("+argocd:skip-file-rendering") {
             return Ok(false);
         }

@@ -8,8 +8,12 @@ use crate::ui::format::escaped;
 use crate::ui::table::Table;
 
 #[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Report {
     pub patches: Vec<Patch>,
+    /// Ichor's other objects in the input, and the parts of it that were not read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -24,7 +28,7 @@ pub struct Patch {
 #[derive(Serialize)]
 pub struct Group {
     machines: Vec<String>,
-    changes: Vec<Change>,
+    pub changes: Vec<Change>,
 }
 
 #[derive(PartialEq, Serialize)]
@@ -33,6 +37,9 @@ pub struct Change {
     pub action: Action,
     effect: Effect,
     pub notes: Vec<String>,
+    /// Whether the change restarts a service or a static pod.
+    #[serde(skip)]
+    pub restarts: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -51,6 +58,13 @@ pub enum Action {
     Release,
 }
 
+impl Action {
+    /// Whether the machine's configuration changes.
+    pub fn is_sent(self) -> bool {
+        matches!(self, Self::Set | Self::Delete | Self::Revert | Self::Remove)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 enum Effect {
     Live,
@@ -61,9 +75,12 @@ enum Effect {
 }
 
 impl Change {
+    pub fn is_tried(&self) -> bool {
+        self.effect == Effect::Trial
+    }
+
     pub fn needs_reboot(&self) -> bool {
-        self.effect == Effect::Reboot
-            && matches!(self.action, Action::Set | Action::Delete | Action::Revert)
+        self.effect == Effect::Reboot && self.action.is_sent()
     }
 
     pub fn new(entry: &Entry, action: Action, risk: &Risk) -> Self {
@@ -81,6 +98,7 @@ impl Change {
             action,
             effect,
             notes: note.into_iter().collect(),
+            restarts: risk.restarts,
         }
     }
 }
@@ -180,6 +198,12 @@ impl Report {
         if changes.any(|change| change.action == Action::Set) {
             paragraphs.push(vec![
                 "Set has no effect on a machine that already has the value.".to_owned(),
+            ]);
+        }
+        if !self.not_checked.is_empty() {
+            paragraphs.push(vec![
+                format!("Not checked: {}.", abridged(&self.not_checked, 20)),
+                "To check a whole change, with its upgrades and deletions: kubectl ichor check --help".to_owned(),
             ]);
         }
         escaped(paragraphs.join(&String::new()))

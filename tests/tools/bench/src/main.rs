@@ -1,6 +1,7 @@
 //! Runs the benchmarks and prints each result, with its ratio to the equivalent kubectl command.
 
 mod backup;
+mod check;
 mod command;
 mod configuration;
 mod drain;
@@ -68,6 +69,8 @@ enum Part {
     Status,
     /// Prepare a pull request in a large repository.
     Propose,
+    /// Check a pull request with 200 machines and 50 patches, and with ten times as many.
+    Check,
     /// Plan the configuration of many machines.
     Configuration,
     /// Compare the imports of 200 and 600 complete configurations.
@@ -96,6 +99,7 @@ impl Part {
             Self::Drain(drain::Options::default()),
             Self::Status,
             Self::Propose,
+            Self::Check,
             Self::Configuration,
             Self::Import,
             Self::Removal,
@@ -115,6 +119,7 @@ impl Part {
             Self::Status => status::run(size).await,
             Self::Propose => propose::run(size).await,
             Self::Configuration => configuration::run(size),
+            Self::Check => check::run(size).await,
             Self::Import => import::run(size),
             Self::Removal => removal::run(size).await,
             Self::Rollout => rollout::run(size).await,

@@ -12,10 +12,10 @@ use serde_json::Value;
 use super::Run;
 use super::proposal::pointer;
 use crate::actions::write::gitops;
-use crate::actions::write::markdown::escape;
 use crate::git::{Change, Description, Work};
 use crate::plan::write::{Action, Edit};
 use crate::ui::error::ichor;
+use crate::ui::markdown::escape;
 
 /// What a pull request describes.
 #[derive(Clone, Copy)]

@@ -9,9 +9,9 @@ use ichor_upgrade::{Hop, Plan};
 use serde_json::Value;
 
 use super::Run;
-use crate::actions::write::markdown::escape;
 use crate::client::resources;
 use crate::git::Change;
+use crate::ui::markdown::escape;
 
 impl Run<'_> {
     /// The impact and the steps. `in_git` is the cluster's manifest before the change.

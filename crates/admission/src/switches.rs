@@ -2,8 +2,6 @@
 
 use ichor_api::names;
 
-use crate::review::Request;
-
 const SWITCHES: [&str; 12] = [
     names::ACCEPT_CLOSED_PORT,
     names::ACCEPT_REJOIN,
@@ -19,11 +17,11 @@ const SWITCHES: [&str; 12] = [
     names::WAIT_FOR_STORAGE,
 ];
 
-pub(super) fn warnings(request: &Request) -> impl Iterator<Item = String> {
-    let is_unclear = |key: &&str| {
-        let value = request.newly_set(key);
-        value.is_some_and(|value| !["true", "false"].contains(&value))
-    };
+/// `newly_set` returns the value of an annotation, unless the object already had that value.
+pub fn warnings<'v>(newly_set: impl Fn(&str) -> Option<&'v str>) -> Vec<String> {
+    let is_unclear =
+        |key: &&str| newly_set(key).is_some_and(|value| !["true", "false"].contains(&value));
     let unclear = SWITCHES.into_iter().filter(is_unclear);
-    unclear.map(|key| format!("{key} has no effect, because its value is not exactly \"true\""))
+    let warning = |key| format!("{key} has no effect, because its value is not exactly \"true\"");
+    unclear.map(warning).collect()
 }

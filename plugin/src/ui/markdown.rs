@@ -1,4 +1,4 @@
-//! Escapes text for pull request descriptions.
+//! Escapes text for pull request descriptions and job summaries.
 //!
 //! A backslash does not stop Git hosts from acting on mentions, issue references or URLs, but a
 //! code span does. Every word that is not plain letters and digits becomes its own code span,
@@ -7,7 +7,7 @@
 use ichor_text::printable;
 
 /// Returns one line of Markdown that displays `text` and has no other effect.
-pub(super) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let words: Vec<String> = printable(text).split_whitespace().map(word).collect();
     words.join(" ")
 }
@@ -19,10 +19,15 @@ fn word(word: &str) -> String {
         return word.to_owned();
     }
     let (before, after) = (&word[..word.len() - rest.len()], &rest[core.len()..]);
-    let longest_run = core.split(|c| c != '`').map(str::len).max().unwrap_or(0);
+    format!("{before}{}{after}", code(core))
+}
+
+/// Returns a code span that displays `text`.
+pub fn code(text: &str) -> String {
+    let longest_run = text.split(|c| c != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest_run + 1);
     let padding = if longest_run > 0 { " " } else { "" };
-    format!("{before}{fence}{padding}{core}{padding}{fence}{after}")
+    format!("{fence}{padding}{}{padding}{fence}", printable(text))
 }
 
 #[cfg(test)]

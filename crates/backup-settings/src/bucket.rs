@@ -1,13 +1,8 @@
 //! Validates the location of a bucket and its credentials.
 
-use std::net::IpAddr;
-use std::time::Duration;
-
 use ichor_api::backup::S3Bucket;
-use object_store::path::Path;
-use reqwest::redirect::Policy;
-use reqwest::{ClientBuilder, Url};
 use rustls::ClientConfig;
+use url::Url;
 
 /// Why settings are invalid. Each message about the location starts with the name of the field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,17 +65,21 @@ impl Config {
             ca: spec.ca.clone(),
             ..Self::default()
         };
-        Path::parse(spec.prefix.as_deref().unwrap_or_default()).map_err(|_| ConfigError::Prefix)?;
+        if !is_clean(spec.prefix.as_deref().unwrap_or_default()) {
+            return Err(ConfigError::Prefix);
+        }
         config.bucket_url()?;
         config.tls()?;
         Ok(config)
     }
 
-    pub(super) fn region(&self) -> &str {
+    /// The region that requests are signed for.
+    pub fn region(&self) -> &str {
         self.region.as_deref().unwrap_or("us-east-1")
     }
 
-    pub(super) fn bucket_url(&self) -> Result<Url, ConfigError> {
+    /// The URL below which the bucket has its objects.
+    pub fn bucket_url(&self) -> Result<Url, ConfigError> {
         let (bucket, region) = (self.bucket.as_str(), self.region());
         let consists_of = |text: &str, others: &str| {
             text.chars()
@@ -108,7 +107,8 @@ impl Config {
         Ok(url)
     }
 
-    pub(super) fn check_credentials(&self) -> Result<(), ConfigError> {
+    /// Whether the credentials can be sent in a header.
+    pub fn check_credentials(&self) -> Result<(), ConfigError> {
         let mut values = [&self.access_key_id, &self.secret_access_key]
             .into_iter()
             .chain(&self.session_token)
@@ -117,31 +117,20 @@ impl Config {
         is_valid.then_some(()).ok_or(ConfigError::Credentials)
     }
 
-    fn tls(&self) -> Result<Option<ClientConfig>, ConfigError> {
-        let parse = |pem| super::tls::trusting(pem).ok_or(ConfigError::Ca);
+    /// The TLS settings, if they differ from the system's.
+    pub fn tls(&self) -> Result<Option<ClientConfig>, ConfigError> {
+        let parse = |pem| crate::tls::trusting(pem).ok_or(ConfigError::Ca);
         self.ca.as_deref().map(parse).transpose()
     }
+}
 
-    pub(super) fn client(&self) -> Result<ClientBuilder, ConfigError> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let url = self.bucket_url()?;
-        let mut client = ClientBuilder::new()
-            .user_agent(concat!("ichor/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::none())
-            .connect_timeout(Duration::from_secs(10));
-        #[cfg(target_os = "linux")]
-        {
-            client = client.tcp_user_timeout(super::transport::IDLE);
-        }
-        if let Some(tls) = self.tls()? {
-            client = client.tls_backend_preconfigured(tls);
-        } else if url.scheme() == "http" {
-            client = client.tls_certs_only([]);
-        }
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        Ok(if is_local { client.no_proxy() } else { client })
-    }
+/// Whether `prefix` is a path of object names. It may begin and end with a slash.
+fn is_clean(prefix: &str) -> bool {
+    let path = prefix.strip_prefix('/').unwrap_or(prefix);
+    let mut segments = path.strip_suffix('/').unwrap_or(path).split('/');
+    path.is_empty()
+        || (!path.contains(|c: char| c.is_ascii_control())
+            && segments.all(|segment| !["", ".", ".."].contains(&segment)))
 }
 
 #[cfg(test)]
@@ -201,6 +190,16 @@ mod tests {
                 config.bucket_url().map(String::from),
                 expected.map(String::from)
             );
+        }
+    }
+
+    #[test]
+    fn a_prefix_has_no_empty_or_relative_segment() {
+        for prefix in ["", "/", "a", "/a/b/", "a b"] {
+            assert!(is_clean(prefix), "{prefix:?}");
+        }
+        for prefix in ["//", "a//b", "a/../b", ".", "a\n"] {
+            assert!(!is_clean(prefix), "{prefix:?}");
         }
     }
 

@@ -1,0 +1,248 @@
+//! Applies the webhook's rules to the objects of a revision.
+
+use std::collections::BTreeMap;
+
+use ichor_admission::{cluster, machine, patch, switches};
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_machine_config::admit;
+use ichor_rules::unique::{canonical, clash};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::finding::Severity::{NotChecked, Refused, Warning};
+use crate::finding::{Key, Problem};
+use crate::review::Objects;
+
+/// The problems of each object in `after`.
+pub(crate) fn all(
+    before: &Objects,
+    after: &Objects,
+    now: Timestamp,
+) -> BTreeMap<Key, Vec<Problem>> {
+    let mut found = BTreeMap::new();
+    for (key, new) in &after.clusters {
+        found.insert(key.clone(), of_cluster(before.clusters.get(key), new, now));
+    }
+    for (key, new) in &after.patches {
+        found.insert(
+            key.clone(),
+            of_patch(key, before.patches.get(key), new, after),
+        );
+    }
+    let mut claims = Claims::default();
+    let is_placed = |key: &Key, new: &TalosMachine| {
+        before.machines.get(key).is_some_and(|old| {
+            (&old.spec.address, &old.spec.node_name) == (&new.spec.address, &new.spec.node_name)
+        })
+    };
+    let earlier = Claims::of(&before.machines);
+    let mut control_planes = BTreeMap::<_, Vec<TalosMachine>>::new();
+    // Of two machines that conflict, the new one is refused.
+    let mut machines: Vec<_> = after.machines.iter().collect();
+    machines.sort_by_key(|(key, new)| {
+        (
+            !is_placed(key, new),
+            !before
+                .machines
+                .get(key)
+                .is_some_and(|old| old.spec.approved),
+        )
+    });
+    for (key, new) in machines {
+        let mut own = Vec::new();
+        if let Some(clash) = clash(claims.rivals(key, new), new) {
+            own.push(Problem::new(
+                Refused,
+                &format!("/{}", clash.field.replace('.', "/")),
+                clash.to_string(),
+            ));
+        } else if let Some(clash) =
+            clash(earlier.rivals(key, new), new).filter(|_| !is_placed(key, new))
+        {
+            let message = format!(
+                "whether TalosMachine {} has released this {} by then. Until it has, admission refuses the object",
+                clash.with, clash.field
+            );
+            own.push(Problem::new(NotChecked, "", message));
+        }
+        claims.add(key, new);
+        let owner = cluster_key(key, &new.spec.cluster_ref.name);
+        let was_approved = before
+            .machines
+            .get(key)
+            .is_some_and(|old| old.spec.approved);
+        match after.clusters.get(&owner) {
+            None => own.extend(missing(&owner, after)),
+            Some(cluster) if new.is_control_plane() && new.spec.approved => {
+                let others = control_planes.entry(owner).or_default();
+                let second = machine::second_control_plane(cluster, others, &key.name);
+                own.extend(second.err().filter(|_| !was_approved).map(Problem::from));
+                others.push(new.clone());
+            }
+            Some(_) if was_approved && !new.spec.approved => {
+                let message = "whether this is the last worker, whose approval only the RBAC verb override can withdraw";
+                own.push(Problem::new(NotChecked, "", message));
+            }
+            Some(_) => {}
+        }
+        found.insert(key.clone(), own);
+    }
+    found
+}
+
+/// Warnings about the annotations that `new` sets.
+pub(crate) fn switches(old: Option<&Value>, new: &Value) -> Vec<Problem> {
+    let warnings = switches::warnings(|key| {
+        let value = &new["metadata"]["annotations"][key];
+        value
+            .as_str()
+            .filter(|_| old.is_none_or(|old| old["metadata"]["annotations"][key] != *value))
+    });
+    warnings
+        .into_iter()
+        .map(|text| Problem::new(Warning, "/metadata/annotations", text))
+        .collect()
+}
+
+fn cluster_key(member: &Key, name: &str) -> Key {
+    Key {
+        kind: "TalosCluster".to_owned(),
+        name: name.to_owned(),
+        ..member.clone()
+    }
+}
+
+fn missing(cluster: &Key, all: &Objects) -> Vec<Problem> {
+    let unknown = format!(
+        "the rules and effects that depend on {cluster}, because the input has no valid manifest of it"
+    );
+    let mut problems = vec![Problem::new(NotChecked, "", unknown)];
+    if let Some(other) = all
+        .clusters
+        .keys()
+        .find(|own| own.namespace == cluster.namespace)
+    {
+        let message = format!(
+            "spec.clusterRef names {}, but the input has {other}",
+            cluster.name
+        );
+        problems.push(Problem::new(Warning, "/spec/clusterRef", message));
+    }
+    problems
+}
+
+fn of_cluster(old: Option<&TalosCluster>, new: &TalosCluster, now: Timestamp) -> Vec<Problem> {
+    let results = [
+        cluster::backup(old, new, now),
+        cluster::rollout(old, new, now),
+    ];
+    let mut problems: Vec<_> = results
+        .into_iter()
+        .filter_map(Result::err)
+        .map(Problem::from)
+        .collect();
+    problems.extend(
+        cluster::unused_consent(new)
+            .map(|text| Problem::new(Warning, "/metadata/annotations", text)),
+    );
+    problems
+}
+
+fn of_patch(
+    key: &Key,
+    old: Option<&TalosConfigPatch>,
+    new: &TalosConfigPatch,
+    all: &Objects,
+) -> Vec<Problem> {
+    let owner = cluster_key(key, &new.spec.cluster_ref.name);
+    let cluster = all.clusters.get(&owner);
+    let mut problems = cluster.map_or_else(|| missing(&owner, all), |_| Vec::new());
+    let manages_kubernetes =
+        cluster.is_some_and(|own| own.target_version(Component::Kubernetes).is_some());
+    if let Err(error) = admit(&new.spec, manages_kubernetes) {
+        // The webhook does not validate a stored patch again.
+        let is_stored = old.is_some_and(|old| {
+            (&old.spec.patch, &old.spec.allow) == (&new.spec.patch, &new.spec.allow)
+        });
+        let severity = if is_stored { Warning } else { Refused };
+        problems.push(Problem::new(
+            severity,
+            "/spec/patch",
+            format!("the patch is invalid: {error}"),
+        ));
+    }
+    if let Some(source) = &new.spec.patch_from {
+        let message = format!(
+            "the patch in Secret {}, and whether a change of it restarts or reboots machines",
+            source.secret_key_ref.name
+        );
+        problems.push(Problem::new(NotChecked, "", message));
+    }
+    let find = |name: &str| {
+        all.machines.get(&Key {
+            kind: "TalosMachine".to_owned(),
+            name: name.to_owned(),
+            ..key.clone()
+        })
+    };
+    match patch::named_machines(new, find) {
+        Ok(None) => {}
+        Ok(Some(_)) if all.machines.is_empty() => {
+            problems.push(Problem::new(
+                NotChecked,
+                "",
+                "spec.target.machines, because the input has no TalosMachine",
+            ));
+        }
+        Ok(Some(warning)) => problems.push(Problem::new(Warning, "/spec/target", warning)),
+        Err(violation) => problems.push(violation.into()),
+    }
+    problems
+}
+
+/// Something that only one machine of a cluster can have.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Address((String, u16)),
+    Node(String),
+}
+
+/// Finds the machines that may clash with one, without comparing all pairs.
+#[derive(Default)]
+struct Claims<'m>(BTreeMap<(Key, Claim), Vec<&'m TalosMachine>>);
+
+impl<'m> Claims<'m> {
+    fn of(machines: &'m BTreeMap<Key, TalosMachine>) -> Self {
+        let mut claims = Self::default();
+        for (key, machine) in machines {
+            claims.add(key, machine);
+        }
+        claims
+    }
+
+    fn keys(key: &Key, machine: &TalosMachine) -> Vec<(Key, Claim)> {
+        let spec = &machine.spec;
+        let claims = [Claim::Address(canonical(&spec.address))]
+            .into_iter()
+            .chain(spec.node_name.clone().map(Claim::Node));
+        claims
+            .map(|claim| (cluster_key(key, &spec.cluster_ref.name), claim))
+            .collect()
+    }
+
+    fn add(&mut self, key: &Key, machine: &'m TalosMachine) {
+        for claim in Self::keys(key, machine) {
+            self.0.entry(claim).or_default().push(machine);
+        }
+    }
+
+    fn rivals(&self, key: &Key, machine: &TalosMachine) -> Vec<&'m TalosMachine> {
+        let keys = Self::keys(key, machine);
+        keys.iter()
+            .filter_map(|claim| self.0.get(claim))
+            .flatten()
+            .copied()
+            .collect()
+    }
+}

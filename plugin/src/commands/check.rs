@@ -1,0 +1,262 @@
+//! `kubectl ichor check`: reviews manifests, and the merge that applies them, without a cluster.
+
+mod assumed;
+mod forecast;
+mod objects;
+mod patches;
+mod upgrade;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueHint};
+use ichor_k8s::json::text;
+use ichor_manifests::{Severity, is_ichor};
+use ichor_text::printable;
+use ichor_yaml_edit::File;
+use serde_json::Value;
+
+use self::forecast::Forecast;
+use crate::args::examples;
+use crate::git::local::documents::unreadable;
+use crate::git::local::{Manifest, Manifests, Place, Revision};
+use crate::ui::error::{Error, exit};
+use crate::ui::io::{Env, Io};
+use crate::ui::output;
+use crate::view::check::{Base, Finding, Report};
+
+/// Check manifests, and show what merging them would do
+///
+/// Needs no cluster, credentials or network, and changes no file. Exits with 4 if the change would be refused or blocked.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = examples!("check talos/demo", "check talos/demo --from origin/main --markdown"))]
+pub struct CheckArgs {
+    /// A file, a directory, or - for stdin. A directory with a kustomization is built with kubectl
+    #[arg(value_name = "PATH", required = true, value_hint = ValueHint::AnyPath)]
+    pub paths: Vec<PathBuf>,
+    /// The Git revision that the cluster runs. Adds the upgrades, restarts, reboots and removals that follow the merge
+    #[arg(long, value_name = "GIT_REF")]
+    pub from: Option<String>,
+    /// Print Markdown, for a pull request or a job summary
+    #[arg(long)]
+    pub markdown: bool,
+}
+
+pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(io.output, &output::DOCUMENTS, "check")?;
+    if args.markdown && io.output.is_some() {
+        return Err(Error::usage("--markdown cannot be combined with --output"));
+    }
+    let mut report = Report::default();
+    let (before, after) = read(args, env, io, &mut report).await?;
+    let (mut old, new) = (of_ichor(&before), of_ichor(&after));
+    if old.is_empty() && new.is_empty() {
+        let unread = after
+            .gaps
+            .first()
+            .map(|gap| printable(&format!("Not read: {gap}.")).into_owned());
+        let error = Error::failed(
+            "found no TalosCluster, TalosMachine, TalosConfigPatch or TalosOperation to check",
+        );
+        return Err(error.note(unread.unwrap_or_default()));
+    }
+    let has_new_gaps = after.gaps.iter().any(|gap| !before.gaps.contains(gap));
+    compare_files(&mut old, &new, has_new_gaps, &mut report);
+    let [stored, wanted]: [Vec<&Value>; 2] =
+        [&old, &new].map(|all| all.iter().map(|own| &own.object).collect());
+    let review = ichor_manifests::review(&stored, &wanted, ichor_clock::now());
+    let review = review.map_err(|error| Error::failed(error.to_string()))?;
+    report.objects = new.len();
+    let forecast = Forecast::of(&review, report.from.is_some());
+    report.changes = forecast.steps;
+    report.incomplete |= forecast.is_incomplete && report.from.is_some();
+    let mut lines = Lines::new(&after);
+    let reviewed = review.findings.iter().map(|own| (own.clone(), None));
+    for (finding, command) in reviewed.chain(forecast.findings) {
+        let object = finding.key.to_string();
+        if finding.severity == Severity::NotChecked {
+            report.not_checked(Some(object), &finding.message);
+            continue;
+        }
+        let manifest = finding.position.map(|position| new[position]);
+        report.findings.push(Finding {
+            severity: finding.severity,
+            object,
+            file: manifest.and_then(|own| own.file.clone()),
+            line: manifest.and_then(|own| lines.find(own, &finding.field)),
+            message: finding.message,
+            command: command.map(|command| command.to_string()),
+        });
+    }
+    for gap in after.gaps.iter().chain(&before.gaps) {
+        report.not_checked(None, &format!("The objects in {gap}"));
+    }
+    if args.from.is_none() {
+        report.not_checked(None, "Upgrades, restarts, reboots, deletions and immutable fields. To check these, add --from");
+    }
+    report.not_checked(
+        None,
+        "Secrets, the permissions of the GitOps account, and objects that are only in the cluster",
+    );
+    match io.output {
+        Some(form) => output::document(io, form, &report)?,
+        None if args.markdown => io.out(&report.markdown()),
+        None => io.out_lines(report.lines()),
+    }
+    Ok(if report.fails() {
+        exit::WAIT
+    } else {
+        exit::DONE
+    })
+}
+
+/// Lists the objects that may have left the sync, and drops from `old` those that may only be unread.
+fn compare_files(
+    old: &mut Vec<&Manifest>,
+    new: &[&Manifest],
+    has_new_gaps: bool,
+    report: &mut Report,
+) {
+    let title = |own: &Manifest| {
+        format!(
+            "{} {}",
+            text(&own.object, "/kind"),
+            text(&own.object, "/metadata/name")
+        )
+    };
+    let directory = |own: &Manifest| {
+        let file = own.file.as_ref().filter(|_| !own.is_built)?;
+        Some(Path::new(file).parent()?.to_owned())
+    };
+    let mut present = BTreeMap::<_, Vec<_>>::new();
+    for own in new {
+        present.entry(title(own)).or_default().push(directory(own));
+    }
+    old.retain(|own| {
+        let now = present.get(&title(own));
+        let subject = match now {
+            None if has_new_gaps => "whether the sync deletes the object, because a part of the input was not read",
+            Some(all) if !all.contains(&directory(own)) && !all.contains(&None) => {
+                "whether the sync deletes the object, because its manifest has moved to a directory that the controller may not read"
+            }
+            _ => return true,
+        };
+        report.not_checked(Some(title(own)), subject);
+        report.incomplete = true;
+        now.is_some()
+    });
+}
+
+fn of_ichor(manifests: &Manifests) -> Vec<&Manifest> {
+    manifests
+        .all
+        .iter()
+        .filter(|own| is_ichor(&own.object))
+        .collect()
+}
+
+/// The manifests before and after the change.
+async fn read(
+    args: &CheckArgs,
+    env: &Env,
+    io: &mut Io<'_>,
+    report: &mut Report,
+) -> Result<(Manifests, Manifests), Error> {
+    let (stdin, paths): (Vec<_>, Vec<_>) =
+        args.paths.iter().partition(|own| *own == Path::new("-"));
+    let places = paths
+        .iter()
+        .map(|path| Place::new(path))
+        .collect::<Result<Vec<_>, _>>()?;
+    let (mut before, mut after) = (Manifests::default(), Manifests::default());
+    let revision = match &args.from {
+        Some(_) if !stdin.is_empty() => {
+            return Err(Error::usage(
+                "--from cannot be combined with standard input, which has no earlier revision",
+            ));
+        }
+        Some(reference) => Some(Revision::open(reference, &places, env).await?),
+        None => None,
+    };
+    if !stdin.is_empty() {
+        after.read_input(io)?;
+    }
+    let mut is_broken = false;
+    for (path, place) in paths.into_iter().zip(&places) {
+        let earlier = revision
+            .as_ref()
+            .map(|own| own.place(place))
+            .filter(Place::exists);
+        if place.exists() {
+            after.read(place, env).await?;
+        } else if earlier.is_none() {
+            return Err(unreadable(path, "no such file or directory"));
+        }
+        if let Some(earlier) = earlier {
+            is_broken |= before.read(&earlier, env).await.is_err();
+        }
+    }
+    if let Some((reference, revision)) = args.from.clone().zip(revision) {
+        // A pull request that repairs the earlier revision must be able to pass.
+        if is_broken {
+            report.not_checked(
+                None,
+                &format!(
+                    "What the merge does, because the files of {reference} cannot be read or built"
+                ),
+            );
+            return Ok((Manifests::default(), after));
+        }
+        report.from = Some(Base {
+            reference,
+            commit: revision.commit,
+        });
+    }
+    Ok((before, after))
+}
+
+/// Finds the lines of fields. Only the files with findings are parsed for positions.
+struct Lines<'m> {
+    texts: &'m BTreeMap<String, String>,
+    files: BTreeMap<&'m str, Option<File<'m>>>,
+}
+
+impl<'m> Lines<'m> {
+    fn new(manifests: &'m Manifests) -> Self {
+        Self {
+            texts: &manifests.texts,
+            files: BTreeMap::new(),
+        }
+    }
+
+    /// The line of the JSON pointer `field`, or of the nearest parent that the file has.
+    fn find(&mut self, manifest: &Manifest, field: &str) -> Option<usize> {
+        let (name, content) = self.texts.get_key_value(manifest.file.as_ref()?)?;
+        let file = self
+            .files
+            .entry(name)
+            .or_insert_with(|| File::read(content))
+            .as_ref()?;
+        let own = [
+            &manifest.object["kind"],
+            &manifest.object["metadata"]["name"],
+        ]
+        .map(Value::as_str);
+        let mut documents = (0..).take_while(|document| file.document(*document).is_some());
+        let document = documents.find(|at| {
+            [
+                file.text(*at, &["kind"]),
+                file.text(*at, &["metadata", "name"]),
+            ] == own
+        })?;
+        let steps = field
+            .split('/')
+            .skip(1)
+            .map(|step| step.replace("~1", "/").replace("~0", "~"));
+        let steps: Vec<_> = steps.collect();
+        let path: Vec<_> = steps.iter().map(String::as_str).collect();
+        (0..=path.len())
+            .rev()
+            .find_map(|length| file.line(document, &path[..length]))
+    }
+}

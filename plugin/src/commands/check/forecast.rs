@@ -1,0 +1,182 @@
+//! Collects what a merge would do to each cluster.
+
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_manifests::{Finding, Key, Objects, Review, Severity};
+use ichor_text::shell::Command;
+
+use super::{objects, patches, upgrade};
+use crate::client::resources::name_of;
+use crate::view::check::{Effect, Step};
+
+pub struct Forecast<'r> {
+    pub review: &'r Review,
+    /// Whether there is an earlier revision. Without one, only refusals and warnings are reported.
+    pub has_base: bool,
+    pub steps: Vec<Step>,
+    /// Whether the merge may disturb machines that `steps` does not name.
+    pub is_incomplete: bool,
+    /// Each finding, with the command that it needs.
+    pub findings: Vec<(Finding, Option<Command>)>,
+}
+
+/// One TalosCluster in both revisions.
+pub struct Cluster<'r> {
+    pub key: &'r Key,
+    /// Absent if the agent did not manage the cluster, so that the machines can run anything.
+    pub old: Option<&'r TalosCluster>,
+    pub new: &'r TalosCluster,
+    /// The approved machines after the merge, each with its earlier state if that was approved too.
+    pub machines: Vec<(Option<&'r TalosMachine>, &'r TalosMachine)>,
+}
+
+impl<'r> Cluster<'r> {
+    /// The cluster's patches in one revision.
+    pub fn patches(&self, objects: &'r Objects) -> Vec<(&'r Key, &'r TalosConfigPatch)> {
+        let all = objects.patches.iter();
+        all.filter(|(key, own)| {
+            key.namespace == self.key.namespace && own.spec.cluster_ref.name == self.key.name
+        })
+        .collect()
+    }
+}
+
+impl<'r> Forecast<'r> {
+    pub fn of(review: &'r Review, has_base: bool) -> Self {
+        let mut forecast = Self {
+            review,
+            has_base,
+            steps: Vec::new(),
+            is_incomplete: false,
+            findings: Vec::new(),
+        };
+        for (key, new) in &review.after.clusters {
+            let old = review
+                .before
+                .clusters
+                .get(key)
+                .filter(|old| !old.is_observed());
+            let machines = review.after.machines.iter().filter(|(own, machine)| {
+                own.namespace == key.namespace
+                    && machine.spec.cluster_ref.name == key.name
+                    && machine.spec.approved
+            });
+            let earlier = |key| {
+                review
+                    .before
+                    .machines
+                    .get(key)
+                    .filter(|own: &&TalosMachine| own.spec.approved && old.is_some())
+            };
+            let machines = machines
+                .map(|(key, machine)| (earlier(key), machine))
+                .collect();
+            let cluster = Cluster {
+                key,
+                old,
+                new,
+                machines,
+            };
+            let first = forecast.steps.len();
+            upgrade::add(&mut forecast, &cluster);
+            patches::add(&mut forecast, &cluster);
+            forecast.add_waits(&cluster, first);
+        }
+        objects::add(&mut forecast);
+        forecast
+    }
+
+    /// Reports the settings of `cluster` that hold the steps from the position `first` on.
+    fn add_waits(&mut self, cluster: &Cluster<'_>, first: usize) {
+        let (rollout, steps) = (cluster.new.rollout(), &self.steps[first..]);
+        let is_held = rollout.paused && steps.iter().any(|step| step.effect != Effect::None);
+        let only = cluster
+            .machines
+            .iter()
+            .find(|(_, own)| own.is_control_plane());
+        let only =
+            only.filter(|_| cluster.new.spec.control_plane.count == 1 && !rollout.allow_downtime);
+        let stops_api = only.is_some_and(|(_, own)| {
+            let reaches = |step: &&Step| {
+                step.machines
+                    .iter()
+                    .any(|name| name == name_of(&own.metadata))
+            };
+            let is_upgrade = |step: &Step| step.object == cluster.key.to_string();
+            steps
+                .iter()
+                .filter(reaches)
+                .any(|step| step.effect == Effect::Reboot || is_upgrade(step))
+        });
+        if stops_api {
+            let message = "the only control plane would be unavailable. To permit this, set spec.rollout.allowDowntime";
+            self.find(
+                Severity::Blocked,
+                cluster.key,
+                "/spec/rollout",
+                message.to_owned(),
+            );
+        }
+        if is_held {
+            let message = "the restarts and reboots wait until you remove spec.rollout.paused";
+            self.find(
+                Severity::Warning,
+                cluster.key,
+                "/spec/rollout/paused",
+                message.to_owned(),
+            );
+        }
+    }
+
+    /// Whether the steps of `cluster` are worth listing. In Observe mode, none of them starts.
+    pub fn predicts(&self, cluster: &Cluster<'_>) -> bool {
+        self.has_base && !cluster.new.is_observed()
+    }
+
+    pub fn step(&mut self, key: &Key, step: Step) {
+        self.steps.push(Step {
+            object: key.to_string(),
+            namespace: key.namespace.clone(),
+            ..step
+        });
+    }
+
+    /// Adds a finding about the JSON pointer `field`.
+    pub fn find(&mut self, severity: Severity, key: &Key, field: &str, message: String) {
+        let (position, field) = (self.review.positions.get(key).copied(), field.to_owned());
+        self.findings.push((
+            Finding {
+                severity,
+                key: key.clone(),
+                position,
+                field,
+                message,
+            },
+            None,
+        ));
+    }
+
+    /// Adds a warning that ends with a command.
+    pub fn advise(&mut self, key: &Key, field: &str, message: String, command: Command) {
+        self.find(Severity::Warning, key, field, message);
+        if let Some((_, own)) = self.findings.last_mut() {
+            *own = Some(if self.review.has_namespaces {
+                command.namespace(&key.namespace)
+            } else {
+                command
+            });
+        }
+    }
+
+    /// Lists an effect that the files do not tell.
+    pub fn unknown(&mut self, key: &Key, subject: &str) {
+        self.is_incomplete = true;
+        self.caveat(key, subject);
+    }
+
+    /// Lists a fact that can only prevent an announced step.
+    pub fn caveat(&mut self, key: &Key, subject: &str) {
+        if self.has_base {
+            self.find(Severity::NotChecked, key, "", subject.to_owned());
+        }
+    }
+}

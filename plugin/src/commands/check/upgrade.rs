@@ -1,0 +1,259 @@
+//! Plans the upgrade from the versions and installers of the earlier revision.
+
+use ichor_api::upgrade::Component;
+use ichor_api::{MachineRole, TalosCluster, TalosMachine};
+use ichor_manifests::Severity;
+use ichor_text::shell::Command;
+use ichor_upgrade::compatibility::{release, releases};
+use ichor_upgrade::{Hop, Version, extensions};
+use serde_json::json;
+
+use super::assumed;
+use super::forecast::{Cluster, Forecast};
+use crate::view::check::{Effect, Step};
+use crate::view::history::describe;
+
+/// The version in the spec. `None` if it is absent, or has a variable.
+pub fn version(cluster: &TalosCluster, component: Component) -> Option<Version> {
+    cluster.target_version(component)?.parse().ok()
+}
+
+fn field(component: Component) -> String {
+    format!("/spec/{}/version", component.key())
+}
+
+pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
+    let (key, new) = (cluster.key, cluster.new);
+    warn_of_pair(forecast, cluster);
+    if !forecast.predicts(cluster) || !new.manages_versions() {
+        return;
+    }
+    let mut known = [None, None];
+    for (running, component) in known.iter_mut().zip(Component::ALL) {
+        let (from, to) = (
+            cluster.old.and_then(|old| version(old, component)),
+            version(new, component),
+        );
+        let is_edited = cluster
+            .old
+            .is_none_or(|old| old.target_version(component) != new.target_version(component));
+        match (&from, &to) {
+            (Some(from), Some(to)) if to < from => {
+                warn_of_lowering(forecast, cluster, component, [from, to]);
+            }
+            (Some(_), Some(_)) => {}
+            _ if is_edited && new.target_version(component).is_some() => {
+                let effect = if component == Component::Talos {
+                    "reboots them"
+                } else {
+                    "restarts their services"
+                };
+                forecast.unknown(key, &format!("whether the machines run this {component} version. If not, an upgrade {effect}"));
+            }
+            _ => {}
+        }
+        *running = from.into_iter().chain(to).min();
+    }
+    let is_unknown = known.contains(&None);
+    let Some(running) = complete(known, new) else {
+        return;
+    };
+    let mut target = new.clone();
+    target.spec.talos.version = version(new, Component::Talos).map(|own| own.to_string());
+    if let Some(kubernetes) = &mut target.spec.kubernetes {
+        kubernetes.version = version(new, Component::Kubernetes).map(|own| own.to_string());
+    }
+    let mut machines: Vec<_> = cluster
+        .machines
+        .iter()
+        .map(|own| assumed::installed(cluster, *own, &running))
+        .collect();
+    // The machines may be in other files, or only in the cluster. A nameless one stands for them.
+    let stand_in =
+        stand_in(cluster).filter(|_| !machines.iter().any(TalosMachine::is_control_plane));
+    machines.extend(
+        stand_in
+            .iter()
+            .map(|own| assumed::installed(cluster, (Some(own), own), &running)),
+    );
+    let plan = ichor_upgrade::plan(&target, &machines);
+    let edited = Component::ALL.into_iter().find(|own| {
+        cluster
+            .old
+            .is_none_or(|old| old.target_version(*own) != new.target_version(*own))
+    });
+    let mut reasons = Vec::new();
+    for blocker in &plan.blockers {
+        // Each further machine would repeat the message.
+        if !reasons.contains(&blocker.reason) {
+            reasons.push(blocker.reason);
+            let at = edited.map_or_else(|| "/spec/upgrades".to_owned(), field);
+            forecast.find(
+                Severity::Blocked,
+                key,
+                &at,
+                format!("the upgrade is blocked: {blocker}"),
+            );
+        }
+    }
+    let request = extensions::request(&target, &machines);
+    for hop in &plan.hops {
+        let request = request
+            .as_deref()
+            .filter(|_| hop.component == Component::Talos);
+        forecast.step(key, step(hop, request));
+    }
+    let has_new_installers = cluster
+        .old
+        .is_none_or(|old| old.installers() != new.installers())
+        && !new.installers().is_empty();
+    if stand_in.is_some() && (has_new_installers || !plan.hops.is_empty()) {
+        forecast.unknown(
+            key,
+            "which machines restart or reboot, because the input has no approved control plane",
+        );
+    }
+    if plan.reboots() > 0 {
+        forecast.caveat(
+            key,
+            "the installer images. A machine that already runs its installer does not reboot",
+        );
+    }
+    if !plan.hops.is_empty() {
+        forecast.caveat(key, "etcd, the drains and the machines' health. To check these before the merge: kubectl ichor plan upgrade");
+    }
+    if !plan.hops.is_empty() && is_unknown {
+        forecast.caveat(key, "whether Talos supports the Kubernetes version, because the files name only one of them");
+    }
+}
+
+/// Adds a version that fits the other one, in place of an unknown one. No message shows it.
+fn complete([talos, kubernetes]: [Option<Version>; 2], new: &TalosCluster) -> Option<[Version; 2]> {
+    let first = |minor| format!("v{minor}.0").parse().ok();
+    let talos: Version = talos.or_else(|| {
+        let wanted = version(new, Component::Kubernetes);
+        let fitting = releases().iter().rfind(|own| {
+            wanted
+                .iter()
+                .all(|wanted| own.kubernetes.contains(wanted.minor()))
+        });
+        first(fitting.or(releases().last())?.talos)
+    })?;
+    let newest = version(new, Component::Talos).unwrap_or_else(|| talos.clone());
+    let kubernetes = kubernetes
+        .or_else(|| first(release(newest.minor()).or(releases().last())?.kubernetes.0))?;
+    Some([talos, kubernetes])
+}
+
+fn stand_in(cluster: &Cluster<'_>) -> Option<TalosMachine> {
+    let spec = json!({"clusterRef": {"name": cluster.key.name}, "role": MachineRole::ControlPlane, "address": "", "approved": true});
+    Some(TalosMachine::new(
+        STAND_IN,
+        serde_json::from_value(spec).ok()?,
+    ))
+}
+
+/// No TalosMachine can have this name.
+const STAND_IN: &str = "a control plane";
+
+fn step(hop: &Hop, extensions: Option<&str>) -> Step {
+    let change = if hop.from == hop.to && hop.component == Component::Talos {
+        format!(
+            "install a new image{}",
+            extensions.map(|own| format!(": {own}")).unwrap_or_default()
+        )
+    } else {
+        format!(
+            "upgrade {}",
+            describe(
+                hop.component,
+                Some(&hop.from.to_string()),
+                &hop.to.to_string(),
+                extensions
+            )
+        )
+    };
+    let names = hop.machines.iter().map(|own| own.name.clone());
+    Step {
+        description: change
+            + if hop.backup {
+                ", after an etcd backup"
+            } else {
+                ""
+            },
+        effect: if hop.component == Component::Talos {
+            Effect::Reboot
+        } else {
+            Effect::Restart
+        },
+        machines: names.filter(|name| name != STAND_IN).collect(),
+        irreversible: hop.point_of_no_return.clone(),
+        ..Step::default()
+    }
+}
+
+/// Without an earlier revision, the machines may already run versions that Ichor does not know.
+fn warn_of_pair(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
+    let [talos, kubernetes] = Component::ALL.map(|component| version(cluster.new, component));
+    let is_planned = forecast.predicts(cluster)
+        && cluster
+            .old
+            .is_some_and(|old| version(old, Component::Kubernetes).is_some());
+    if let Some(kubernetes) = kubernetes.filter(|_| !is_planned).map(|own| own.minor()) {
+        let cause = match talos.and_then(|own| release(own.minor())) {
+            Some(talos) if !talos.kubernetes.contains(kubernetes) => {
+                format!(
+                    "Talos {} supports Kubernetes {}, not {kubernetes}",
+                    talos.talos, talos.kubernetes
+                )
+            }
+            None if !releases()
+                .iter()
+                .any(|own| own.kubernetes.contains(kubernetes)) =>
+            {
+                format!("Ichor has no compatibility data for Kubernetes {kubernetes}")
+            }
+            _ => return,
+        };
+        let message = format!("{cause}, so an upgrade to this version would be blocked");
+        forecast.find(
+            Severity::Warning,
+            cluster.key,
+            &field(Component::Kubernetes),
+            message,
+        );
+    }
+}
+
+fn warn_of_lowering(
+    forecast: &mut Forecast<'_>,
+    cluster: &Cluster<'_>,
+    component: Component,
+    [from, to]: [&Version; 2],
+) {
+    let subject = format!(
+        "whether the machines have reached {component} {from}. Those that run less than {to} are upgraded, which for a new minor version cannot be undone"
+    );
+    forecast.unknown(cluster.key, &subject);
+    let result = format!(
+        "Ichor does not downgrade {component} to {to}, and starts no upgrade while a machine runs {from}"
+    );
+    if component == Component::Kubernetes && to.minor() < from.minor() {
+        let message = format!(
+            "{result}. Such a machine cannot return to an earlier minor version. To see what the machines run"
+        );
+        return forecast.advise(
+            cluster.key,
+            &field(component),
+            message,
+            Command::new("kubectl ichor status"),
+        );
+    }
+    let message = format!("{result}. To return such machines, run this after the merge");
+    forecast.advise(
+        cluster.key,
+        &field(component),
+        message,
+        Command::new("kubectl ichor undo"),
+    );
+}

@@ -1,0 +1,208 @@
+//! Builds a kustomization as a pull request does. That rewrites files, so it happens in a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_k8s::json::text;
+use ichor_manifests::KINDS;
+use serde_json::Value;
+
+use super::documents::{self, Documents, Unreadable};
+use super::{Manifest, Manifests, Place, is_relevant};
+use crate::git::build::{ORIGIN, kustomize, origin};
+use crate::git::files::{Index, check_aliases, join};
+use crate::git::items;
+use crate::git::patch_file::temporary;
+use crate::git::tree::{Tree, is_kustomization};
+use crate::ui::error::Error;
+use crate::ui::io::Env;
+
+/// Adds the objects of the kustomization `file` to `manifests`.
+pub(super) async fn build(
+    manifests: &mut Manifests,
+    place: &Place,
+    file: &str,
+    env: &Env,
+) -> Result<(), Error> {
+    let inputs = inputs(place, file)?;
+    let copy = tempfile::Builder::new()
+        .prefix("ichor-")
+        .tempdir_in(temporary(env));
+    let copy = copy.map_err(|error| failed(&error.into()))?;
+    let write = |file: &str, text: &str| {
+        let path = copy.path().join(file);
+        let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        created
+            .and_then(|()| std::fs::write(path, text))
+            .map_err(|error| failed(&error.into()))
+    };
+    for (file, text) in &inputs {
+        write(file, text)?;
+    }
+    let index = Index {
+        files: inputs.keys().cloned().collect(),
+        ..Index::default()
+    };
+    let tree = match Tree::of_kustomization(copy.path(), &index, file, &KINDS) {
+        Ok(tree) => tree,
+        Err(gap) => {
+            manifests
+                .gaps
+                .push(format!("all of {}, because {gap}", place.shown(file)));
+            return Ok(());
+        }
+    };
+    manifests
+        .gaps
+        .extend(tree.gaps.iter().map(|gap| gap.part.clone()));
+    if !inputs
+        .values()
+        .any(|text| is_relevant(text) || text.contains("ENC["))
+    {
+        return Ok(());
+    }
+    for (file, fields) in &tree.rewritten {
+        write(file, &fields.to_string())?;
+    }
+    let directory = directory_of(file);
+    let built = kustomize(env, copy.path(), directory)
+        .await
+        .map_err(|error| failed(&error))?;
+    for document in built.map_err(|cause| place.unreadable(file, without_quotation(&cause)))? {
+        if document.lines().any(|line| line.starts_with("kind: ENC[")) {
+            manifests.gaps.push(format!(
+                "a manifest in {} that is encrypted with SOPS",
+                place.shown(file)
+            ));
+        }
+        if !is_relevant(&document) {
+            continue;
+        }
+        for mut object in Documents::parse(document)
+            .map_err(|cause| place.unreadable(file, cause))?
+            .objects
+        {
+            let source = origin(&object, directory).and_then(|file| inputs.get_key_value(&file));
+            let file = source.map(|(file, text)| {
+                manifests
+                    .texts
+                    .entry(place.shown(file))
+                    .or_insert_with(|| text.clone());
+                place.shown(file)
+            });
+            forget_origin(&mut object);
+            manifests.all.push(Manifest {
+                object,
+                file,
+                is_built: true,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Kustomize ends some errors with the text of the patch that it cannot use.
+fn without_quotation(error: &str) -> &str {
+    let starts = [" with config", " from [patch", "`", "{", "map["].map(|mark| error.find(mark));
+    &error[..starts.into_iter().flatten().min().unwrap_or(error.len())]
+}
+
+fn failed(error: &crate::git::Error) -> Error {
+    Error::failed(error.to_string()).note(error.next())
+}
+
+fn directory_of(file: &str) -> &str {
+    file.rsplit_once('/').unwrap_or_default().0
+}
+
+/// Moving an object to another file does not change it.
+fn forget_origin(object: &mut Value) {
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata")
+        && let Some(Value::Object(annotations)) = metadata.get_mut("annotations")
+        && annotations.remove(ORIGIN).is_some()
+        && annotations.is_empty()
+    {
+        metadata.remove("annotations");
+    }
+}
+
+/// The text of every local file that the kustomization `first` names, directly or through others.
+fn inputs(place: &Place, first: &str) -> Result<BTreeMap<String, String>, Error> {
+    let (mut found, mut configurations) = (BTreeMap::new(), BTreeSet::new());
+    let mut pending = vec![first.to_owned()];
+    while let Some(file) = pending.pop() {
+        if found.contains_key(&file) {
+            continue;
+        }
+        let content = match documents::text(&place.path(&file)) {
+            // Only a generator of ConfigMaps or Secrets can use such a file.
+            Err(Unreadable::Binary) if !matches!(file.rsplit('.').next(), Some("yaml" | "yml")) => {
+                String::new()
+            }
+            read => read.map_err(|cause| place.unreadable(&file, cause))?,
+        };
+        if is_kustomization(&file) || configurations.contains(&file) {
+            check_aliases(&content)
+                .map_err(|cause| place.unreadable(&file, format!("the file {cause}")))?;
+            let documents: Vec<Value> = serde_saphyr::from_multiple(&content).map_err(|error| {
+                place.unreadable(
+                    &file,
+                    Unreadable::Syntax(error.location().map(|at| at.line())),
+                )
+            })?;
+            let resolve = |entry: &str| resolve(place, directory_of(&file), entry);
+            for fields in &documents {
+                require_paths(place, &file, fields)?;
+                let transformers = items(&fields["transformers"]).iter();
+                configurations.extend(transformers.filter_map(|entry| resolve(text(entry, ""))));
+                pending.extend(strings(fields).into_iter().filter_map(resolve));
+            }
+        }
+        found.insert(file, content);
+    }
+    Ok(found)
+}
+
+/// The file or kustomization that `entry` names. A generator's entry can have the form `KEY=FILE`.
+fn resolve(place: &Place, directory: &str, entry: &str) -> Option<String> {
+    let path = join(directory, entry.rsplit('=').next()?)?;
+    let file = place.kustomization(&path).unwrap_or(path);
+    // A symbolic link could lead out of the repository.
+    let real = place.path(&file).canonicalize().ok()?;
+    (real == place.path(&file) && real.is_file()).then_some(file)
+}
+
+/// Fails for a local path that does not exist, as the sync would.
+fn require_paths(place: &Place, file: &str, fields: &Value) -> Result<(), Error> {
+    let lists = ["resources", "bases", "components", "patches"].map(|name| items(&fields[name]));
+    for entry in lists
+        .into_iter()
+        .flatten()
+        .filter_map(|own| own.as_str().or(own["path"].as_str()))
+    {
+        let has_host = entry
+            .split_once('/')
+            .is_some_and(|(first, _)| first.contains('.') && !first.starts_with('.'));
+        let is_remote = has_host || entry.contains([':', '?', '\n']);
+        let path = join(directory_of(file), entry).filter(|_| !is_remote);
+        let is_missing = |path: &String| {
+            let own = place.path(path);
+            !own.is_symlink() && !own.is_file() && place.kustomization(path).is_none()
+        };
+        if path.as_ref().is_some_and(is_missing) {
+            return Err(place.unreadable(
+                file,
+                format!("{entry} is neither a file nor a directory with a kustomization"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn strings(value: &Value) -> Vec<&str> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter().flat_map(strings).collect(),
+        Value::Object(fields) => fields.values().flat_map(strings).collect(),
+        _ => Vec::new(),
+    }
+}
