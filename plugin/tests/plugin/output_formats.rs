@@ -114,6 +114,7 @@ pub const CASES: &[(&str, &[&str], bool)] = &[
     ("delete-patch", &["p1"], true),
     ("config diff", &["", "cp-1"], false),
     ("config plan", &["-f FILE"], false),
+    ("check", &["../deploy/examples/patches"], false),
     ("config apply", &["w-1"], true),
     ("config import", &["FILE --of demo"], false),
     (
