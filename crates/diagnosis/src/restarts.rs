@@ -2,6 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::ConfigurationReason::Sending;
+use ichor_api::installation::InstallReason::PullingInstaller;
 use ichor_api::operation::NodeAction;
 use ichor_machine_config::disruption::is_restarting;
 
@@ -17,7 +18,11 @@ pub fn expected<'a>(group: &Group<'a>) -> Vec<&'a TalosMachine> {
     let is_expected = |machine: &&TalosMachine| {
         let is_rebooting = running_operation(machine, group).is_some_and(|operation| {
             let mut request = operation.spec.node.iter();
-            request.all(|node| node.action == NodeAction::Reboot)
+            // The machine still runs all of its pods.
+            let is_pulling = operation
+                .entry(name_of(&machine.metadata))
+                .is_some_and(|entry| entry.reason == PullingInstaller.as_str());
+            !is_pulling && request.all(|node| node.action == NodeAction::Reboot)
         });
         let is_sending = |change: Finding<'_>| change.on.reason == Sending.as_str();
         let is_configured =

@@ -202,3 +202,19 @@ fn a_node_counts_as_restarting_until_it_returns_or_the_work_needs_action() {
         assert_eq!(restarting(world), [""; 0]);
     });
 }
+
+#[test]
+fn a_node_that_only_pulls_its_installer_is_not_restarting() {
+    on_workers(2, async |world| {
+        let slow = ichor_bed::sim::Fault::ActLate(std::time::Duration::from_mins(3));
+        world.machine("cp-1").fault("Pull", slow);
+        let upgrade = json!({"upgrade": {"talos": "v1.14.2"}});
+        world.create(crate::api::resources::OPERATION, "up", upgrade);
+        super::operations::until_reason(world, "up", "PullingInstaller").await;
+        clock::minutes(1).await;
+        assert_eq!(restarting(world), [""; 0]);
+        world
+            .until(10, "the first reboot", || restarting(world).len() == 1)
+            .await;
+    });
+}
