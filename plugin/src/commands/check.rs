@@ -2,6 +2,7 @@
 
 mod assumed;
 mod forecast;
+mod lines;
 mod objects;
 mod patches;
 mod upgrade;
@@ -13,17 +14,17 @@ use clap::{Args, ValueHint};
 use ichor_k8s::json::text;
 use ichor_manifests::{Severity, is_ichor};
 use ichor_text::printable;
-use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use self::forecast::Forecast;
+use self::lines::Lines;
 use crate::args::examples;
 use crate::git::local::documents::unreadable;
 use crate::git::local::{Manifest, Manifests, Place, Revision};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 use crate::ui::output;
-use crate::view::check::{Base, Finding, Report};
+use crate::view::check::{Base, Finding, Report, failure_in_markdown};
 
 /// Check manifests, and show what merging them would do
 ///
@@ -47,6 +48,27 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
     if args.markdown && io.output.is_some() {
         return Err(Error::usage("--markdown cannot be combined with --output"));
     }
+    let report = match check(args, env, io).await {
+        // Otherwise, the job summary would be empty.
+        Err(error) if args.markdown => {
+            io.out(&failure_in_markdown(&error.message));
+            return Err(error);
+        }
+        report => report?,
+    };
+    match io.output {
+        Some(form) => output::document(io, form, &report)?,
+        None if args.markdown => io.out(&report.markdown()),
+        None => io.out_lines(report.lines()),
+    }
+    Ok(if report.fails() {
+        exit::WAIT
+    } else {
+        exit::DONE
+    })
+}
+
+async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, Error> {
     let mut report = Report::default();
     let (before, after) = read(args, env, io, &mut report).await?;
     let (mut old, new) = (of_ichor(&before), of_ichor(&after));
@@ -79,11 +101,12 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
             continue;
         }
         let manifest = finding.position.map(|position| new[position]);
+        let (file, line) = manifest.map_or((None, None), |own| lines.find(own, &finding.field));
         report.findings.push(Finding {
             severity: finding.severity,
             object,
-            file: manifest.and_then(|own| own.file.clone()),
-            line: manifest.and_then(|own| lines.find(own, &finding.field)),
+            file,
+            line,
             message: finding.message,
             command: command.map(|command| command.to_string()),
         });
@@ -98,16 +121,7 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
         None,
         "Secrets, the permissions of the GitOps account, and objects that are only in the cluster",
     );
-    match io.output {
-        Some(form) => output::document(io, form, &report)?,
-        None if args.markdown => io.out(&report.markdown()),
-        None => io.out_lines(report.lines()),
-    }
-    Ok(if report.fails() {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
+    Ok(report)
 }
 
 /// Lists the objects that may have left the sync, and drops from `old` those that may only be unread.
@@ -213,50 +227,4 @@ async fn read(
         });
     }
     Ok((before, after))
-}
-
-/// Finds the lines of fields. Only the files with findings are parsed for positions.
-struct Lines<'m> {
-    texts: &'m BTreeMap<String, String>,
-    files: BTreeMap<&'m str, Option<File<'m>>>,
-}
-
-impl<'m> Lines<'m> {
-    fn new(manifests: &'m Manifests) -> Self {
-        Self {
-            texts: &manifests.texts,
-            files: BTreeMap::new(),
-        }
-    }
-
-    /// The line of the JSON pointer `field`, or of the nearest parent that the file has.
-    fn find(&mut self, manifest: &Manifest, field: &str) -> Option<usize> {
-        let (name, content) = self.texts.get_key_value(manifest.file.as_ref()?)?;
-        let file = self
-            .files
-            .entry(name)
-            .or_insert_with(|| File::read(content))
-            .as_ref()?;
-        let own = [
-            &manifest.object["kind"],
-            &manifest.object["metadata"]["name"],
-        ]
-        .map(Value::as_str);
-        let mut documents = (0..).take_while(|document| file.document(*document).is_some());
-        let document = documents.find(|at| {
-            [
-                file.text(*at, &["kind"]),
-                file.text(*at, &["metadata", "name"]),
-            ] == own
-        })?;
-        let steps = field
-            .split('/')
-            .skip(1)
-            .map(|step| step.replace("~1", "/").replace("~0", "~"));
-        let steps: Vec<_> = steps.collect();
-        let path: Vec<_> = steps.iter().map(String::as_str).collect();
-        (0..=path.len())
-            .rev()
-            .find_map(|length| file.line(document, &path[..length]))
-    }
 }

@@ -7,6 +7,7 @@ mod revision;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -27,6 +28,8 @@ pub struct Manifest {
     pub file: Option<String>,
     /// Whether a kustomization includes the object.
     pub is_built: bool,
+    /// The files of that kustomization that define no object, and so may patch this one.
+    pub patches: Arc<[String]>,
 }
 
 /// The manifests at some paths.
@@ -183,6 +186,7 @@ impl Manifests {
             object,
             file: Some(file.clone()),
             is_built: false,
+            patches: Arc::default(),
         }));
         self.texts.insert(file, documents.text);
     }

@@ -298,3 +298,11 @@ impl Report {
         lines.join("\n") + "\n"
     }
 }
+
+/// The Markdown for input that cannot be checked.
+pub fn failure_in_markdown(cause: &str) -> String {
+    format!(
+        "## This change could not be checked.\n\n- {}\n",
+        escape(cause)
+    )
+}

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ichor_api::cluster::DeletionPolicy;
 use ichor_api::names::{ALLOW_DELETE, ALLOW_UNTESTED, GROUP};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
-use ichor_manifests::{Change, Key, Review};
+use ichor_manifests::{Change, Key, Review, Severity};
+use ichor_rules::count::stable_count;
 use serde_json::Value;
 
 use super::forecast::Forecast;
@@ -196,10 +197,35 @@ fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
             key,
             "whether etcd, spec.controlPlane.count, the remaining workers and Observe mode permit the removal",
         );
+        warn_of_count(forecast, key, machine);
         (step.effect, step.machines) = (Effect::Wipe, vec![key.name.clone()]);
         step.irreversible = Some("the wipe destroys the machine's local data".to_owned());
     }
     forecast.step(key, step);
+}
+
+/// The input may lack some control planes, so this warns only if the earlier revision had enough.
+fn warn_of_count(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
+    let (review, name) = (forecast.review, &machine.spec.cluster_ref.name);
+    let counts = [&review.before, &review.after].map(|objects| {
+        let members = objects.machines.iter().filter(|(own, other)| {
+            own.namespace == key.namespace && other.spec.cluster_ref.name == *name
+        });
+        stable_count(members.map(|(_, other)| other))
+    });
+    let mut clusters = review.after.clusters.iter();
+    let declared = clusters
+        .find(|(own, _)| own.namespace == key.namespace && own.name == *name)
+        .and_then(|(_, own)| usize::try_from(own.spec.control_plane.count).ok());
+    if let (Some(declared), [before, left]) = (declared, counts)
+        && machine.is_control_plane()
+        && (left + 1..=before).contains(&declared)
+    {
+        let message = format!(
+            "the removal is blocked while the machine is healthy, because {left} of the {declared} control planes in spec.controlPlane.count would remain. Add another control plane first"
+        );
+        forecast.find(Severity::Warning, key, "", message);
+    }
 }
 
 fn tear_down(forecast: &mut Forecast<'_>, key: &Key, cluster: &TalosCluster) {

@@ -1,11 +1,13 @@
 //! Plans the upgrade from the versions and installers of the earlier revision.
 
+use ichor_api::conditions::UpgradeReason;
+use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::upgrade::Component;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
 use ichor_manifests::Severity;
 use ichor_text::shell::Command;
 use ichor_upgrade::compatibility::{release, releases};
-use ichor_upgrade::{Hop, Version, extensions};
+use ichor_upgrade::{Hop, Version, extensions, untested};
 use serde_json::json;
 
 use super::assumed;
@@ -88,12 +90,17 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         if !reasons.contains(&blocker.reason) {
             reasons.push(blocker.reason);
             let at = edited.map_or_else(|| "/spec/upgrades".to_owned(), field);
-            forecast.find(
-                Severity::Blocked,
-                key,
-                &at,
-                format!("the upgrade is blocked: {blocker}"),
-            );
+            let mut message = format!("the upgrade is blocked: {blocker}");
+            if blocker.reason == UpgradeReason::UnknownVersion
+                && untested::consent(&target, &Vec::from_iter(&machines)).is_some()
+                && let Some(next) = untested::next()
+            {
+                message = format!(
+                    "{message} with the annotation {ALLOW_UNTESTED}: v{}",
+                    next.talos
+                );
+            }
+            forecast.find(Severity::Blocked, key, &at, message);
         }
     }
     let request = extensions::request(&target, &machines);

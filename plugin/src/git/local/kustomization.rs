@@ -1,13 +1,14 @@
 //! Builds a kustomization as a pull request does. That rewrites files, so it happens in a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ichor_k8s::json::text;
 use ichor_manifests::KINDS;
 use serde_json::Value;
 
 use super::documents::{self, Documents, Unreadable};
-use super::{Manifest, Manifests, Place, is_relevant};
+use super::{Manifest, Manifests, Place, is_relevant, mentions_ichor};
 use crate::git::build::{ORIGIN, kustomize, origin};
 use crate::git::files::{Index, check_aliases, join};
 use crate::git::items;
@@ -67,6 +68,7 @@ pub(super) async fn build(
     let built = kustomize(env, copy.path(), directory)
         .await
         .map_err(|error| failed(&error))?;
+    let mut found = Vec::new();
     for document in built.map_err(|cause| place.unreadable(file, without_quotation(&cause)))? {
         if document.lines().any(|line| line.starts_with("kind: ENC[")) {
             manifests.gaps.push(format!(
@@ -81,22 +83,28 @@ pub(super) async fn build(
             .map_err(|cause| place.unreadable(file, cause))?
             .objects
         {
-            let source = origin(&object, directory).and_then(|file| inputs.get_key_value(&file));
-            let file = source.map(|(file, text)| {
-                manifests
-                    .texts
-                    .entry(place.shown(file))
-                    .or_insert_with(|| text.clone());
-                place.shown(file)
-            });
+            let source = origin(&object, directory).filter(|file| inputs.contains_key(file));
             forget_origin(&mut object);
-            manifests.all.push(Manifest {
-                object,
-                file,
-                is_built: true,
-            });
+            found.push((object, source));
         }
     }
+    let sources: BTreeSet<_> = found.iter().filter_map(|(_, file)| file.clone()).collect();
+    let mut patches = Vec::new();
+    for (file, text) in inputs {
+        if sources.contains(&file) || mentions_ichor(&text) {
+            patches.extend((!sources.contains(&file)).then(|| place.shown(&file)));
+            manifests.texts.insert(place.shown(&file), text);
+        }
+    }
+    let patches: Arc<[String]> = patches.into();
+    manifests
+        .all
+        .extend(found.into_iter().map(|(object, source)| Manifest {
+            object,
+            file: source.map(|file| place.shown(&file)),
+            is_built: true,
+            patches: patches.clone(),
+        }));
     Ok(())
 }
 

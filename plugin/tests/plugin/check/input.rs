@@ -170,3 +170,28 @@ fn an_error_of_kustomize_quotes_no_patch() {
     assert_prints(&ran, 1, &["PatchTransformer"]);
     assert!(!ran.err.contains("hunter2"), "{}", ran.err);
 }
+
+#[test]
+fn a_mistake_in_an_overlay_is_reported_in_its_file() {
+    let repository = Repository::new();
+    let kustomization = format!("resources: {FILES:?}\npatches: [{{path: overlay.yaml}}]");
+    repository.write("kustomization.yaml", kustomization);
+    let head = "apiVersion: ichor.maesh.dev/v1alpha1\nkind: TalosCluster\nmetadata: {name: demo}";
+    repository.write(
+        "overlay.yaml",
+        format!("{head}\nspec:\n  controlPlane: {{count: 2}}\n"),
+    );
+    assert_prints(&repository.check(""), 4, &["demo/overlay.yaml:5: "]);
+    repository.edit("overlay.yaml", "count: 2", "count: 3");
+    repository.edit("cluster.yaml", "delay: 2m", "dealy: 2m");
+    assert_prints(&repository.check(""), 4, &["demo/cluster.yaml:39: "]);
+}
+
+#[test]
+fn unreadable_input_is_reported_in_markdown_too() {
+    let repository = Repository::new();
+    repository.write("@all.yaml", "kind: [TalosCluster");
+    let ran = repository.check("--markdown");
+    assert_prints(&ran, 1, &["## This change could not be checked."]);
+    assert!(ran.out.contains("`demo/@all.yaml"), "{}", ran.out);
+}

@@ -316,3 +316,34 @@ fn a_patch_that_does_not_do_what_it_seems_to_is_a_warning() {
         assert_prints(&repository.merge(), 0, &["It has 1 warning.", expected]);
     }
 }
+
+#[test]
+fn an_untested_version_passes_with_the_advised_annotation() {
+    let repository = Repository::new();
+    repository.edit("cluster.yaml", "v1.14.1", "v1.15.0");
+    let ran = repository.check("--from HEAD");
+    assert_prints(&ran, 4, &["with the annotation "]);
+    let (_, advice) = ran.out.split_once("with the annotation ").unwrap();
+    let annotation = advice.lines().next().unwrap();
+    let metadata = format!("name: demo\n  annotations: {{{annotation}}}\n");
+    repository.edit("cluster.yaml", "name: demo\n", &metadata);
+    assert_prints(&repository.merge(), 0, &["reboots 5 machines"]);
+}
+
+#[test]
+fn removing_a_control_plane_below_the_count_is_a_warning() {
+    let repository = Repository::new();
+    let consent = "name: cp-1\n  annotations: {ichor.maesh.dev/allow-delete: 'true'}\n";
+    repository.edit("machines.yaml", "name: cp-1\n", consent);
+    repository.commit();
+    let machines = repository.read("machines.yaml");
+    let (first, others) = machines.split_once("---\n").unwrap();
+    repository.write("machines.yaml", others);
+    assert_prints(&repository.merge(), 0, &["2 of the 3 control planes"]);
+
+    let fourth = first.replace("cp-1", "cp-4").replace(".11", ".14");
+    repository.write("machines.yaml", format!("{fourth}---\n{others}"));
+    let ran = repository.merge();
+    assert_prints(&ran, 0, &["wipes 1 machine"]);
+    assert!(!ran.out.contains("would remain"), "{}", ran.out);
+}
