@@ -175,13 +175,17 @@ fn boxed<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
 
 impl Command {
     /// Runs a command that needs no cluster. Returns `None` for any other command.
-    pub fn run_offline(&self, env: &Env, io: &mut Io<'_>) -> Option<Result<u8, Error>> {
+    pub fn run_offline(
+        &self,
+        namespace: Option<&str>,
+        env: &Env,
+        io: &mut Io<'_>,
+    ) -> Option<Result<u8, Error>> {
         Some(match self {
             Self::Completion(args) => completion::run(args, io),
             Self::Version(args) if args.client => version::client_only(io),
             Self::Config(args) => match &args.action {
-                ConfigAction::Import(args) => config::import::run(args, env, io),
-                ConfigAction::Render(args) => config::render::run(args, env, io),
+                ConfigAction::Import(args) => config::import::run(args, namespace, env, io),
                 ConfigAction::CleanBase(args) => config::clean_base::run(args, io),
                 _ => return None,
             },

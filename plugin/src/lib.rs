@@ -126,7 +126,10 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         io.out(&cli::help::options());
         return Ok(exit::DONE);
     }
-    if let Some(result) = cli.command.run_offline(env, io) {
+    if let Some(result) = cli
+        .command
+        .run_offline(cli.connection.namespace.as_deref(), env, io)
+    {
         return result;
     }
     // One thread is enough, because commands mostly wait for responses.
@@ -135,8 +138,13 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         .build()
         .map_err(|error| Error::failed(format!("failed to start the async runtime: {error}")))?;
     let code = match &cli.command {
-        // It needs no cluster, but waits for git and kubectl.
+        // These need no cluster, but wait for git and kubectl.
         Command::Check(args) => runtime.block_on(commands::check::run(args, env, io)),
+        Command::Config(config)
+            if let commands::config::ConfigAction::Render(args) = &config.action =>
+        {
+            runtime.block_on(commands::config::render::run(args, env, io))
+        }
         _ => runtime.block_on(connected(cli, env, io)),
     };
     // Do not wait for a running credential plugin or DNS lookup.

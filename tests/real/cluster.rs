@@ -8,6 +8,7 @@ mod cilium;
 mod clients;
 mod configuration;
 mod forms;
+mod import;
 mod judge;
 mod membership;
 mod migration;

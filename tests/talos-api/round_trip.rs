@@ -80,6 +80,7 @@ fn import(machines: &[Machine]) -> Result<Manifests, String> {
         priority: -100,
         prefix: None,
         partial: false,
+        layout: ichor_import::Layout::Stream,
     };
     let env = Env::new();
     let conversion = ichor_import::convert(options, &env, &mut |_| Ok(Vec::new()))

@@ -26,6 +26,7 @@ pub fn read(
     stdin: &mut Stdin<'_>,
 ) -> Result<(), Error> {
     if let Some(path) = options.rendered {
+        project.main = Some(path.to_owned());
         return rendered::read(project, path, options.bases, stdin).map_err(in_file(path));
     }
     if let Some(directory) = options.against {
@@ -109,6 +110,7 @@ fn read_file(
             project.variables.mark(value, Sensitivity::Secret);
         }
     }
+    project.main = Some(path.to_owned());
     let folder = path.parent().unwrap_or(Path::new(""));
     let result = if omni::is_template(&first) {
         omni::read(project, folder, documents)

@@ -11,6 +11,7 @@ mod defaults;
 mod files;
 mod identity;
 mod input;
+mod inventory;
 mod json_patch;
 mod manifests;
 mod naming;
@@ -21,6 +22,7 @@ mod problem;
 mod project;
 mod render;
 mod rendered;
+mod schematic;
 mod talhelper;
 mod template;
 mod topf;
@@ -35,6 +37,7 @@ use ichor_api::MachineRole;
 use serde_json::Value;
 
 pub use crate::audit::{BaseAudit, CleanBase, UnnamedDisk, clean_base};
+pub use crate::inventory::{Gap, Inventory, Machine};
 use crate::manifests::Imported;
 pub use crate::objects::{InvalidObject, decode, decode_patch, unknown_fields};
 use crate::problem::Problem;
@@ -49,6 +52,15 @@ pub type Env = BTreeMap<String, String>;
 
 /// Reads standard input. It may stop after the given number of bytes.
 pub type Stdin<'a> = dyn FnMut(u64) -> std::io::Result<Vec<u8>> + 'a;
+
+/// The form of the result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Only patches, each for one role or for named machines.
+    Stream,
+    /// One patch for each source where possible, and the [`Inventory`].
+    Directory,
+}
 
 /// What to import.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +89,8 @@ pub struct Options<'a> {
     pub prefix: Option<&'a str>,
     /// Whether to accept a result that omits settings.
     pub partial: bool,
+    /// The form of the result.
+    pub layout: Layout,
 }
 
 /// Why nothing was imported. Messages may contain unprintable characters from the input.
@@ -123,6 +137,7 @@ pub struct Conversion<'a> {
     project: Project<'a>,
     cluster: String,
     patches: Vec<Imported>,
+    inventory: Option<Inventory>,
 }
 
 /// The result of an import.
@@ -133,6 +148,10 @@ pub struct Manifests {
     pub secrets: Vec<Value>,
     /// The TalosConfigPatches.
     pub patches: Vec<Value>,
+    /// The source of each of `patches`, without a path that is specific to this computer.
+    pub sources: Vec<String>,
+    /// Set for [`Layout::Directory`].
+    pub inventory: Option<Inventory>,
     /// The files, variables, pods and other free text in `patches`, which may hide a credential.
     pub plain_text: BTreeSet<String>,
     /// For each role, a configuration without the settings of the patches. It contains the
@@ -168,7 +187,12 @@ pub fn convert<'a>(
             .iter()
             .map(|name| (name.clone(), name.clone())),
     );
-    let mut patches = manifests::build(&mut project, &machines, options.priority);
+    let inventory = (options.layout == Layout::Directory)
+        .then(|| inventory::collect(&mut project, &machines, options.rename));
+    let mut patches = manifests::build(&mut project, &machines, &options);
+    if inventory.is_some() {
+        project.unmanaged.remove(manifests::KUBERNETES_IMAGES);
+    }
     if let Some(prefix) = options.prefix {
         for patch in &mut patches {
             patch.name = format!("{prefix}-{}", patch.name);
@@ -179,6 +203,7 @@ pub fn convert<'a>(
         project,
         cluster,
         patches,
+        inventory,
     })
 }
 
@@ -205,11 +230,12 @@ impl Conversion<'_> {
             project,
             cluster,
             patches,
+            inventory,
         } = self;
         if !project.omitted.is_empty() && !options.partial {
             return Err(Error::Partial);
         }
-        if patches.is_empty() {
+        if patches.is_empty() && (inventory.is_none() || project.main.is_none()) {
             return Err(Error::Empty);
         }
         if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
@@ -229,6 +255,19 @@ impl Conversion<'_> {
                 .iter()
                 .map(|patch| patch.manifest(&cluster))
                 .collect(),
+            sources: patches
+                .iter()
+                .map(|patch| {
+                    let is_secret = project.variables.is_secret(&patch.origin);
+                    let origin = if is_secret {
+                        &patch.name
+                    } else {
+                        &patch.origin
+                    };
+                    naming::source(origin, project.main.as_deref())
+                })
+                .collect(),
+            inventory,
             checked: reference.map(|_| project.configurations.len()),
             bases: project.bases,
             plain_text: project.plain_text,

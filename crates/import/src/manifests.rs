@@ -12,10 +12,10 @@ use crate::naming::{describe, slug};
 use crate::problem::Problem;
 use crate::project::{Project, ROLES, Scope, Source};
 use crate::tree::identity;
-use crate::{credentials, placeholders};
+use crate::{Layout, Options, credentials, placeholders};
 
 /// The TalosMachine label that selects the members of an Omni machine set.
-const MACHINE_SET: &str = "machine-set";
+pub const MACHINE_SET: &str = "machine-set";
 /// A selector must not be empty, so a patch for all machines selects those without this label.
 const NO_SHARED_PATCH: &str = "no-shared-patch";
 pub const KUBERNETES_IMAGES: &str =
@@ -26,6 +26,8 @@ const FIREWALL_DEFAULT: &str = "NetworkDefaultActionConfig";
 /// One TalosConfigPatch.
 pub struct Imported {
     pub name: String,
+    /// The file or field that the patch comes from.
+    pub origin: String,
     pub scope: Scope,
     target: Value,
     pub priority: i32,
@@ -56,47 +58,60 @@ impl Imported {
     }
 }
 
-/// `machines` maps hosts to TalosMachines. On each machine, priorities rise from `first_priority`.
+/// The target of a patch or an installer for all machines.
+pub fn all_machines() -> Value {
+    let requirement = json!({"key": NO_SHARED_PATCH, "operator": "DoesNotExist"});
+    json!({"selector": {"matchExpressions": [requirement]}})
+}
+
+/// `machines` maps hosts to TalosMachines. On each machine, priorities rise from the first one.
 pub fn build(
     project: &mut Project<'_>,
     machines: &BTreeMap<String, String>,
-    first_priority: i32,
+    options: &Options<'_>,
 ) -> Vec<Imported> {
     let sources = std::mem::take(&mut project.sources);
-    let accepted: Vec<_> = sources
-        .iter()
-        .map(|source| accept(project, source, machines))
+    let mut accepted: Vec<_> = sources
+        .into_iter()
+        .map(|source| {
+            let entries = accept(project, &source, machines);
+            (source, entries)
+        })
         .collect();
+    if options.layout == Layout::Directory {
+        accepted = without_copies(accepted);
+    }
     let mut all: Vec<Imported> = Vec::new();
-    for (source, mut entries) in sources.iter().zip(accepted) {
+    for (source, mut entries) in accepted {
         if project.may_lack_rules && entries.keys().any(|entry| entry.map == FIREWALL_DEFAULT) {
             project.omit(&source.origin, Problem::Firewall);
             entries.retain(|entry| entry.map != FIREWALL_DEFAULT);
         }
         let before = all.len();
-        for role in ROLES
+        let parts = ROLES
             .into_iter()
-            .filter(|role| source.scope.has_role(*role))
-            // Workers accept fewer settings, so what suits them suits both roles.
-            .filter(|role| source.scope != Scope::Shared || *role == MachineRole::Worker)
-        {
-            let scope = if source.scope == Scope::All {
-                Scope::Role(role)
-            } else {
-                source.scope.clone()
-            };
+            .filter(|role| source.scope.has_role(*role));
+        let parts: Vec<_> = match (&source.scope, options.layout) {
+            // Workers ignore the settings for control planes.
+            (Scope::All, Layout::Directory) => vec![(Scope::Shared, MachineRole::ControlPlane)],
+            (Scope::All, Layout::Stream) => parts.map(|role| (Scope::Role(role), role)).collect(),
+            (Scope::Shared, _) => vec![(Scope::Shared, MachineRole::Worker)],
+            (scope, _) => parts.map(|role| (scope.clone(), role)).collect(),
+        };
+        for (scope, role) in parts {
             let Some((target, suffix)) = target(project, &scope, role, machines) else {
                 continue;
             };
-            for (is_secret, text) in split(project, source, &entries, role) {
+            for (is_secret, text) in split(project, &source, &entries, role) {
                 let earlier = all.iter().filter(|other| other.scope.overlaps(&scope));
                 let priority = earlier
                     .map(|other| other.priority + 1)
                     .max()
-                    .unwrap_or(first_priority);
-                let name = name(source, &suffix, is_secret, &all);
+                    .unwrap_or(options.priority);
+                let name = name(&source, &suffix, is_secret, &all);
                 all.push(Imported {
                     name,
+                    origin: source.origin.clone(),
                     scope: scope.clone(),
                     target: target.clone(),
                     priority,
@@ -119,6 +134,33 @@ pub fn build(
         }
     }
     all
+}
+
+/// Joins the uses of one source for several machines, where this keeps each machine's order.
+fn without_copies(sources: Vec<(Source, Entries)>) -> Vec<(Source, Entries)> {
+    let mut kept: Vec<(Source, Entries)> = Vec::new();
+    for (source, entries) in sources {
+        let mut passable = kept
+            .iter_mut()
+            .rev()
+            .take_while(|(other, _)| !other.scope.overlaps(&source.scope));
+        let joined = passable.find_map(|(other, earlier)| {
+            let (role, scope) = match (&other.scope, &source.scope) {
+                _ if other.origin != source.origin => return None,
+                (Scope::Role(MachineRole::ControlPlane), Scope::Role(role)) => (*role, Scope::All),
+                (Scope::Hosts(role, hosts), Scope::Hosts(same, more)) if role == same => {
+                    (*role, Scope::Hosts(*role, [&hosts[..], more].concat()))
+                }
+                _ => return None,
+            };
+            (patch(earlier, role) == patch(&entries, role)).then_some((other, scope))
+        });
+        match joined {
+            Some((other, scope)) => other.scope = scope,
+            None => kept.push((source, entries)),
+        }
+    }
+    kept
 }
 
 /// The entries of `source` that Ichor accepts. The others are reported.
@@ -170,13 +212,7 @@ fn target(
 ) -> Option<(Value, String)> {
     Some(match scope {
         Scope::All | Scope::Role(_) => (json!({"role": role}), role.as_str().to_owned()),
-        Scope::Shared => {
-            let requirement = json!({"key": NO_SHARED_PATCH, "operator": "DoesNotExist"});
-            (
-                json!({"selector": {"matchExpressions": [requirement]}}),
-                "all".to_owned(),
-            )
-        }
+        Scope::Shared => (all_machines(), "all".to_owned()),
         Scope::Hosts(_, hosts) => {
             let names: BTreeSet<&String> =
                 hosts.iter().filter_map(|host| machines.get(host)).collect();

@@ -1,6 +1,7 @@
 //! Derives the names of the generated objects and of the TalosMachines that they target.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use crate::project::{Project, Scope};
 use crate::tree::{Node, Tree as _, identity};
@@ -27,6 +28,22 @@ pub fn cluster(name: &str) -> String {
         .map(slug)
         .collect::<Vec<_>>()
         .join(".")
+}
+
+/// Names the file or field `origin` for a comment. `main` is the tool's main file.
+pub fn source(origin: &str, main: Option<&Path>) -> String {
+    let short = |path: &Path| match path.file_name() {
+        _ if path == Path::new("-") => "standard input".to_owned(),
+        Some(name) if path.is_absolute() => name.display().to_string(),
+        _ => path.display().to_string(),
+    };
+    let (origin, folder) = (Path::new(origin), main.and_then(Path::parent));
+    let inside = folder.and_then(|folder| origin.strip_prefix(folder).ok());
+    let origin = short(inside.unwrap_or(origin));
+    match main {
+        Some(main) => format!("{}: {origin}", short(main)),
+        None => origin,
+    }
 }
 
 /// Names a patch after the first two things that it sets, such as `sysctls-time`.

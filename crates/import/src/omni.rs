@@ -7,6 +7,7 @@ use ichor_api::MachineRole;
 use ichor_machine_config::yaml;
 
 use crate::files;
+use crate::inventory::{Host, Image};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
 use crate::tree::{Node, Tree as _, identity, map, reencode};
@@ -63,9 +64,16 @@ pub fn read(
         roles.extend(members.iter().map(|id| (id.string(), role)));
         let members: Vec<_> = members.iter().map(|id| id.string().to_owned()).collect();
         project.hosts.extend(members.clone());
+        // Omni builds its images itself, with settings that connect the machines to it.
+        let hosts = members
+            .iter()
+            .map(|id| Host::new(id, role, Image::default()));
+        project.listed.hosts.extend(hosts);
         let scope = match kind {
             "Cluster" => {
                 project.cluster = document.at("name").text().map(str::to_owned);
+                project.listed.talos = document.at("talos.version").string().parse().ok();
+                project.listed.kubernetes = document.at("kubernetes.version").string().parse().ok();
                 Scope::All
             }
             "Machine" => Scope::host(

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ichor_api::MachineRole;
 
 use crate::Env;
+use crate::inventory::Listed;
 use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::tree::{Node, Tree as _, reencode};
@@ -15,6 +16,12 @@ use crate::verify::Configuration;
 use crate::{files, identity, json_patch};
 
 pub const ROLES: [MachineRole; 2] = [MachineRole::ControlPlane, MachineRole::Worker];
+
+/// The advice for fields that belong in the TalosCluster or the TalosMachines.
+pub const VERSIONS: &str =
+    "to upgrade, set spec.talos.version and spec.kubernetes.version of the TalosCluster";
+pub const IMAGE: &str = "to change the image, set spec.upgrades.installers of the TalosCluster";
+pub const ADDRESS: &str = "the address is spec.address of each TalosMachine";
 
 /// The machines that receive a patch.
 #[derive(Clone, PartialEq)]
@@ -40,6 +47,14 @@ impl Scope {
             Self::All | Self::Shared => true,
             Self::Role(own) | Self::Hosts(own, _) => *own == role,
             Self::MachineSet(..) => role == MachineRole::Worker,
+        }
+    }
+
+    /// Whether the input's machine `host` is in the scope.
+    pub fn includes(&self, role: MachineRole, host: &str) -> bool {
+        match self {
+            Self::MachineSet(_, members) => members.iter().any(|member| member == host),
+            _ => self.overlaps(&Self::host(role, host)),
         }
     }
 
@@ -95,6 +110,10 @@ pub struct Project<'a> {
     pub sources: Vec<Source>,
     /// The machines that the input lists.
     pub hosts: BTreeSet<String>,
+    /// The versions and the machines in the tool's main file.
+    pub listed: Listed,
+    /// That file, or the input of `--rendered`.
+    pub main: Option<PathBuf>,
     /// The names of the files of `--rendered` that do not name their node.
     pub file_hosts: BTreeSet<String>,
     /// What could not be imported, with the reason. This makes the import partial.
@@ -119,6 +138,8 @@ impl<'a> Project<'a> {
             cluster: None,
             sources: Vec::new(),
             hosts: BTreeSet::new(),
+            listed: Listed::default(),
+            main: None,
             file_hosts: BTreeSet::new(),
             omitted: BTreeSet::new(),
             may_lack_rules: false,
@@ -150,15 +171,13 @@ impl<'a> Project<'a> {
     pub fn leave(&mut self, field: &str) {
         let advice = match field {
             "talosVersion" | "kubernetesVersion" | "talos.version" | "kubernetes.version" => {
-                "to upgrade, set spec.talos.version and spec.kubernetes.version of the TalosCluster"
+                VERSIONS
             }
             "schematic" | "schematicId" | "imageSchematic" | "talosImageURL" | "imageFactory"
             | "machineSpec" | "factory" | "platform" | "secureboot" | "systemExtensions"
-            | "kernelArgs" => {
-                "to change the image, set spec.upgrades.installers of the TalosCluster"
-            }
+            | "kernelArgs" => IMAGE,
             "endpoint" | "clusterEndpoint" | "secretsPath" | "secretsProvider" => identity::ADVICE,
-            "ipAddress" | "ip" => "the address is spec.address of each TalosMachine",
+            "ipAddress" | "ip" => ADDRESS,
             _ if field.starts_with("networkInterfaces.") => {
                 "not converted to link documents. To check the result, add --against"
             }

@@ -4,6 +4,7 @@ mod base;
 mod load;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
 use std::path::Path;
 
 use ichor_api::MachineRole;
@@ -14,9 +15,10 @@ use ichor_machine_config::{Class, Entry, ORDERED_KINDS, Sensitivity, patch, risk
 pub use self::load::is_resource;
 use crate::credentials::looks_random;
 use crate::defaults::Defaults;
+use crate::inventory::{Host, INSTALLERS, Image};
 use crate::manifests::KUBERNETES_IMAGES;
 use crate::problem::Problem;
-use crate::project::{Project, ROLES, Scope};
+use crate::project::{IMAGE, Project, ROLES, Scope};
 use crate::tree::{Node, Tree as _, identity, is_header, map, take};
 use crate::verify::Configuration;
 use crate::{Stdin, identity as keys};
@@ -28,10 +30,6 @@ const NAME: [(&str, &str); 1] = [("", "cluster.clusterName")];
 const ENDPOINT: [(&str, &str); 2] = [
     ("", "cluster.controlPlane.endpoint"),
     ("KubeClusterConfig", ""),
-];
-const INSTALLERS: [(&str, &str); 2] = [
-    ("", "machine.install.image"),
-    ("UnattendedInstallConfig", "installer.image"),
 ];
 
 /// Arguments of Kubernetes components that identify a machine.
@@ -93,6 +91,11 @@ pub fn read(
             return Err(Problem::Expected("only one cluster in an import"));
         }
         let documents = without_generated(project, configuration, known, agreement)?;
+        let (id, role) = (&configuration.stem, configuration.role);
+        project.listed.hosts.push(Host {
+            address: id.parse::<IpAddr>().is_ok().then(|| id.clone()),
+            ..Host::new(id, role, Image::default())
+        });
         machines.push(Machine {
             host: configuration.stem.clone(),
             role: configuration.role,
@@ -179,8 +182,7 @@ fn without_generated(
     if agreement.endpoint {
         keys::leave_out(project, &mut documents, &ENDPOINT, keys::ADVICE);
     }
-    let advice = "to change the image, set spec.upgrades.installers of the TalosCluster";
-    keys::leave_out(project, &mut documents, &INSTALLERS, advice);
+    keys::leave_out(project, &mut documents, &INSTALLERS, IMAGE);
     // A key may have been copied to another setting.
     for secret in secrets
         .iter()

@@ -2,6 +2,7 @@
 //! node and of the cluster, and finally `extraManifests`.
 
 mod fields;
+mod image;
 mod links;
 mod unconverted;
 
@@ -11,6 +12,7 @@ use ichor_api::MachineRole;
 use ichor_machine_config::{Sensitivity, yaml};
 
 use self::fields::Patch;
+use crate::inventory::Host;
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
 use crate::tree::{Node, Tree as _, identity, quoted, reencode};
@@ -66,7 +68,17 @@ pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Resul
         if host(node).is_empty() || !project.hosts.insert(host(node).to_owned()) {
             return Err(Problem::Expected("a different hostname for each node"));
         }
+        // One entry can list several machines that share a configuration.
+        let address = node.at("ipAddress").text().filter(|all| !all.contains(','));
+        project.listed.hosts.push(Host {
+            address: address.map(|text| text.trim().to_owned()),
+            count: node.at("ipAddress").string().split(',').count(),
+            has_other_name: node.at("ignoreHostname").is_true(),
+            ..Host::new(host(node), role_of(node), image::of(&config, node))
+        });
     }
+    project.listed.kubernetes = config.at("kubernetesVersion").string().parse().ok();
+    project.listed.talos = config.at("talosVersion").string().parse().ok();
     let mut reader = Reader {
         project,
         folder,

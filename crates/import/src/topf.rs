@@ -1,13 +1,13 @@
 //! Reads a `topf.yaml` and its directories `all`, `control-plane`, `worker` and `node/HOST`.
 
 mod context;
-mod schematic;
 
 use std::path::{Path, PathBuf};
 
 use ichor_api::MachineRole;
 use ichor_machine_config::yaml;
 
+use crate::inventory::Host;
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
 use crate::tree::{Node, Tree as _, identity, map, quoted, reencode};
@@ -26,6 +26,8 @@ fn role_name(role: MachineRole) -> &'static str {
 
 pub fn read(project: &mut Project<'_>, folder: &Path, config: &Node) -> Result<(), Problem> {
     project.cluster = config.at("clusterName").text().map(str::to_owned);
+    project.listed.kubernetes = config.at("kubernetesVersion").string().parse().ok();
+    project.listed.talos = config.at("talosVersion").string().parse().ok();
     project.leave_others(
         config,
         &[
@@ -53,14 +55,18 @@ pub fn read(project: &mut Project<'_>, folder: &Path, config: &Node) -> Result<(
         if host.is_empty() || !project.hosts.insert(host.to_owned()) {
             return Err(Problem::Expected("a different host for each node"));
         }
-        let context = context::of(project, folder, config, node);
+        let (context, image) = context::of(project, folder, config, node);
+        project.listed.hosts.push(Host {
+            address: node.at("ip").text().map(str::to_owned),
+            ..Host::new(host, role, image)
+        });
         nodes.push((role, Scope::host(role, host), context));
     }
     let shared = ROLES.map(|role| {
         let unnamed = map([("role", &quoted(role_name(role)))]);
         let peers = nodes.iter().filter(|(own, ..)| *own == role);
         let peers: Vec<_> = peers.map(|(.., context)| context).collect();
-        let unnamed = context::of(project, folder, config, &unnamed);
+        let (unnamed, _) = context::of(project, folder, config, &unnamed);
         (role, context::shared(unnamed, &peers))
     });
     let folder = folder.join(

@@ -148,6 +148,11 @@ impl Variables {
         }
     }
 
+    /// Whether `text` contains an inserted secret.
+    pub fn is_secret(&self, text: &str) -> bool {
+        self.sensitivity(&crate::tree::quoted(text)) == Sensitivity::Secret
+    }
+
     /// The highest sensitivity of the inserted values that occur in `node`.
     pub fn sensitivity(&self, node: &Node) -> Sensitivity {
         fn contains(node: &Node, part: &str) -> bool {

@@ -13,7 +13,7 @@ use crate::Env;
 use crate::files;
 use crate::manifests::Imported;
 use crate::problem::Problem;
-use crate::project::{Project, Scope};
+use crate::project::Project;
 use crate::tree::{Node, Tree as _, identity};
 
 /// The complete configuration of one machine.
@@ -101,11 +101,9 @@ pub fn changes(project: &Project<'_>, patches: &[Imported]) -> Vec<String> {
             .host(&project.hosts)
             .unwrap_or(&configuration.stem);
         unchecked.remove(host);
-        let scope = Scope::host(configuration.role, host);
-        let reaching = patches.iter().filter(|patch| match &patch.scope {
-            Scope::MachineSet(_, members) => members.iter().any(|member| member == host),
-            other => other.overlaps(&scope),
-        });
+        let reaching = patches
+            .iter()
+            .filter(|patch| patch.scope.includes(configuration.role, host));
         match changed_paths(configuration, reaching) {
             Ok(paths) => lines.extend(paths.iter().map(|path| format!("{host}: {path}"))),
             Err(error) => lines.push(format!("{host}: {error}")),

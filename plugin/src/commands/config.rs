@@ -44,8 +44,8 @@ pub async fn run(session: &Session, args: &ConfigArgs, io: &mut Io<'_>) -> Resul
         ConfigAction::Plan(args) => Box::pin(plan::run(session, args, io)).await,
         ConfigAction::UpdatePatch(args) => Box::pin(update_patch::run(session, args, io)).await,
         ConfigAction::DeletePatch(args) => Box::pin(delete_patch::run(session, args, io)).await,
-        ConfigAction::Import(args) => import::run(args, &session.env, io),
-        ConfigAction::Render(args) => render::run(args, &session.env, io),
+        ConfigAction::Import(args) => import::run(args, None, &session.env, io),
+        ConfigAction::Render(args) => Box::pin(render::run(args, &session.env, io)).await,
         ConfigAction::CleanBase(args) => clean_base::run(args, io),
     }
 }

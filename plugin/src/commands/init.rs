@@ -1,13 +1,13 @@
 //! `kubectl ichor init [CLUSTER]`: prints or creates the objects for a running cluster.
 
-mod manifests;
+pub(crate) mod manifests;
 
 use std::time::Duration;
 
 use clap::Args;
 use ichor_api::cluster::Mode;
-use ichor_api::names;
-use k8s_openapi::api::core::v1::Node;
+use ichor_api::{TalosCluster, names};
+use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::core::GroupVersionKind;
 use serde::de::IgnoredAny;
@@ -37,6 +37,8 @@ pub struct InitArgs {
     #[arg(long)]
     pub apply: bool,
     /// Set spec.mode to Observe: Ichor changes no machine, and needs only the Talos roles os:reader and os:etcd:backup
+    ///
+    /// Also generates the credentials of an existing TalosCluster in Observe mode, if they are missing
     #[arg(long, conflicts_with = "only_namespace")]
     pub observe: bool,
     /// Generate only the Namespace and the agent's Role and RoleBinding
@@ -153,7 +155,7 @@ async fn declare(
         resources::machines(session, None, None),
         session.get::<IgnoredAny>(TALOS),
     );
-    let found = Found {
+    let mut found = Found {
         nodes: nodes?,
         clusters: clusters?,
         machines: machines?,
@@ -167,8 +169,32 @@ async fn declare(
             Mode::Manage
         },
         given: session.given.clone(),
+        lacks_credentials: false,
     };
+    if let Some(cluster) = found.cluster().filter(|_| args.observe) {
+        found.lacks_credentials = lacks_credentials(session, cluster).await?;
+    }
     manifests::declare(&found, namespace, args.cluster.name())
+}
+
+/// Reads only the metadata of the Secret.
+async fn lacks_credentials(session: &Session, cluster: &TalosCluster) -> Result<bool, Error> {
+    let namespace = resources::namespace_of(&cluster.metadata);
+    let name = &cluster.spec.talos.credentials_secret_ref.name;
+    let secrets = Api::<Secret>::namespaced(session.client(), namespace);
+    let request = Request::one("get", "secrets", namespace, name);
+    match session
+        .bounded(request, secrets.get_metadata_opt(name))
+        .await
+    {
+        Err(error) if error.is_forbidden() => {
+            session.warn(format!(
+                "cannot check whether Secret {name} exists: {error}"
+            ));
+            Ok(false)
+        }
+        found => Ok(found?.is_none()),
+    }
 }
 
 /// The API location of an object.

@@ -40,6 +40,9 @@ pub struct Preview {
     #[serde(flatten)]
     pub plan: Plan,
     pub reboots: usize,
+    /// Why an empty plan may be incomplete.
+    #[serde(rename = "notChecked", skip_serializing_if = "Option::is_none")]
+    pub not_checked: Option<String>,
     #[serde(skip)]
     pub extensions: Option<String>,
     /// Holds and safety rules that stop the upgrade until somebody acts.
@@ -117,10 +120,28 @@ pub enum ApiInterruption {
     HandoverUnsupported,
 }
 
+/// The plan, and what it leaves out. An agent without `os:admin` cannot see a machine's installer,
+/// which the planner would take for a reason to install it.
+fn known_plan(cluster: &TalosCluster, machines: &[TalosMachine]) -> (Plan, Option<String>) {
+    let cause = ichor_rules::mode::unknown_effect(cluster);
+    if let Some(cause) = cause.filter(|_| !cluster.installers().is_empty()) {
+        let mut versions = cluster.clone();
+        if let Some(upgrades) = &mut versions.spec.upgrades {
+            upgrades.installers.clear();
+        }
+        let plan = ichor_upgrade::plan(&versions, machines);
+        if plan.is_up_to_date() {
+            let subject = format!("whether the machines run their installers, because {cause}");
+            return (plan, Some(subject));
+        }
+    }
+    (ichor_upgrade::plan(cluster, machines), None)
+}
+
 impl Preview {
     /// Plans the upgrade. `here` holds the flags for suggested commands.
     pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
-        let plan = ichor_upgrade::plan(cluster, machines);
+        let (plan, not_checked) = known_plan(cluster, machines);
         let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
         let (holds, mut notes) = if plan.hops.is_empty() {
             (Vec::new(), Vec::new())
@@ -138,6 +159,7 @@ impl Preview {
             reboots: plan.reboots(),
             extensions: ichor_upgrade::extensions::request(cluster, members.iter().copied()),
             plan,
+            not_checked,
             holds,
             notes,
             obstacles: Vec::new(),

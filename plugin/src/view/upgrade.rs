@@ -19,7 +19,16 @@ impl Preview {
             )
         });
         if plan.is_up_to_date() {
-            return escaped([format!("{name} is up to date.")].into_iter().chain(off));
+            let result = match &self.not_checked {
+                Some(subject) => vec![
+                    format!("{name} runs the requested versions."),
+                    format!(
+                        "Not checked: {subject}. Repeat this plan before you leave Observe mode."
+                    ),
+                ],
+                None => vec![format!("{name} is up to date.")],
+            };
+            return escaped(result.into_iter().chain(off));
         }
         let shown = if wide { usize::MAX } else { SHOWN };
         let mut steps = Vec::new();

@@ -780,6 +780,28 @@ fn init_prints_what_apply_creates_and_keeps_existing_objects() {
 }
 
 #[test]
+fn init_supplies_the_missing_credentials_of_an_observed_cluster() {
+    let server = Server::start();
+    nodes(&server);
+    let created = ichor(&server, "init prod --observe --apply -o json").out;
+    let created: Value = serde_json::from_str(&created).unwrap();
+    let clusters = json!({"metadata": {}, "items": [created["items"][3]]});
+    let path = "/apis/ichor.maesh.dev/v1alpha1/talosclusters";
+    server.with(|s| drop(s.objects.insert(path.to_owned(), clusters)));
+    let advice = "--roles os:reader,os:etcd:backup";
+    let ran = ichor(&server, "init prod --observe");
+    assert!(ran.out.is_empty() && ran.err.contains(advice), "{ran:?}");
+    assert!(!ichor(&server, "init prod").err.contains("talosctl"));
+
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "prod-talosconfig"}});
+    let path = "/api/v1/namespaces/ichor-clusters/secrets/prod-talosconfig";
+    server.with(|s| drop(s.objects.insert(path.to_owned(), secret)));
+    let ran = ichor(&server, "init prod --observe");
+    assert!(ran.code == 0 && !ran.err.contains(advice), "{ran:?}");
+}
+
+#[test]
 fn init_can_set_up_only_a_namespace_and_reads_no_secret() {
     let server = Server::start();
     nodes(&server);

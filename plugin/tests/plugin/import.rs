@@ -1,5 +1,7 @@
 //! Tests `config import` with each input format.
 
+mod directory;
+
 use ichor_machine_config::patch_text::documents;
 use serde_json::{Value, json};
 

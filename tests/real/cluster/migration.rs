@@ -140,7 +140,7 @@ async fn adds_and_drops_exemptions(cluster: &Cluster) {
     until_exempt(cluster, "kube-system", true).await;
 }
 
-fn version(variable: &str) -> String {
+pub fn version(variable: &str) -> String {
     let directory = std::env::var(variable).expect("use make cluster-test");
     let text = std::fs::read_to_string(directory + "/version").unwrap();
     format!("v{}", text.trim().trim_start_matches('v'))

@@ -2,13 +2,12 @@
 
 use std::path::Path;
 
-use super::schematic;
+use ichor_upgrade::{EMPTY_SCHEMATIC, FactoryRepository};
+
+use crate::inventory::Image;
 use crate::project::Project;
 use crate::tree::{Node, Tree as _, plain, quoted, reencode, take};
-use crate::{files, template};
-
-/// The ID of a schematic without customizations.
-const DEFAULT_SCHEMATIC: &str = "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
+use crate::{files, schematic, template};
 
 /// Text fields of both the cluster and a node: the name in a template, and that in `topf.yaml`.
 const COMMON: [(&str, &str); 3] = [
@@ -18,8 +17,8 @@ const COMMON: [(&str, &str); 3] = [
 ];
 
 /// What the templates of `node` can use. A value that only the machine knows is absent, so that a
-/// template fails instead of reading it as empty.
-pub fn of(project: &mut Project<'_>, folder: &Path, config: &Node, node: &Node) -> Node {
+/// template fails instead of reading it as empty. Also returns the node's installer.
+pub fn of(project: &mut Project<'_>, folder: &Path, config: &Node, node: &Node) -> (Node, Image) {
     let fields = |owner: &Node, own: &[(&str, &str)]| {
         let mut all = Node::Null;
         for (name, field) in COMMON.iter().chain(own) {
@@ -61,27 +60,36 @@ pub fn of(project: &mut Project<'_>, folder: &Path, config: &Node, node: &Node) 
         &quoted(version.trim_start_matches('v')),
     );
     own.put("RuntimeData.Stage", &quoted("running"));
-    match inherited("schematicId") {
-        Some(reference) => {
-            let id = quoted(resolve(project, folder, reference, &context).unwrap_or_default());
-            context.put("SchematicID", &id);
-            context.put("Node.RuntimeData.SchematicID", &id);
+    let mut schematic = Node::Null;
+    let id = match inherited("schematicId").map(|text| (text, text.strip_prefix('@'))) {
+        Some((_, Some(file))) => {
+            schematic = read_schematic(project, folder, file, &context).unwrap_or(Node::Null);
+            schematic::id(&schematic).unwrap_or_default()
         }
-        None => context.put("SchematicID", &quoted(DEFAULT_SCHEMATIC)),
+        Some((id, None)) => id.to_owned(),
+        None => EMPTY_SCHEMATIC.to_owned(),
+    };
+    context.put("SchematicID", &quoted(&id));
+    if inherited("schematicId").is_some() {
+        context.put("Node.RuntimeData.SchematicID", &quoted(&id));
     }
-    context
+    let repository = FactoryRepository {
+        factory: inherited("factory").unwrap_or("factory.talos.dev"),
+        platform: inherited("platform").or(Some("metal")),
+        secure_boot: node.at("secureboot").is_true() || config.at("secureboot").is_true(),
+        schematic: &id,
+    };
+    let repository = (!id.is_empty()).then(|| repository.to_string());
+    let image = Image::new(repository, version, &schematic);
+    (context, image)
 }
 
-/// The ID that `schematicId` names, if it can be computed.
-fn resolve(
+fn read_schematic(
     project: &mut Project<'_>,
     folder: &Path,
-    reference: &str,
+    file: &str,
     context: &Node,
-) -> Option<String> {
-    let Some(file) = reference.strip_prefix('@') else {
-        return Some(reference.to_owned());
-    };
+) -> Option<Node> {
     let path = folder.join(file);
     let mut text = files::read(&path, project.env).ok()?.content;
     if super::is_template(&path) {
@@ -92,7 +100,8 @@ fn resolve(
         project.variables.unresolved = unresolved;
         text = rendered.ok().filter(|_| is_resolved)?;
     }
-    schematic::id(ichor_machine_config::yaml::parse(&text).ok()?.first()?)
+    let documents = ichor_machine_config::yaml::parse(&text).ok()?;
+    documents.into_iter().next()
 }
 
 /// What the templates of all present and future nodes of a role can use. `unnamed` is the context

@@ -55,6 +55,7 @@ pub fn options<'a>() -> Options<'a> {
         priority: -100,
         prefix: None,
         partial: false,
+        layout: ichor_import::Layout::Stream,
     }
 }
 

@@ -13,11 +13,18 @@ pub fn failure(what: &str, next: &str) -> Error {
     Error::failed(printable(what).into_owned()).note(next.to_owned())
 }
 
-/// Creates files that only the user can read. Creates none if one exists, because it could be the
-/// cluster's own `secrets.yaml`.
-pub fn create_private(files: &[(PathBuf, String)]) -> Result<(), Error> {
-    if let Some((path, _)) = files
+type File = (PathBuf, String);
+
+/// Creates files that only the user can read.
+pub fn create_private(files: &[File]) -> Result<(), Error> {
+    create_all(files, &[])
+}
+
+/// Creates no file if one exists, because it could be the cluster's `secrets.yaml`.
+pub fn create_all(private: &[File], public: &[File]) -> Result<(), Error> {
+    if let Some((path, _)) = private
         .iter()
+        .chain(public)
         .find(|(path, _)| path.symlink_metadata().is_ok())
     {
         return Err(failure(
@@ -25,21 +32,24 @@ pub fn create_private(files: &[(PathBuf, String)]) -> Result<(), Error> {
             "Delete the file if an earlier run wrote it, or choose another path.",
         ));
     }
-    for (path, text) in files {
-        create(path, text).map_err(|error| {
+    let private = private.iter().map(|file| (file, true));
+    for ((path, text), is_private) in private.chain(public.iter().map(|file| (file, false))) {
+        create(path, text, is_private).map_err(|error| {
             failure(&format!("failed to create {}: {error}", path.display()), "")
         })?;
     }
     Ok(())
 }
 
-fn create(path: &Path, text: &str) -> std::io::Result<()> {
+fn create(path: &Path, text: &str, is_private: bool) -> std::io::Result<()> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
     let mut options = std::fs::OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    if is_private {
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
     options
         .write(true)
         .create_new(true)

@@ -1,15 +1,18 @@
 //! `kubectl ichor config import`: converts the patches of other tools to TalosConfigPatches.
 
+mod directory;
+
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
-use ichor_import::{Conversion, Error as ImportError, Manifests, Options};
+use ichor_import::{Conversion, Error as ImportError, Layout, Manifests, Options};
 use ichor_text::{count, is_unprintable, printable};
 use serde_json::{Value, json};
 
-use super::files::create_private;
+use self::directory::Directory;
+use super::files::create_all;
 use crate::args::complete::{complete_cluster, complete_machine};
 use crate::args::examples;
 use crate::args::parse::{parse_cluster, parse_machine, role};
@@ -18,10 +21,10 @@ use crate::ui::format::Output;
 use crate::ui::io::{Env, Io};
 use crate::ui::output;
 
-/// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to TalosConfigPatch manifests and print them
+/// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to manifests
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = examples!("config import talconfig.yaml > patches.yaml", "config import sysctls.yaml --role worker --of demo", "config import --rendered clusterconfig --of demo")
+    after_help = examples!("config import talconfig.yaml --output-dir talos/demo", "config import talconfig.yaml > patches.yaml", "config import sysctls.yaml --role worker --of demo", "config import --rendered clusterconfig --of demo")
 )]
 pub struct ImportArgs {
     /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template
@@ -39,6 +42,11 @@ pub struct ImportArgs {
     /// They have the cluster's keys and Talos' defaults, but not the settings of the patches
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
     pub base_dir: Option<PathBuf>,
+    /// Write a Kustomize directory instead of printing: the TalosCluster in Observe mode, its machines and its patches
+    ///
+    /// The namespace is ichor-clusters unless -n is set. No file is overwritten
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub output_dir: Option<PathBuf>,
     /// The TalosCluster to target
     ///
     /// Defaults to the cluster name in the input
@@ -84,8 +92,14 @@ pub struct ImportArgs {
 }
 
 /// Prints the manifests. Prints none on failure, because the output may be piped to `kubectl apply`.
-pub fn run(args: &ImportArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+pub fn run(
+    args: &ImportArgs,
+    namespace: Option<&str>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "config import")?;
+    let directory = Directory::of(args, namespace)?;
     let options = Options {
         files: &args.files,
         rendered: args.rendered.as_deref(),
@@ -99,6 +113,10 @@ pub fn run(args: &ImportArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         priority: args.priority,
         prefix: args.prefix.as_deref(),
         partial: args.partial,
+        layout: match directory {
+            Some(_) => Layout::Directory,
+            None => Layout::Stream,
+        },
     };
     let conversion = ichor_import::convert(options, &env.vars, &mut |limit| io.read_all(limit))?;
     report(&conversion, io);
@@ -113,18 +131,34 @@ pub fn run(args: &ImportArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             "Add --secrets-file FILE.",
         ));
     }
+    if directory.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
+        return Err(failure(
+            "some settings may contain credentials, which must stay outside the directory",
+            "Add --secrets-file FILE.",
+        ));
+    }
     if let Some(checked) = manifests.checked {
         io.note(&format!(
             "Checked {}: the patches change nothing.",
             count(checked, "machine configuration")
         ));
     }
-    write_files(&mut manifests, args, io)?;
+    let files = match &directory {
+        Some(directory) => directory.files(&mut manifests)?,
+        None => Vec::new(),
+    };
+    let has_secrets = !manifests.secrets.is_empty();
+    write_files(&mut manifests, &files, args, io)?;
     list(
         "In plain text. Check these for credentials before you commit the patches:",
         &manifests.plain_text,
         io,
     );
+    if let Some(directory) = directory {
+        let secrets = args.secrets_file.as_deref().filter(|_| has_secrets);
+        directory.report(&manifests, &files, secrets, io)?;
+        return Ok(exit::DONE);
+    }
     print(manifests, io)?;
     if args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
@@ -189,8 +223,14 @@ fn report(conversion: &Conversion<'_>, io: &mut Io<'_>) {
     }
 }
 
-/// Moves what contains credentials from `manifests` to the files that `args` name.
-fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) -> Result<(), Error> {
+/// Moves what contains credentials from `manifests` to the files that `args` name, and creates
+/// them together with the `public` ones.
+fn write_files(
+    manifests: &mut Manifests,
+    public: &[(PathBuf, String)],
+    args: &ImportArgs,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
     let (mut files, mut notes) = (Vec::new(), Vec::new());
     if let Some(path) = &args.secrets_file
         && !manifests.secrets.is_empty()
@@ -198,9 +238,11 @@ fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) ->
         let secrets = std::mem::take(&mut manifests.secrets);
         files.push((path.clone(), to_yaml(&secrets)?));
         notes.push(format!(
-            "Wrote {} to {}. Apply that file before the patches, and do not commit it unencrypted.",
+            "Wrote {} to {}. Apply that file {} the patches, and do not commit it unencrypted.",
             count(secrets.len(), "Secret"),
-            path.display()
+            path.display(),
+            // The directory creates the namespace.
+            if public.is_empty() { "before" } else { "with" }
         ));
     }
     if let Some(directory) = &args.base_dir {
@@ -213,7 +255,7 @@ fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) ->
         let bases = manifests.bases.drain(..);
         files.extend(bases.map(|(role, text)| (path(role), text)));
     }
-    create_private(&files)?;
+    create_all(&files, public)?;
     for note in notes {
         io.note(&printable(&note));
     }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use ichor_import::Rendered;
 use ichor_text::{count, printable};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::files::{self, create_private, failure, unreadable};
 use crate::args::examples;
+use crate::git::local::{Manifests, Place};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 use crate::ui::output;
@@ -21,8 +22,8 @@ use crate::view::config::base;
     after_help = examples!("config render -f demo.yaml --base generated --output-dir out")
 )]
 pub struct RenderArgs {
-    /// A file with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated
-    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    /// A file or directory with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::AnyPath)]
     pub filename: Vec<PathBuf>,
     /// A directory with controlplane.yaml and worker.yaml from talosctl gen config or config import --base-dir, or MACHINE.yaml for one machine
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
@@ -33,19 +34,9 @@ pub struct RenderArgs {
 }
 
 /// Writes files instead of printing, because the configurations contain the cluster's keys.
-pub fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "config render")?;
-    let mut objects = Vec::new();
-    for path in &args.filename {
-        let documents = files::read(path, io)?;
-        if documents.has_others {
-            return Err(unreadable(
-                path,
-                "expected Kubernetes manifests. To convert a Talos patch: kubectl ichor config import FILE",
-            ));
-        }
-        objects.extend(documents.objects);
-    }
+    let objects = read(&args.filename, env, io).await?;
     let (
         audit,
         Rendered {
@@ -101,4 +92,32 @@ pub fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         printable(&args.output_dir.to_string_lossy())
     ));
     Ok(exit::DONE)
+}
+
+async fn read(paths: &[PathBuf], env: &Env, io: &mut Io<'_>) -> Result<Vec<Value>, Error> {
+    let mut objects = Vec::new();
+    for path in paths {
+        if path.is_dir() {
+            let mut found = Manifests::default();
+            found.read(&Place::new(path)?, env).await?;
+            // A configuration without one of its patches could not be told from a complete one.
+            if let Some(gap) = found.gaps.first() {
+                return Err(unreadable(
+                    path,
+                    format!("cannot read {gap}. Pass the built manifests with -f -"),
+                ));
+            }
+            objects.extend(found.all.into_iter().map(|manifest| manifest.object));
+            continue;
+        }
+        let documents = files::read(path, io)?;
+        if documents.has_others {
+            return Err(unreadable(
+                path,
+                "expected Kubernetes manifests. To convert a Talos patch: kubectl ichor config import FILE",
+            ));
+        }
+        objects.extend(documents.objects);
+    }
+    Ok(objects)
 }

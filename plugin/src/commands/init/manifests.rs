@@ -25,10 +25,22 @@ pub struct Found {
     pub machines: Vec<TalosMachine>,
     /// Whether Talos generates talosconfigs for workloads in the cluster.
     pub talos_access: bool,
+    /// Whether the Secret with the talosconfig of the existing TalosCluster is known to be missing.
+    pub lacks_credentials: bool,
     /// The mode of a new TalosCluster.
     pub mode: Mode,
     /// The connection flags for suggested commands.
     pub given: Given,
+}
+
+impl Found {
+    /// The TalosCluster of this Kubernetes cluster.
+    pub fn cluster(&self) -> Option<&TalosCluster> {
+        self.clusters.iter().find(|cluster| {
+            let elsewhere = cluster.spec.kubernetes.as_ref();
+            elsewhere.is_none_or(|elsewhere| elsewhere.credentials_secret_ref.is_none())
+        })
+    }
 }
 
 /// The objects that `init` generates.
@@ -62,12 +74,8 @@ pub fn namespace(name: &str) -> Declared {
 /// Generates a TalosCluster for this Kubernetes cluster and a TalosMachine for each Node, unless
 /// they exist. `at` and `name` are the namespace and cluster name that the user requested.
 pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<Declared, Error> {
-    let is_this_one = |cluster: &&TalosCluster| {
-        let elsewhere = cluster.spec.kubernetes.as_ref();
-        elsewhere.is_none_or(|elsewhere| elsewhere.credentials_secret_ref.is_none())
-    };
-    let there = found.clusters.iter().find(is_this_one);
-    if let Some(cluster) = there.filter(|c| found.mode == Mode::Observe && !c.is_observed()) {
+    let existing = found.cluster();
+    if let Some(cluster) = existing.filter(|c| found.mode == Mode::Observe && !c.is_observed()) {
         let name = name_of(&cluster.metadata);
         let observe = Command::new("kubectl patch tcl")
             .arg(name)
@@ -80,7 +88,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             found.given.named(namespace_of(&cluster.metadata))
         )));
     }
-    let there = there.map(|c| (namespace_of(&c.metadata), name_of(&c.metadata)));
+    let there = existing.map(|c| (namespace_of(&c.metadata), name_of(&c.metadata)));
     if let Some((namespace, cluster)) = there
         && (at.is_some_and(|at| at != namespace) || name.is_some_and(|name| name != cluster))
     {
@@ -147,54 +155,23 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             declared.there.push(format!("TalosMachine {name}"));
             continue;
         }
-        // The machine is already running and nothing is sent to it, so it is pre-approved.
-        let spec = json!({"clusterRef": {"name": cluster}, "role": role, "approved": true, "address": address});
-        machines.push(object("TalosMachine", at, name, &spec));
+        let spec = machine_spec(cluster, role, address);
+        machines.push(placed(object("TalosMachine", name, &spec), at));
     }
     if control_planes.is_empty() {
         return Err(Error::failed(format!("no Node that runs Talos has the label {CONTROL_PLANE}")).note(format!("Check that the current context points to a Talos cluster:\n  kubectl get nodes -o wide{}", found.given.flags())));
     }
-    if there.is_some() {
+    if let Some(existing) = existing {
         declared.there.push(format!("TalosCluster {cluster}"));
+        if found.lacks_credentials {
+            let secret = &existing.spec.talos.credentials_secret_ref.name;
+            add_credentials(&mut declared, found, [at, secret], &control_planes);
+        }
     } else {
-        let secret = format!("{cluster}-talosconfig");
-        let roles = needed_for(found.mode);
-        if found.talos_access {
-            let mut account = object("ServiceAccount", at, &secret, &json!({"roles": roles}));
-            account["apiVersion"] = json!("talos.dev/v1alpha1");
-            declared.objects.push(account);
-            declared.notes.push(format!(
-                "Talos issues the agent's talosconfig if its machine configuration allows {} in namespace {at}. If it does not, kubectl ichor doctor prints the fix.",
-                roles.join(" and ")
-            ));
-        } else {
-            let commands = advice::new_talosconfig(
-                found.mode,
-                at,
-                &secret,
-                &control_planes,
-                &found.given.flags(),
-            );
-            declared.notes.push(format!(
-                "The agent needs a talosconfig. A Talos ServiceAccount renews its own (docs/reference/installation.md). Otherwise, after these objects are applied, create one that lasts five years:\n  {}",
-                commands.join("\n  ")
-            ));
-        }
-        // The count must be 1, 3 or 5. Round an even number up, and cap it at 5.
-        let count = match control_planes.len() {
-            1 => 1,
-            2..=4 => 3,
-            _ => 5,
-        };
-        let mut spec = json!({
-            "controlPlane": {"count": count},
-            "talos": {"credentialsSecretRef": {"name": secret}},
-            "rollout": {"moveVirtualIP": true},
-        });
-        if found.mode == Mode::Observe {
-            spec["mode"] = json!(found.mode);
-        }
-        let object = object("TalosCluster", at, cluster, &spec);
+        let secret = talosconfig(cluster);
+        add_credentials(&mut declared, found, [at, &secret], &control_planes);
+        let spec = cluster_spec(cluster, control_planes.len(), found.mode);
+        let object = placed(object("TalosCluster", cluster, &spec), at);
         declared.objects.push(object);
     }
     declared.control_planes = control_planes.into_iter().map(str::to_owned).collect();
@@ -202,13 +179,73 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
     Ok(declared)
 }
 
-fn object(kind: &str, namespace: &str, name: &str, spec: &Value) -> Value {
+/// Adds a Talos ServiceAccount that fills `secret`, or else the commands that create the Secret.
+fn add_credentials(
+    declared: &mut Declared,
+    found: &Found,
+    [at, secret]: [&str; 2],
+    control_planes: &[&str],
+) {
+    let roles = needed_for(found.mode);
+    if found.talos_access {
+        let mut account = object("ServiceAccount", secret, &json!({"roles": roles}));
+        account["apiVersion"] = json!("talos.dev/v1alpha1");
+        declared.objects.push(placed(account, at));
+        declared.notes.push(format!(
+            "Talos issues the agent's talosconfig if its machine configuration allows {} in namespace {at}. If it does not, kubectl ichor doctor prints the fix.",
+            roles.join(" and ")
+        ));
+    } else {
+        let flags = found.given.flags();
+        let commands = advice::new_talosconfig(found.mode, at, secret, control_planes, &flags);
+        declared.notes.push(format!(
+            "The agent needs a talosconfig. A Talos ServiceAccount renews its own (docs/reference/installation.md). Otherwise, after these objects are applied, create one that lasts five years:\n  {}",
+            commands.join("\n  ")
+        ));
+    }
+}
+
+fn talosconfig(cluster: &str) -> String {
+    format!("{cluster}-talosconfig")
+}
+
+/// The spec of a new TalosCluster.
+pub fn cluster_spec(name: &str, control_planes: usize, mode: Mode) -> Value {
+    // The count must be 1, 3 or 5.
+    let count = match control_planes {
+        1 => 1,
+        2..=4 => 3,
+        _ => 5,
+    };
+    let mut spec = json!({
+        "controlPlane": {"count": count},
+        "talos": {"credentialsSecretRef": {"name": talosconfig(name)}},
+        "rollout": {"moveVirtualIP": true},
+    });
+    if mode == Mode::Observe {
+        spec["mode"] = json!(mode);
+    }
+    spec
+}
+
+/// The spec of a running machine. Nothing is sent to the machine, so it is already approved.
+pub fn machine_spec(cluster: &str, role: MachineRole, address: &str) -> Value {
+    json!({"clusterRef": {"name": cluster}, "role": role, "approved": true, "address": address})
+}
+
+/// An object of Ichor's API, without a namespace.
+pub fn object(kind: &str, name: &str, spec: &Value) -> Value {
     json!({
         "apiVersion": format!("{}/{}", names::GROUP, names::VERSION),
         "kind": kind,
-        "metadata": {"name": name, "namespace": namespace},
+        "metadata": {"name": name},
         "spec": spec,
     })
+}
+
+fn placed(mut object: Value, namespace: &str) -> Value {
+    object["metadata"]["namespace"] = json!(namespace);
+    object
 }
 
 #[cfg(test)]

@@ -456,6 +456,7 @@ impl Cluster {
             priority: -100,
             prefix: None,
             partial: false,
+            layout: ichor_import::Layout::Stream,
         };
         let manifests = ichor_import::convert(options, &env, &mut |_| Ok(Vec::new()))
             .unwrap()

@@ -37,6 +37,7 @@ fn cpu_seconds(machines: usize) -> std::result::Result<f64, Box<dyn std::error::
         priority: -100,
         prefix: None,
         partial: false,
+        layout: ichor_import::Layout::Stream,
     };
     let before = Process::current().cpu_seconds()?;
     ichor_import::convert(options, &Env::new(), &mut |_| Ok(Vec::new()))?.manifests()?;

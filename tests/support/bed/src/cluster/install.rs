@@ -13,25 +13,46 @@ impl Cluster {
         self.install_from("docs/install.md").await
     }
 
-    /// Runs a page's install commands, and those that `init` prints, without pausing between them.
-    /// A local release replaces the `make` commands, and the cluster keeps the default name `main`.
-    pub async fn install_from(&self, page: &str) -> Result<String> {
+    /// Installs the agent and the plugin from a local release, but creates no TalosCluster.
+    pub async fn install_release(&self) -> Result<()> {
         // krew clones its index even to install from a URL.
         self.terminal
             .run("git init -q krew-index; mkdir krew-index/plugins; cd krew-index; touch plugins/.keep; git add .; \
                   git -c user.name=lab -c user.email=lab@localhost commit -qm 'Create the index'")
             .await?;
-        let release = docs::section("docs/install.md", "From a release");
-        let mut commands = release.map_err(|e| BedError::file(page, e))?;
-        commands.extend(docs::section(page, "Install").map_err(|e| BedError::file(page, e))?);
+        let page = "docs/install.md";
+        for command in docs::section(page, "From a release").map_err(|e| BedError::file(page, e))? {
+            self.terminal
+                .run(&command.replace(PUBLISHED, LOCAL))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `command`, which is an `init`, and then the commands that it prints.
+    pub async fn init(&self, command: &str) -> Result<()> {
+        let output = self.terminal.run(command).await?;
+        self.terminal
+            .run(&credential_commands(&output))
+            .await
+            .map(drop)
+    }
+
+    /// Runs a page's install commands, and those that `init` prints, without pausing between them.
+    /// A local release replaces the `make` commands, and the cluster keeps the default name `main`.
+    pub async fn install_from(&self, page: &str) -> Result<String> {
+        self.install_release().await?;
+        let mut commands = docs::section(page, "Install").map_err(|e| BedError::file(page, e))?;
         commands.retain(|command| !command.starts_with("make "));
         let mut doctor = None;
         for command in commands {
-            let local = command.replace(PUBLISHED, LOCAL).replace(" demo", "");
-            let output = self.terminal.run(&local).await?;
+            let local = command.replace(" demo", "");
             if command.starts_with("kubectl ichor init") {
-                self.terminal.run(&credential_commands(&output)).await?;
-            } else if command.starts_with("kubectl ichor doctor") {
+                self.init(&local).await?;
+                continue;
+            }
+            let output = self.terminal.run(&local).await?;
+            if command.starts_with("kubectl ichor doctor") {
                 doctor = Some(output);
             }
         }

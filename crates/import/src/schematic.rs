@@ -6,15 +6,18 @@ use sha2::{Digest as _, Sha256};
 
 use crate::tree::{Node, Tree as _};
 
-/// `None` for a schematic with more than kernel arguments and extensions, whose canonical form is not known.
+/// `None` for a schematic with more than kernel arguments, extensions and an overlay without
+/// options, because its canonical form is not known.
 pub fn id(schematic: &Node) -> Option<String> {
-    let customization = schematic.get("customization")?;
+    let (overlay, customization) = (schematic.at("overlay"), schematic.at("customization"));
     let has_only = |node: &Node, keys: &[&str]| {
         node.members()
             .iter()
             .all(|(key, _)| keys.contains(&key.as_str()))
     };
-    if !has_only(schematic, &["customization"])
+    if !matches!(schematic, Node::Map(_))
+        || !has_only(schematic, &["overlay", "customization"])
+        || !has_only(overlay, &["image", "name"])
         || !has_only(customization, &["extraKernelArgs", "systemExtensions"])
         || !has_only(
             customization.at("systemExtensions"),
@@ -23,7 +26,13 @@ pub fn id(schematic: &Node) -> Option<String> {
     {
         return None;
     }
-    let mut text = "customization:".to_owned();
+    let mut text = String::new();
+    if !overlay.is_blank() {
+        let [image, name] =
+            ["image", "name"].map(|key| overlay.at(key).text().filter(|text| is_unquoted(text)));
+        text = format!("overlay:\n    image: {}\n    name: {}\n", image?, name?);
+    }
+    text.push_str("customization:");
     for (path, heading, indent) in [
         ("extraKernelArgs", "\n    extraKernelArgs:", 8),
         (
@@ -38,7 +47,7 @@ pub fn id(schematic: &Node) -> Option<String> {
             write!(text, "{heading}\n{:indent$}- {item}", "").ok()?;
         }
     }
-    text.push_str(if text.contains('\n') { "\n" } else { " {}\n" });
+    text.push_str(if text.ends_with(':') { " {}\n" } else { "\n" });
     Some(format!("{:x}", Sha256::digest(text)))
 }
 
