@@ -1,4 +1,4 @@
-//! `make demo`: upgrades a local test cluster from Git, undoes a bad release, overrides a patch and
+//! `make demo`: checks and merges an upgrade of a local test cluster, undoes a bad release, overrides a patch and
 //! replaces a control plane.
 //!
 //! The API server uses the etcd of the simulated control planes. If a removal broke quorum, the API
@@ -8,13 +8,13 @@ use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::REMOVAL;
-use ichor_bed::backups::Backups;
 use ichor_bed::bed::{Bed, BedOptions, EtcdMode};
-use ichor_bed::gitops::Manager;
+use ichor_bed::gitops::{BRANCH, FOLDER, Manager};
 use ichor_bed::playground::Playground;
 use ichor_bed::wait;
 use ichor_bed::writes::Writes;
@@ -24,6 +24,11 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The timeout for each wait in the demo.
 const LIMIT: Duration = Duration::from_secs(90);
+
+/// The demo must fit a terminal of this width, and stay within this number of lines.
+const COLUMNS: usize = 100;
+const MAX_LINES: usize = 130;
+static LINES: AtomicUsize = AtomicUsize::new(0);
 
 fn main() -> ExitCode {
     if std::env::args().len() > 1 {
@@ -55,14 +60,40 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints a line, and continues a long one below it.
+fn show(line: &str) {
+    let indent = " ".repeat(line.len() - line.trim_start().len() + 2);
+    let mut rest = line.to_owned();
+    while let Some((limit, _)) = rest.char_indices().nth(COLUMNS) {
+        let space = rest[..limit].rfind(' ').filter(|at| *at > indent.len());
+        let (head, tail) = rest.split_at(space.unwrap_or(limit));
+        println!("{head}");
+        LINES.fetch_add(1, Ordering::Relaxed);
+        rest = format!("{indent}{}", tail.trim_start());
+    }
+    println!("{rest}");
+    LINES.fetch_add(1, Ordering::Relaxed);
+}
+
 fn say(text: &str) {
-    println!("\n\u{2501}\u{2501} {text}");
+    show("");
+    show(&format!("\u{2501}\u{2501} {text}"));
+}
+
+/// How much of a command's output is printed.
+#[derive(Clone, Copy)]
+enum Shown {
+    All,
+    /// This many of the first and of the last lines.
+    Ends(usize, usize),
 }
 
 /// Prints and runs commands, with kubectl and the plugin on `PATH`.
 struct Shell {
     kubeconfig: PathBuf,
     path: String,
+    /// A checkout of the repository, and the working directory.
+    checkout: PathBuf,
 }
 
 impl Shell {
@@ -71,6 +102,7 @@ impl Shell {
         Self {
             kubeconfig: playground.bed().kubeconfig().to_owned(),
             path: format!("{}:{old}", playground.ready().path.display()),
+            checkout: playground.bed().state().to_owned(),
         }
     }
 
@@ -87,21 +119,40 @@ impl Shell {
             ])
             .env("KUBECONFIG", &self.kubeconfig)
             .env("PATH", &self.path)
+            .env("COLUMNS", COLUMNS.to_string())
+            .current_dir(&self.checkout)
             .stdin(Stdio::null());
         command
     }
 
     /// Prints a command and its output, which it returns. The command must exit with `code`.
-    fn exits(&self, code: i32, line: &str) -> Result<String, Error> {
-        println!("$ {line}");
+    fn exits(&self, code: i32, line: &str, shown: Shown) -> Result<String, Error> {
+        show(&format!("$ {line}"));
         let (mut child, mut text) = (
             self.command(line).stdout(Stdio::piped()).spawn()?,
             String::new(),
         );
-        for output in BufReader::new(child.stdout.take().ok_or("no output")?).lines() {
-            let output = output? + "\n";
-            print!("{}", output.trim_start_matches('\n'));
-            text += &output;
+        let stdout = BufReader::new(child.stdout.take().ok_or("no output")?);
+        let mut omitted = Vec::new();
+        for output in stdout.lines() {
+            let output = output?;
+            match shown {
+                _ if output.is_empty() => continue,
+                Shown::Ends(first, _) if text.lines().count() >= first => {
+                    omitted.push(output.clone())
+                }
+                _ => show(&output),
+            }
+            text += &(output + "\n");
+        }
+        if let Shown::Ends(_, last) = shown {
+            let end = omitted.split_off(omitted.len().saturating_sub(last));
+            if !omitted.is_empty() {
+                show("...");
+            }
+            for line in end {
+                show(&line);
+            }
         }
         let status = child.wait()?;
         if status.code() != Some(code) {
@@ -111,11 +162,16 @@ impl Shell {
     }
 
     fn succeeds(&self, line: &str) -> Result<String, Error> {
-        self.exits(0, line)
+        self.exits(0, line, Shown::All)
     }
 
     /// Runs a command that only prepares the next step.
     fn prepares(&self, line: &str) -> Result<(), Error> {
+        self.reads(line).map(drop)
+    }
+
+    /// Returns the output of a command, and prints neither.
+    fn reads(&self, line: &str) -> Result<String, Error> {
         let output = self.command(line).output()?;
         if !output.status.success() {
             return Err(format!(
@@ -124,7 +180,7 @@ impl Shell {
             )
             .into());
         }
-        Ok(())
+        Ok(String::from_utf8(output.stdout)?)
     }
 }
 
@@ -171,15 +227,57 @@ async fn merge(bed: &Bed) -> Result<(), Error> {
         .pulls()
         .pop()
         .ok_or("no pull request was opened")?;
-    println!("Merging pull request {}: {}", pull.number, pull.title);
-    for line in pull
-        .diff
-        .lines()
-        .filter(|line| line.starts_with("- ") || line.starts_with("+ "))
-    {
-        println!("  {line}");
-    }
+    show(&format!(
+        "Merging pull request {}: {}",
+        pull.number, pull.title
+    ));
     bed.gitops()?.merge(pull.number).await?;
+    Ok(())
+}
+
+/// Puts the running versions and machines into Git, from which `check` predicts a merge.
+async fn commit_state(bed: &Bed, shell: &Shell) -> Result<(), Error> {
+    let exported = shell.reads("kubectl ichor export --only machines 2>/dev/null")?;
+    let is_running = |text: &&str| {
+        ["name: cp-1", "name: cp-2", "name: cp-3", "name: worker-1"]
+            .iter()
+            .any(|name| text.contains(name))
+    };
+    let machines: Vec<_> = exported.split("---\n").filter(is_running).collect();
+    let (path, text) = (format!("{FOLDER}/rack-1.yaml"), machines.join("---\n"));
+    let gitops = bed.gitops()?;
+    gitops
+        .host()
+        .repository(|repository| repository.write(BRANCH, &path, Some(text.as_bytes())));
+    let versions = |spec: &mut serde_json::Value| {
+        spec["talos"]["version"] = "v1.13.9".into();
+        spec["kubernetes"]["version"] = "v1.36.3".into();
+    };
+    Ok(gitops.edit_cluster(versions).await?)
+}
+
+/// Checks out the newest pull request, and shows its changes.
+fn check_out(bed: &Bed, shell: &Shell) -> Result<(), Error> {
+    let gitops = bed.gitops()?;
+    let pull = gitops.pulls().pop().ok_or("no pull request was opened")?;
+    let write = |branch: &str| {
+        gitops.host().repository(|repository| {
+            let mut files = repository.files(branch).into_iter();
+            files.try_for_each(|file| {
+                std::fs::write(shell.checkout.join(&file), repository.text(branch, &file))
+            })
+        })
+    };
+    std::fs::create_dir_all(shell.checkout.join(FOLDER))?;
+    write(BRANCH)?;
+    shell.prepares(&format!(
+        "git init -qb {BRANCH} && git add {FOLDER} && git -c user.name=demo -c user.email=demo@example.com commit -qm Start"
+    ))?;
+    write(&pull.branch)?;
+    let changed = pull.diff.lines();
+    changed
+        .filter(|line| line.starts_with("- ") || line.starts_with("+ "))
+        .for_each(show);
     Ok(())
 }
 
@@ -196,31 +294,36 @@ async fn emergency(bed: &Bed, shell: &Shell) -> Result<(), Error> {
             .skip_while(|line| !line.starts_with("  kubectl"));
         let mut commands = lines.map_while(|line| line.strip_prefix("  ")).peekable();
         commands.peek().ok_or("no command was printed")?;
-        commands.try_for_each(|command| shell.succeeds(command).map(drop))
+        commands.try_for_each(|command| shell.prepares(command))
     };
     say("3. A typo in a patch passes the review.");
     shell.prepares(&update(20))?;
     merge(bed).await?;
     shell.prepares(APPLIED)?;
     say("The fix cannot wait. An administrator pauses Flux and overrides the patch. Git follows.");
-    run_printed(&shell.succeeds("kubectl ichor override check tcp/inotify")?)?;
+    run_printed(&shell.reads("kubectl ichor override check tcp/inotify")?)?;
     shell.succeeds(&format!("{} --override --start", update(2_000_000)))?;
     shell.prepares(APPLIED)?;
     merge(bed).await?;
-    let listed = shell.succeeds("kubectl ichor override list")?;
+    let listed = shell.reads("kubectl ichor override list")?;
     if !listed.contains("merged") || !listed.contains("paused") {
         return Err("the list shows no merged override with a paused sync".into());
     }
+    show("The administrator resumes Flux with the commands that override list prints.");
     run_printed(&listed)
 }
 
 async fn upgrade(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     say(
-        "1. One commit upgrades Talos and Kubernetes. Ichor backs up etcd, and changes one machine at a time.",
+        "1. A pull request upgrades Talos and Kubernetes. Before the merge, check says what it will do.",
     );
     shell.prepares("kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 --yes")?;
+    check_out(bed, shell)?;
+    shell.succeeds(&format!("kubectl ichor check {FOLDER} --from {BRANCH}"))?;
     merge(bed).await?;
-    shell.succeeds("kubectl ichor upgrade -w").map(drop)
+    shell
+        .exits(0, "kubectl ichor upgrade -w", Shown::Ends(7, 1))
+        .map(drop)
 }
 
 async fn bad_release(bed: &Bed, shell: &Shell) -> Result<(), Error> {
@@ -230,13 +333,13 @@ async fn bad_release(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     ))?;
     shell.prepares("kubectl ichor upgrade --talos v1.14.2 --yes")?;
     merge(bed).await?;
-    let stopped = shell.exits(4, "kubectl ichor upgrade -w")?;
+    let stopped = shell.exits(4, "kubectl ichor upgrade -w", Shown::Ends(6, 0))?;
     shell.prepares(
         "test $(kubectl get tm -o custom-columns=:status.talosVersion | grep -c v1.14.2) = 1",
     )?;
     say("One command takes it back, and opens the pull request that restores the version in Git.");
     let undo = ichor_bed::advice::first_command(&stopped).ok_or("the watch printed no command")?;
-    shell.succeeds(&format!("{undo} --yes -w"))?;
+    shell.exits(0, &format!("{undo} --yes -w"), Shown::Ends(1, 8))?;
     merge(bed).await?;
     shell.prepares("kubectl wait tcl/demo --for=condition=UpToDate --timeout=90s")
 }
@@ -245,9 +348,13 @@ async fn replacement(bed: &Bed, shell: &Shell) -> Result<(), Error> {
     say("4. cp-4 replaces the control plane cp-1, and the agent crashes while cp-1 leaves etcd.");
     let agents = bed.agents()?;
     agents.failpoint("leave-after-call", None).await?;
-    shell.succeeds("kubectl ichor approve cp-4 --yes")?;
+    shell.exits(0, "kubectl ichor approve cp-4 --yes", Shown::Ends(0, 1))?;
     shell.prepares("kubectl wait tm/cp-4 --for=condition=Ready --timeout=90s")?;
-    shell.succeeds("kubectl ichor remove cp-1 --yes --queue")?;
+    let remove = "kubectl ichor remove cp-1 --yes --queue";
+    shell.exits(0, remove, Shown::Ends(1, 0))?;
+    merge(bed).await?;
+    shell.prepares(remove)?;
+    merge(bed).await?;
     wait::until(LIMIT, "the agent to crash", || async {
         let is_stopped = agents.status().await.iter().all(|a| a.state == "Stopped");
         is_stopped
@@ -268,10 +375,10 @@ async fn replacement(bed: &Bed, shell: &Shell) -> Result<(), Error> {
         )
         .into());
     }
-    println!(
+    show(&format!(
         "cp-1 was wiped once, and etcd's voters are {}.",
         voters.join(", ")
-    );
+    ));
     Ok(())
 }
 
@@ -295,14 +402,15 @@ async fn tour() -> Result<(), Error> {
         ]
         .map(str::to_owned)
         .into(),
-        progress: Arc::new(|line| println!("   {line}")),
+        progress: Arc::new(|_| {}),
         ..BedOptions::default()
     };
-    let playground = Playground::up(options).await?;
+    let mut playground = Playground::up(options).await?;
+    playground.enable_backups().await?;
     let bed = playground.bed();
     let shell = Shell::new(&playground);
     let writes = Writes::start(bed.client("admin").await?, Duration::from_millis(50));
-    let _backups = Backups::enable(bed).await?;
+    commit_state(bed, &shell).await?;
     shell.prepares("kubectl wait tcp/inotify --for=condition=Ready --timeout=90s")?;
     upgrade(bed, &shell).await?;
     bad_release(bed, &shell).await?;
@@ -322,13 +430,16 @@ async fn tour() -> Result<(), Error> {
     if let Some(missing) = story.iter().find(|change| !history.contains(*change)) {
         return Err(format!("the history lacks {missing:?}").into());
     }
+    if history.contains("override of demo") {
+        return Err("the history lists the demo's set-up as an override".into());
+    }
     let tally = writes.finish().await?;
     let failed = tally.failed.len();
-    println!(
-        "\n{} API writes during the demo: {} needed one retry, {failed} failed.",
+    show(&format!(
+        "{} API writes during the demo: {} needed one retry, {failed} failed.",
         tally.total,
         tally.retried.len()
-    );
+    ));
     if failed > 0 {
         return Err(format!(
             "{failed} writes failed because etcd was unavailable: {:?}",
@@ -337,6 +448,10 @@ async fn tour() -> Result<(), Error> {
         .into());
     }
     playground.down().await?;
-    println!("\nThe demo took {} s.", began.elapsed().as_secs());
+    show(&format!("The demo took {} s.", began.elapsed().as_secs()));
+    let lines = LINES.load(Ordering::Relaxed);
+    if lines > MAX_LINES {
+        return Err(format!("its output has {lines} lines, but the limit is {MAX_LINES}").into());
+    }
     Ok(())
 }

@@ -40,20 +40,33 @@ pub struct Backups {
 impl Backups {
     /// Configures backups to an empty bucket for the bed's cluster.
     pub async fn enable(bed: &Bed) -> Result<Self> {
+        let backups = Self::prepare(bed).await?;
+        backups.patch(backups.settings()).await?;
+        Ok(backups)
+    }
+
+    /// Creates an empty bucket and its Secret, but does not set `spec.backup`.
+    pub(crate) async fn prepare(bed: &Bed) -> Result<Self> {
         let directory = bed.state().join("backups");
         let _ = std::fs::remove_dir_all(&directory);
-        Self::start(
-            bed.client("admin").await?,
-            NAMESPACE,
-            CLUSTER,
-            &directory,
-            Ipv4Addr::LOCALHOST.into(),
-        )
-        .await
+        let (client, ip) = (bed.client("admin").await?, Ipv4Addr::LOCALHOST.into());
+        Self::create(client, NAMESPACE, CLUSTER, &directory, ip).await
     }
 
     /// Configures backups for any cluster whose agent can reach `ip`.
     pub async fn start(
+        client: Client,
+        namespace: &str,
+        cluster: &str,
+        directory: &Path,
+        ip: IpAddr,
+    ) -> Result<Self> {
+        let backups = Self::create(client, namespace, cluster, directory, ip).await?;
+        backups.patch(backups.settings()).await?;
+        Ok(backups)
+    }
+
+    async fn create(
         client: Client,
         namespace: &str,
         cluster: &str,
@@ -81,11 +94,13 @@ impl Backups {
         backups
             .set_credentials(ACCESS_KEY_ID, SECRET_ACCESS_KEY)
             .await?;
-        let s3 = json!({"endpoint": backups.s3.endpoint, "bucket": BUCKET, "credentialsSecretRef": {"name": SECRET}});
-        backups
-            .patch(json!({"s3": s3, "recipients": [backups.recipient]}))
-            .await?;
         Ok(backups)
+    }
+
+    /// The value of `spec.backup`.
+    pub(crate) fn settings(&self) -> Value {
+        let s3 = json!({"endpoint": self.s3.endpoint, "bucket": BUCKET, "credentialsSecretRef": {"name": SECRET}});
+        json!({"s3": s3, "recipients": [self.recipient]})
     }
 
     /// Creates or updates the Secret.

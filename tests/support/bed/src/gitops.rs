@@ -38,7 +38,7 @@ pub const NAME: &str = "infra";
 /// The file that defines both machines.
 pub const FILE: &str = "clusters/demo/machines.yaml";
 /// The directory of that file.
-const FOLDER: &str = "clusters/demo";
+pub const FOLDER: &str = "clusters/demo";
 /// The branch that is deployed.
 pub const BRANCH: &str = "main";
 
@@ -308,6 +308,21 @@ impl GitOps {
         self.host
             .repository(|repository| repository.write(BRANCH, &path, Some(text.as_bytes())));
         Ok(())
+    }
+
+    /// Commits a change of the TalosCluster's spec, and deploys it.
+    pub async fn edit_cluster(&self, edit: impl FnOnce(&mut Value)) -> Result<()> {
+        let path = format!("{FOLDER}/cluster.yaml");
+        let text = self
+            .host
+            .repository(|repository| repository.text(BRANCH, &path));
+        let mut cluster: Value = serde_saphyr::from_str(&text)
+            .map_err(|e| BedError::Refused(format!("{path} in Git cannot be read: {e}")))?;
+        edit(&mut cluster["spec"]);
+        let text = ichor_yaml_edit::manifest(&cluster);
+        self.host
+            .repository(|repository| repository.write(BRANCH, &path, Some(text.as_bytes())));
+        self.sync().await.map(drop)
     }
 
     /// Commits a TalosConfigPatch for the workers, and deploys it.

@@ -33,8 +33,18 @@ pub struct BackupAccess {
 impl Playground {
     /// Starts an S3 server and sets `spec.backup`.
     pub async fn enable_backups(&mut self) -> Result<()> {
-        let backups = self.backups.insert(Backups::enable(&self.bed).await?);
-        backups.patch(json!({"schedule": "0 */6 * * *"})).await?;
+        let backups = self.backups.insert(Backups::prepare(&self.bed).await?);
+        let mut settings = backups.settings();
+        settings["schedule"] = json!("0 */6 * * *");
+        match self.bed.gitops() {
+            // A direct change would be recorded as an override.
+            Ok(gitops) => {
+                gitops
+                    .edit_cluster(|spec| spec["backup"] = settings)
+                    .await?;
+            }
+            Err(_) => backups.patch(settings).await?,
+        }
         let access = BackupAccess {
             endpoint: backups.s3.endpoint.clone(),
             bucket: BUCKET,
