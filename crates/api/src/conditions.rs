@@ -624,8 +624,8 @@ reasons! {
         /// receives it. Fix or delete the patch, or repeat a failed trial with `kubectl ichor resume tcp/NAME`.
         Refused,
         /// The patch is invalid or exceeds a limit, or its Secret cannot be read. Until you fix it, its machines
-        /// keep its earlier values. With `[held since upgrade]`, it stays inactive until you [change its
-        /// spec](older-builds.md#patches-that-stay-inactive).
+        /// keep its earlier values. With `[held since upgrade]`, it stays inactive until you change its spec, for
+        /// example by adding a comment.
         Unusable,
         /// An [earlier version](../upgrade-ichor.md) stored the patch without applying it. Edit its spec or
         /// recreate it to activate it.

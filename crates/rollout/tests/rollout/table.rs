@@ -62,14 +62,15 @@ fn reference_is_current() {
     .map(row)
     .join("\n");
     let header = "| Check | Automatic | Requested | Correction | Undo | Repair | After [`start`](#start-a-change-now) |\n|---|---|---|---|---|---|---|";
+    let table = format!("{header}\n{rows}").replace("](#", "](../reference/rollouts.md#");
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/reference/rollouts.md"
+        "/../../docs/development/rollout-gates.md"
     );
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once("\n\n").unwrap();
-    let current = format!("{before}{BEGIN}{header}\n{rows}\n\n{after}");
+    let current = format!("{before}{BEGIN}{table}\n\n{after}");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, current).unwrap();
     } else {
