@@ -418,7 +418,14 @@ async fn tour() -> Result<(), Error> {
     replacement(bed, &shell).await?;
     say("5. Ichor upgrades cp-4, which had the old Talos. The history then has the whole story.");
     shell.prepares("kubectl ichor upgrade -w && while kubectl ichor history | grep -qE 'Running|Waiting'; do sleep 1; done")?;
-    let history = shell.succeeds("kubectl ichor history")?;
+    let history = shell.reads("kubectl ichor history")?;
+    // Without a terminal, the plugin prints every column.
+    let start = history.find("CHANGE").ok_or("the history has no header")?;
+    let end = history.find("DETAILS").ok_or("the history has no header")?;
+    show("$ kubectl ichor history");
+    for row in history.lines() {
+        show(row.get(start..end).unwrap_or(row).trim_end());
+    }
     let story = [
         "to v1.37.0",
         "to v1.14.2",

@@ -313,11 +313,16 @@ pub fn collect(
         .filter_map(|member| member.host)
         .map(|host| host.count)
         .sum();
-    // A file without a host name can stand for several machines.
-    let is_counted = control_planes > 0 && hosts.clone().all(|member| member.name.is_some());
+    // An entry or a file without a host name can stand for several machines.
+    let is_vague = |host: &Host| host.has_other_name || project.file_hosts.contains(&host.id);
+    let is_counted = control_planes > 0
+        && hosts
+            .clone()
+            .all(|member| member.name.is_some() || !member.host.is_some_and(is_vague));
     gaps.extend((!is_counted).then_some(Gap::Count));
     gaps.extend(listed.hosts.is_empty().then_some(Gap::NoMachines));
     gaps.extend((!unplaced.is_empty()).then_some(Gap::Machines(unplaced)));
+    warn_of_shared_host_names(project);
     project.unmanaged.retain(|advice, _| match *advice {
         VERSIONS | ADDRESS => false,
         IMAGE => !unknown.is_empty(),
@@ -331,6 +336,23 @@ pub fn collect(
         installers,
         machines,
         gaps,
+    }
+}
+
+fn warn_of_shared_host_names(project: &mut Project<'_>) {
+    let names_host = |document: &Node| {
+        let paths = ["machine.network.hostname", "hostname"];
+        paths.iter().any(|path| !document.at(path).is_blank())
+    };
+    for source in &project.sources {
+        if !matches!(source.scope, Scope::Hosts(..))
+            && source.content.documents.iter().any(names_host)
+        {
+            project.warnings.insert(format!(
+                "{} sets a host name, but targets several machines. Import it separately with --machine MACHINE.",
+                source.origin
+            ));
+        }
     }
 }
 

@@ -113,6 +113,9 @@ pub enum Error {
     /// [`Options::rename`] names a host that is not in the input.
     #[error("the input has no host {0}")]
     UnknownHost(String),
+    /// Two hosts would become the same TalosMachine.
+    #[error("two hosts would both become TalosMachine {0}")]
+    SameName(String),
     /// Settings were omitted, and [`Options::partial`] is not set.
     #[error("some settings cannot be converted")]
     Partial,
@@ -189,6 +192,11 @@ pub fn convert<'a>(
     );
     let inventory = (options.layout == Layout::Directory)
         .then(|| inventory::collect(&mut project, &machines, options.rename));
+    let mut names = BTreeSet::new();
+    let mut placed = inventory.iter().flat_map(|inventory| &inventory.machines);
+    if let Some(second) = placed.find(|machine| !names.insert(&machine.name)) {
+        return Err(Error::SameName(second.name.clone()));
+    }
     let mut patches = manifests::build(&mut project, &machines, &options);
     if inventory.is_some() {
         project.unmanaged.remove(manifests::KUBERNETES_IMAGES);

@@ -251,6 +251,9 @@ fn report(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>, pair: &Pair<'_>, o
     if !forecast.predicts(cluster) || outcome.effects.is_empty() {
         return;
     }
+    if pair.old.is_none() && pair.new.patch.spec.adopt {
+        return forecast.unknown(key, "whether the machines already have the values that the patch adopts. Other values can restart or reboot them. To compare: kubectl ichor config plan");
+    }
     let description = match &pair.old {
         _ if !forecast.review.after.patches.contains_key(key) => {
             "delete the patch, and restore the earlier values"

@@ -104,6 +104,10 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         }
     }
     let request = extensions::request(&target, &machines);
+    // Without an earlier revision, nothing says that a machine runs another image.
+    if cluster.old.is_none() && plan.hops.iter().all(|hop| hop.from == hop.to) {
+        return;
+    }
     for hop in &plan.hops {
         let request = request
             .as_deref()

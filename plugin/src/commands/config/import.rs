@@ -180,6 +180,7 @@ impl From<ImportError> for Error {
             ImportError::Input { .. } | ImportError::Empty => "",
             ImportError::Unresolved(_) => "Export them, or add --env-file FILE.",
             ImportError::Partial => "Correct them, or add --partial to import the rest.",
+            ImportError::SameName(_) => "Give one another name with --rename HOST=MACHINE.",
             ImportError::Priority => "Set a lower --priority.",
             ImportError::Inexact(_) => {
                 "Remove these settings from a copy of the input, and import the copy."

@@ -337,3 +337,41 @@ fn an_installer_that_could_replace_the_running_image_gets_no_entry() {
         assert!(ran.err.contains("the installer of all."), "{ran:?}");
     }
 }
+
+#[test]
+fn one_name_for_several_machines_is_reported() {
+    let files = project();
+    let ran = files.run("config import DIR/talconfig.yaml --output-dir DIR/out --rename pi=w-1");
+    assert_fails(&ran, &["TalosMachine w-1", "--rename"]);
+    files.write("first.yaml", "machine: {network: {hostname: cp-1}}");
+    let ran = files.succeed("config import DIR/first.yaml --of demo --output-dir DIR/out");
+    assert!(ran.err.contains("first.yaml sets a host name"), "{ran:?}");
+}
+
+#[test]
+fn the_check_of_the_switch_to_manage_predicts_no_reboot() {
+    let files = project();
+    files.succeed("config import DIR/talconfig.yaml --output-dir DIR/out");
+    let commit = "git init -q && git add out && git -c user.name=a -c user.email=a@example.com commit -qm Import";
+    let mut shell = std::process::Command::new("sh");
+    assert!(
+        shell
+            .args(["-c", commit])
+            .current_dir(&files.0)
+            .status()
+            .unwrap()
+            .success()
+    );
+    files.write(
+        "out/cluster.yaml",
+        files
+            .read("out/cluster.yaml")
+            .replace("mode: Observe", "mode: Manage"),
+    );
+    let ran = files.succeed("check DIR/out --from HEAD");
+    assert!(
+        ran.out
+            .starts_with("This merge has effects that could not be checked.\n"),
+        "{ran:?}"
+    );
+}

@@ -113,7 +113,7 @@ impl<'a> Directory<'a> {
         let gaps = inventory.clone().flat_map(|inventory| &inventory.gaps);
         let mut gaps: Vec<_> = gaps.map(ToString::to_string).collect();
         gaps.push("where to store etcd backups. Set spec.backup before you upgrade to a new minor version".to_owned());
-        list("The input does not say:", &gaps, io);
+        list("Not known from the input:", &gaps, io);
         let path = self.path.display();
         io.note(&printable(&format!(
             "Wrote TalosCluster {} in Observe mode, {} and {} to {path}.",
