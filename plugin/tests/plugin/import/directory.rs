@@ -371,7 +371,7 @@ fn the_check_of_the_switch_to_manage_predicts_no_reboot() {
     let ran = files.succeed("check DIR/out --from HEAD");
     assert!(
         ran.out
-            .starts_with("This merge has effects that could not be checked.\n"),
+            .starts_with("This merge has effects that could not be checked."),
         "{ran:?}"
     );
 }
