@@ -211,7 +211,7 @@ impl Filter {
         let undo = match &change.work {
             Work::Patch {
                 patch: Some(patch), ..
-            } => advice::revert_patch(patch, "Revert it instead.", true, &here),
+            } => advice::revert_patch(patch, "Undo it instead.", true, &here),
             _ => advice::Advice::note("Create the patch again instead."),
         };
         let what = format!(

@@ -91,7 +91,7 @@ impl Advisor<'_> {
         let fix = if is_unreachable {
             "restore the setting from the machine's console, and correct the patch"
         } else {
-            "correct or revert it. The machine receives that fix although it is unhealthy"
+            "correct or undo it. The machine receives that fix although it is unhealthy"
         };
         let text = format!(
             "{} has not recovered from a boot. Since its last healthy boot, it has received {}. If such a change is the cause, {fix}.",

@@ -314,7 +314,7 @@ Some(Ready::IdentityMismatch) => self.run(
             Some(ConfigurationReason::RebootPending)
                 if let Some(risk) = self.group.staged_damage(machine, &self.group.machines) =>
             {
-                let text = format!("{risk}. To see how to revert that change:");
+                let text = format!("{risk}. To see how to undo that change:");
                 self.run(text, ichor("why", risk.damaged))
             }
             Some(ConfigurationReason::RebootPending)

@@ -27,7 +27,7 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
                 .iter()
                 .find_map(|own| staged_damage(own, all, |_| false)) =>
         {
-            let text = format!("{risk}. To see how to revert that change:");
+            let text = format!("{risk}. To see how to undo that change:");
             return Some(Advice::run(text, ichor("why", risk.damaged), here));
         }
         Some(PatchReason::RebootPending) => Some((

@@ -136,7 +136,7 @@ impl Advisor<'_> {
         let names: Vec<_> = exposed.map(|other| name_of(&other.metadata)).collect();
         names.first()?;
         Some(Advice::note(format!(
-            "The same change is staged on {}. Until you revert it, the next boot there activates it, also after a power failure.",
+            "The same change is staged on {}. Until you undo it, the next boot there activates it, also after a power failure.",
             abridged(&names, 5)
         )))
     }
@@ -219,11 +219,11 @@ impl Advisor<'_> {
         };
         let text = match machine.damage() {
             Some(_) => format!(
-                "If {change} is the cause, revert it. On {}, the revert waits for no window or health check.",
+                "If {change} is the cause, undo it. On {}, the undo waits for no window or health check.",
                 name_of(&machine.metadata)
             ),
             None => format!(
-                "If {change} is the cause, revert it. Maintenance windows and health checks apply to the revert."
+                "If {change} is the cause, undo it. Maintenance windows and health checks apply to the undo."
             ),
         };
         let only = patches.first().filter(|_| patches.len() == 1);

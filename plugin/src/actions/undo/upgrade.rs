@@ -172,7 +172,7 @@ impl Run<'_> {
                 other.name
             );
             return Err(Error::refused(message).hint(
-                "To revert it on every machine:",
+                "To undo it on every machine:",
                 ichor("rollback --revert --of", scene.name()),
             ));
         }
