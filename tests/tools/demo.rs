@@ -139,7 +139,7 @@ impl Shell {
             match shown {
                 _ if output.is_empty() => continue,
                 Shown::Ends(first, _) if text.lines().count() >= first => {
-                    omitted.push(output.clone())
+                    omitted.push(output.clone());
                 }
                 _ => show(&output),
             }
