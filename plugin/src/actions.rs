@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod changes;
+pub mod declare;
 pub mod gated;
 pub mod join;
 pub mod operate;

@@ -1,7 +1,5 @@
 //! `kubectl ichor init [CLUSTER]`: prints or creates the objects for a running cluster.
 
-pub(crate) mod manifests;
-
 use std::time::Duration;
 
 use clap::Args;
@@ -13,7 +11,7 @@ use kube::core::GroupVersionKind;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use self::manifests::{Declared, Found};
+use crate::actions::declare::{self, Declared, Found};
 use crate::args::cluster::ClusterArg;
 use crate::args::examples;
 use crate::client::access::{self, AccessReview};
@@ -61,7 +59,7 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         "init",
     )?;
     let mut declared = if args.only_namespace {
-        manifests::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
+        declare::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
     } else {
         declare(session, args, namespace).await?
     };
@@ -174,7 +172,7 @@ async fn declare(
     if let Some(cluster) = found.cluster().filter(|_| args.observe) {
         found.lacks_credentials = lacks_credentials(session, cluster).await?;
     }
-    manifests::declare(&found, namespace, args.cluster.name())
+    declare::declare(&found, namespace, args.cluster.name())
 }
 
 /// Reads only the metadata of the Secret.

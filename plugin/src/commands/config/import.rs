@@ -24,7 +24,7 @@ use crate::ui::output;
 /// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to manifests
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = examples!("config import talconfig.yaml --output-dir talos/demo", "config import sysctls.yaml --role worker --of demo > patches.yaml", "config import --rendered clusterconfig --of demo")
+    after_help = examples!("config import talconfig.yaml --output-dir talos/demo", "config import sysctls.yaml --role worker --of demo > out.yaml", "config import --rendered clusterconfig --of demo")
 )]
 pub struct ImportArgs {
     /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template

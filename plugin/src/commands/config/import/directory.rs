@@ -12,7 +12,7 @@ use ichor_text::{count, printable};
 use serde_json::{Value, json};
 
 use super::{ImportArgs, list, to_yaml};
-use crate::commands::init::manifests::{cluster_spec, machine_spec, namespace, object};
+use crate::actions::declare::{cluster_spec, machine_spec, namespace, object};
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;

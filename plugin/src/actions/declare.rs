@@ -1,4 +1,4 @@
-//! Builds the objects that `init` creates from a running cluster's Nodes.
+//! Builds the objects that declare a running cluster, for `init` and `config import`.
 
 use ichor_api::cluster::Mode;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
@@ -12,7 +12,7 @@ use crate::client::resources::{name_of, namespace_of, node_of};
 use crate::ui::error::Error;
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
-const ACCESS: &str = include_str!("../../../../deploy/components/credentials/role.yaml");
+const ACCESS: &str = include_str!("../../../deploy/components/credentials/role.yaml");
 
 /// The current state of the cluster.
 #[derive(Debug, Default)]
