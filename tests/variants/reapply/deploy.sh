@@ -43,7 +43,8 @@ DISCARD_SETTINGS=1 deploy/deploy.sh
 kubectl -n ichor-system patch deployment/ichor-agent --type json -p '[{"op": "remove", "path": "/spec/template/spec/tolerations"}]'
 refuses 'not tolerations'
 DISCARD_SETTINGS=1 deploy/deploy.sh
-kubectl -n ichor-system get deployment/ichor-agent -o yaml | sed 's/^  replicas: 2/  replicas: 3/' | kubectl apply -f -
+# With a resourceVersion, the edit would conflict with the Deployment controller's status updates.
+kubectl -n ichor-system get deployment/ichor-agent -o yaml | sed '/^  resourceVersion:/d; s/^  replicas: 2/  replicas: 3/' | kubectl apply -f -
 refuses 'replicas: 3'
 kubectl apply -k deploy/base
 deploy/deploy.sh
