@@ -123,7 +123,11 @@ pub enum ApiInterruption {
 /// The plan, and what it leaves out. An agent without `os:admin` cannot see a machine's installer,
 /// which the planner would take for a reason to install it.
 fn known_plan(cluster: &TalosCluster, machines: &[TalosMachine]) -> (Plan, Option<String>) {
-    let cause = ichor_rules::mode::unknown_effect(cluster);
+    // Just after `init`, the cluster's status does not have the roles yet.
+    let is_unread = |m: &TalosMachine| may_be_member(m) && m.installer_facts().is_none();
+    let is_early = cluster.is_observed() && machines.iter().any(is_unread);
+    let cause = ichor_rules::mode::unknown_effect(cluster)
+        .or(is_early.then_some("the agent has not read them"));
     if let Some(cause) = cause.filter(|_| !cluster.installers().is_empty()) {
         let mut versions = cluster.clone();
         if let Some(upgrades) = &mut versions.spec.upgrades {
@@ -423,4 +427,28 @@ pub async fn preview(
         Box::pin(obstacles::check(session, &mut preview, cluster)).await;
     }
     Ok(preview)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{cluster, control_plane};
+
+    #[test]
+    fn an_installer_that_an_observing_agent_has_not_read_is_not_checked() {
+        let mut machine = control_plane("cp-1");
+        machine.status.get_or_insert_default().talos_version = Some("v1.14.1".to_owned());
+        let mut cluster = cluster(&["cp-1"]);
+        cluster.spec.talos.version = Some("v1.14.1".to_owned());
+        let entry = json!({"target": {"role": "controlplane"}, "repository": "own.example/talos"});
+        cluster.spec.upgrades = serde_json::from_value(json!({"installers": [entry]})).unwrap();
+        for (mode, is_listed) in [("Observe", true), ("Manage", false)] {
+            cluster.spec.mode = serde_json::from_value(json!(mode)).unwrap();
+            let preview = Preview::new(&cluster, std::slice::from_ref(&machine), "");
+            assert_eq!(preview.not_checked.is_some(), is_listed, "{preview:?}");
+            assert_eq!(preview.plan.is_up_to_date(), is_listed, "{preview:?}");
+        }
+    }
 }
