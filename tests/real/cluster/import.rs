@@ -11,6 +11,8 @@ use super::{reason, report, run, scenario_with, until_machines};
 
 const NODES: [usize; 2] = [1, FIRST_WORKER];
 const GLOBAL: &str = "machine: {sysctls: {fs.inotify.max_queued_events: '20000'}}";
+/// talhelper writes this beside each host name.
+const STATIC_HOST_NAME: &str = "{apiVersion: v1alpha1, kind: HostnameConfig, auto: 'off'}";
 
 #[test]
 fn an_imported_directory_changes_no_machine_until_it_is_edited() {
@@ -100,9 +102,10 @@ patches: ['@global.yaml']",
     let home = cluster.terminal.home();
     std::fs::write(home.join("talconfig.yaml"), talconfig).unwrap();
     std::fs::write(home.join("global.yaml"), GLOBAL).unwrap();
+    std::fs::write(home.join("host.yaml"), STATIC_HOST_NAME).unwrap();
     for node in NODES.map(address) {
         let script = format!(
-            "talosctl -n {node} patch machineconfig --patch @global.yaml
+            "talosctl -n {node} patch machineconfig --patch @global.yaml --patch @host.yaml
              until [ \"$(talosctl -n {node} get machineconfig -o yaml | grep -c max_queued_events)\" = 2 ]; do sleep 1; done"
         );
         run(cluster, &script).await;
