@@ -143,12 +143,16 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
             let unmet = unmet.filter(|(name, _)| name != "nodeReady");
             unmet.map(|(_, why)| why).collect::<Vec<_>>().join(", ")
         },
+        booted_at: None,
         waiting_services: Vec::new(),
         etcd_service: String::new(),
         etcd_crash_loops: false,
         partitions: Vec::new(),
         platform_config: false,
     };
+    if answer.lacks.split(", ").any(control_plane::is_component) {
+        answer.booted_at = client.boot_time().await.ok();
+    }
     if identity.status.stage == ichor_talos::Stage::Booting {
         let services = client.services().await.unwrap_or_default();
         let waiting = services.iter().filter(|s| {

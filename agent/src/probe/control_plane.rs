@@ -10,6 +10,7 @@ use ichor_rules::peers::Outage;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::kubernetes::Component;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
@@ -18,6 +19,7 @@ use kube::api::{Api, ListParams};
 use crate::probe::api_server::{ProbeError, Serving};
 use crate::probe::facts::Answer;
 use crate::runtime::errors::chain;
+use crate::runtime::time::now;
 
 /// Prefixes of the control plane pods among the unmet conditions that Talos reports.
 const COMPONENTS: [&str; 3] = [
@@ -25,6 +27,9 @@ const COMPONENTS: [&str; 3] = [
     "kube-system/kube-controller-manager-",
     "kube-system/kube-scheduler-",
 ];
+const ALL_COMPONENTS: &str = "tier=control-plane";
+/// Twice the interval at which Talos copies the status of the static pods.
+const TALOS_LAG: SignedDuration = SignedDuration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Why a control plane is not known to be ready.
@@ -70,9 +75,19 @@ pub async fn check(
     answer: &Answer,
     serving: Serving,
 ) -> Result<(), NotReady> {
-    // Talos' view of the API server is up to 15 seconds older than the probe.
-    let is_outdated =
-        |problem: &&str| matches!(serving, Some(Ok(()))) && problem.starts_with(COMPONENTS[0]);
+    // Talos' view of the pods is up to 15 seconds older than the probe and the mirror pods.
+    let mut ready = Vec::new();
+    if matches!(serving, Some(Ok(()))) {
+        ready.push(COMPONENTS[0].to_owned());
+        if let Some(boot) = answer.booted_at {
+            let pods = mirror_pods(client, ALL_COMPONENTS)
+                .await
+                .unwrap_or_default();
+            let recent = pods.iter().filter(|pod| has_just_started(pod, boot, now()));
+            ready.extend(recent.map(|pod| pod_name(pod) + " "));
+        }
+    }
+    let is_outdated = |problem: &&str| ready.iter().any(|pod| problem.starts_with(pod));
     let lacks: Vec<_> = answer
         .lacks
         .split(", ")
@@ -98,25 +113,43 @@ async fn mirror_pods(client: &Client, labels: &str) -> Result<Vec<Pod>, NotReady
     Ok(listed.items)
 }
 
-/// Whether all components on `node` are Ready in containers that started after `time`.
-pub async fn have_restarted(client: &Client, node: &str, time: &Time) -> bool {
-    let pods = mirror_pods(client, "tier=control-plane")
-        .await
-        .unwrap_or_default();
-    let started_at = |pod: &Pod| {
-        let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
+fn started_at(pod: &Pod) -> Option<Timestamp> {
+    let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
+    Some(
         container
             .state
             .as_ref()?
             .running
             .as_ref()?
             .started_at
-            .clone()
-    };
+            .as_ref()?
+            .0,
+    )
+}
+
+/// Whether `pod` became Ready in this boot, and so recently that Talos may not know yet. An older
+/// status never overrules Talos, because a kubelet can lose its connection to the API server.
+fn has_just_started(pod: &Pod, boot: Timestamp, now: Timestamp) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    let ready = conditions.find(|c| c.type_ == "Ready" && c.status == "True");
+    let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
+    started_at(pod).is_some_and(|at| at > boot)
+        && since
+            .is_some_and(|since| since.0 > boot && now.duration_since(since.0).abs() <= TALOS_LAG)
+}
+
+/// Whether all components on `node` are Ready in containers that started after `time`.
+pub async fn have_restarted(client: &Client, node: &str, time: &Time) -> bool {
+    let pods = mirror_pods(client, ALL_COMPONENTS)
+        .await
+        .unwrap_or_default();
     COMPONENTS.iter().all(|prefix| {
         let name = format!("{prefix}{node}");
         pods.iter().any(|pod| {
-            pod_name(pod) == name && is_ready(pod) && started_at(pod).is_some_and(|at| at > *time)
+            pod_name(pod) == name && is_ready(pod) && started_at(pod).is_some_and(|at| at > time.0)
         })
     })
 }
@@ -211,6 +244,30 @@ mod tests {
         let (status, _, message) = condition(&static_pods(&format!("{others}, {crashing}")));
         assert_eq!(status, ConditionStatus::False);
         assert_eq!(message, format!("Talos reports {crashing}"));
+    }
+
+    #[test]
+    fn only_a_recent_status_from_this_boot_overrules_talos() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        for (status, started, changed, now, expected) in [
+            ("True", 105, 110, 112, true),
+            ("False", 105, 110, 112, false),
+            ("True", 90, 95, 112, false),
+            ("True", 90, 110, 112, false),
+            ("True", 105, 95, 112, false),
+            ("True", 105, 110, 141, false),
+        ] {
+            let pod = serde_json::from_value(serde_json::json!({"status": {
+                "conditions": [{"type": "Ready", "status": status, "lastTransitionTime": Time(at(changed))}],
+                "containerStatuses": [{"state": {"running": {"startedAt": Time(at(started))}}}],
+            }}))
+            .unwrap();
+            assert_eq!(
+                has_just_started(&pod, at(100), at(now)),
+                expected,
+                "{pod:?}"
+            );
+        }
     }
 
     #[test]

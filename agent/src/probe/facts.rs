@@ -87,6 +87,8 @@ pub struct Answer {
     pub stage: String,
     /// The unmet readiness conditions, as Talos describes them. Empty if there are none.
     pub lacks: String,
+    /// When the machine booted, by its clock. Read only if `lacks` names a control plane pod.
+    pub booted_at: Option<jiff::Timestamp>,
     /// Describes each extension service that keeps the machine in the stage `booting`.
     pub waiting_services: Vec<String>,
     /// State of its etcd service: `Running`, `Waiting`, `Failed`, …; empty without one.

@@ -133,6 +133,7 @@ fn target(world: &World, number: usize) -> TargetFact {
         }
         .into(),
         lacks: String::new(),
+        booted_at: None,
         waiting_services: Vec::new(),
         etcd_service: etcd_service.into(),
         etcd_crash_loops: host.member.is_none() && host.data,

@@ -398,6 +398,16 @@ impl TalosClient {
         }
     }
 
+    /// When the machine booted, by its clock.
+    pub async fn boot_time(&self) -> Result<jiff::Timestamp, CallError> {
+        let mut machine = self.machine();
+        let answer = self.read("SystemStat", machine.system_stat(())).await?;
+        let seconds = self.one("SystemStat", answer.messages)?.boot_time;
+        let seconds = i64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
+        let time = seconds.and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
+        time.ok_or_else(|| self.odd("SystemStat", "the boot time is invalid"))
+    }
+
     /// The time since the machine booted, which does not depend on its wall clock. Needs `os:admin`.
     pub async fn uptime(&self) -> Result<Duration, CallError> {
         let content = self.read_file("/proc/uptime").await?;

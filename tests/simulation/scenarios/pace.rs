@@ -80,6 +80,46 @@ fn upgrade_continues_when_its_window_is_removed() {
 }
 
 #[test]
+fn next_control_plane_does_not_wait_for_talos_to_copy_the_pod_status() {
+    with_defaults(Dedicated, async |world| {
+        let mirror = |program: &str| {
+            world
+                .api
+                .get(POD, "kube-system", &format!("{program}-cp-1"))
+                .unwrap()
+        };
+        for program in ["kube-controller-manager", "kube-scheduler"] {
+            let metadata = json!({
+                "name": format!("{program}-cp-1"), "labels": {"tier": "control-plane"},
+                "annotations": {"kubernetes.io/config.mirror": "static"},
+            });
+            let spec = json!({"nodeName": "cp-1", "containers": [{"name": program}]});
+            world.api.create(
+                POD,
+                "kube-system",
+                json!({"metadata": metadata, "spec": spec}),
+            );
+        }
+        clock::minutes(5).await;
+        world
+            .machine("cp-1")
+            .delay_pod_status(Duration::from_mins(4));
+        world.machine("cp-1").hold_static_pods(true);
+        let target = json!({"machines": ["cp-1", "cp-2"]});
+        world.create(OPERATION, "roll", json!({"reboot": {"target": target}}));
+        world.reach("call-Reboot", "cp-1").await;
+        clock::seconds(105).await;
+        let is_cordoned = || world.object(NODE, "cp-2").unwrap()["spec"]["unschedulable"] == true;
+        assert!(!is_cordoned());
+
+        world.machine("cp-1").hold_static_pods(false);
+        time_until(|| mirror("kube-controller-manager").is_ready()).await;
+        assert_within(PROMPT, is_cordoned).await;
+        world.machine("cp-1").delay_pod_status(Duration::ZERO);
+    });
+}
+
+#[test]
 fn next_control_plane_starts_when_the_static_pods_are_ready() {
     with_defaults(Dedicated, async |world| {
         world.machine("cp-1").hold_static_pods(true);

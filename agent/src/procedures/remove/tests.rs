@@ -150,6 +150,7 @@ fn answer() -> Answer {
         running: true,
         stage: "RUNNING".into(),
         lacks: String::new(),
+        booted_at: None,
         waiting_services: Vec::new(),
         etcd_service: "Running".into(),
         etcd_crash_loops: false,

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -29,6 +30,8 @@ const COMPONENTS: [(&str, &str, &str); 2] = [
 pub(super) struct StaticPods {
     pods: [StaticPod; 2],
     api_server_held: bool,
+    /// How long after a boot Talos still reports the controller manager as not ready.
+    status_lag: Duration,
     /// The boot in which the pods last started, while the kubelet is kept from starting them again.
     last_started_in: Option<String>,
     /// The paths that `machine.files` has created since EPHEMERAL was last wiped.
@@ -111,6 +114,21 @@ impl Node {
             (is_held || !pod.is_ready(now) || self.awaits_image(program)).then_some(program)
         })
         .collect()
+    }
+
+    /// The programs that Talos reports as not ready, from its periodic copy of the kubelet's status.
+    pub(super) fn reported_unready_pods(&self) -> Vec<&'static str> {
+        let (mut programs, lagging) = (self.unready_pods(), COMPONENTS[1].0);
+        let uptime = lock(&self.inner).booted.elapsed();
+        if uptime < lock(&self.static_pods).status_lag && !programs.contains(&lagging) {
+            programs.push(lagging);
+        }
+        programs
+    }
+
+    /// Makes Talos report the controller manager as not ready for `lag` after each boot.
+    pub fn delay_pod_status(&self, lag: Duration) {
+        lock(&self.static_pods).status_lag = lag;
     }
 
     /// Whether the machine's API server accepts requests.

@@ -52,6 +52,7 @@ fn targets() -> impl Strategy<Value = TargetFact> {
                 running,
                 stage: if running { "RUNNING" } else { "BOOTING" }.into(),
                 lacks: String::new(),
+                booted_at: None,
                 waiting_services: Vec::new(),
                 etcd_service: service.0.into(),
                 etcd_crash_loops: service.1,

@@ -191,7 +191,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             if node.now().kubelet_crashes {
                 lacks("services", "kubelet not healthy".to_owned());
             }
-            for program in node.unready_pods() {
+            for program in node.reported_unready_pods() {
                 let pod = format!("kube-system/{program}-{}", node.host_name());
                 lacks("staticPods", format!("{pod} not ready"));
             }
