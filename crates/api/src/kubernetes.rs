@@ -16,9 +16,9 @@ pub enum KubernetesStep {
     /// Upgrade the API servers.
     #[serde(rename = "APIServer")]
     ApiServer,
-    /// Upgrade the controller managers and schedulers, and set the image of kube-proxy. Only in an upgrade that an earlier release began.
+    /// Upgrade the controller managers and schedulers, and set the image of kube-proxy.
     Controllers,
-    /// Upgrade the kubelets, and with them the remaining components of each control plane.
+    /// Upgrade the kubelets.
     Kubelet,
     /// Apply Talos' own manifests.
     Manifests,
