@@ -439,7 +439,10 @@ mod tests {
     #[test]
     fn an_installer_that_an_observing_agent_has_not_read_is_not_checked() {
         let mut machine = control_plane("cp-1");
-        machine.status.get_or_insert_default().talos_version = Some("v1.14.1".to_owned());
+        let status = machine.status.get_or_insert_default();
+        status.talos_version = Some("v1.14.1".to_owned());
+        status.kubernetes_version = Some("v1.36.3".to_owned());
+        status.api_server_version = Some("v1.36.3".to_owned());
         let mut cluster = cluster(&["cp-1"]);
         cluster.spec.talos.version = Some("v1.14.1".to_owned());
         let entry = json!({"target": {"role": "controlplane"}, "repository": "own.example/talos"});
