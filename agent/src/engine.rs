@@ -11,6 +11,7 @@ pub mod orphans;
 pub(crate) mod own_pods;
 pub mod procedure;
 pub mod pull;
+pub mod refresh;
 pub mod rollout;
 pub mod send;
 mod share;

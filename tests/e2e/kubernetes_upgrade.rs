@@ -17,7 +17,7 @@ use crate::beds;
 const NEW: &str = "v1.37.0";
 /// The calls of a complete upgrade: one for each machine and step.
 fn each_step_once() -> Vec<&'static str> {
-    [&MACHINES[..3], &MACHINES[..3], &MACHINES].concat()
+    [&MACHINES[..3], &MACHINES].concat()
 }
 
 #[test]
@@ -91,11 +91,7 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
         assert!(env.changing_calls().is_empty());
 
         env.bed.sim().registry().set_fault("v1.37.0-fat", None);
-        for step in [
-            KubernetesStep::Controllers,
-            KubernetesStep::Kubelet,
-            KubernetesStep::Manifests,
-        ] {
+        for step in [KubernetesStep::Kubelet, KubernetesStep::Manifests] {
             until(env, "minor", "the next step", |o| {
                 o.kubernetes_step() >= step
             })

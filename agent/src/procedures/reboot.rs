@@ -11,7 +11,6 @@ mod execute;
 mod expiry;
 mod install;
 mod observe;
-mod refresh;
 mod report;
 mod send;
 mod state;

@@ -121,7 +121,7 @@ impl Rollout for OperationState {
         let (reason, message) = match operation.kubernetes_target() {
             Some(_) => (
                 Reason::UpgradingComponent,
-                image_message(operation.kubernetes_step()),
+                image_message(operation.kubernetes_step(), subject.machine),
             ),
             None => (Reason::Drain, "draining the Node"),
         };
@@ -306,10 +306,13 @@ impl Rollout for OperationState {
     }
 }
 
-fn image_message(step: KubernetesStep) -> &'static str {
+fn image_message(step: KubernetesStep, machine: Option<&TalosMachine>) -> &'static str {
     match step {
         KubernetesStep::ApiServer => "setting the image of the API server",
         KubernetesStep::Controllers => "setting the images of the other control plane components",
+        KubernetesStep::Kubelet if machine.is_some_and(TalosMachine::is_control_plane) => {
+            "setting the images of the controllers and the kubelet"
+        }
         KubernetesStep::Kubelet => "setting the image of the kubelet",
         KubernetesStep::Preflight | KubernetesStep::Manifests => "setting the images",
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::installation::InstallReason;
+use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -155,7 +156,14 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         progress::record(status, operation, new);
     }
     if is_resumed(operation) && !operation.is_being_deleted() {
-        status.rules_version = Some(CURRENT);
+        // A Kubernetes upgrade keeps the steps with which it began.
+        let keeps_steps = operation.kubernetes_step() > KubernetesStep::Preflight
+            && !Capability::CombinedSteps.applies_to(operation);
+        status.rules_version = Some(if keeps_steps {
+            Capability::CombinedSteps.withheld()
+        } else {
+            CURRENT
+        });
         resume(status, operation);
     }
     skipped

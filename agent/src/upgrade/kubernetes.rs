@@ -16,6 +16,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::availability::is_off;
+use ichor_rules::legacy::Capability;
 use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -190,8 +191,9 @@ impl Upgrade<'_> {
                 from = Box::pin(self.preflight()).await?.to_string();
                 ApiServer
             }
-            ApiServer => Controllers,
-            Controllers => Kubelet,
+            ApiServer if !Capability::CombinedSteps.applies_to(operation) => Controllers,
+            // A new kubelet restarts the controllers anyway.
+            ApiServer | Controllers => Kubelet,
             Kubelet => Manifests,
             Manifests => return Box::pin(self.await_manifests()).await,
         };

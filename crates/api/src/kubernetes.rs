@@ -16,9 +16,9 @@ pub enum KubernetesStep {
     /// Upgrade the API servers.
     #[serde(rename = "APIServer")]
     ApiServer,
-    /// Upgrade the controller managers and schedulers, and set the image of kube-proxy.
+    /// Upgrade the controller managers and schedulers, and set the image of kube-proxy. Only in an upgrade that an earlier release began.
     Controllers,
-    /// Upgrade the kubelets.
+    /// Upgrade the kubelets, and with them the remaining components of each control plane.
     Kubelet,
     /// Apply Talos' own manifests.
     Manifests,

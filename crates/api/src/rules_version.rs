@@ -15,8 +15,10 @@ pub const CORRECTIONS: i32 = 2;
 pub const UNDO: i32 = 3;
 /// A blocked target does not block a patch release of the other component.
 pub const PATCH_RELEASES: i32 = 4;
+/// A Kubernetes upgrade changes a control plane's controllers together with its kubelet.
+pub const COMBINED_STEPS: i32 = 5;
 /// The version of new work.
-pub const CURRENT: i32 = PATCH_RELEASES;
+pub const CURRENT: i32 = COMBINED_STEPS;
 
 impl TalosOperation {
     /// Whether the rules that `version` introduced apply to the operation.

@@ -8,6 +8,7 @@ use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::availability::is_off;
+use ichor_rules::legacy::Capability;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::Version;
 use ichor_upgrade::compatibility::release;
@@ -255,7 +256,13 @@ impl<'a> Progress<'a> {
         use KubernetesStep::{ApiServer, Controllers, Kubelet};
         // The last step keeps the entries of the kubelets.
         let current = operation.map(|o| o.kubernetes_step().min(Kubelet));
-        for step in [ApiServer, Controllers, Kubelet] {
+        let is_combined = operation.is_none_or(|o| Capability::CombinedSteps.applies_to(o));
+        let is_used =
+            |step: &KubernetesStep| *step != Controllers || !is_combined || current == Some(*step);
+        for step in [ApiServer, Controllers, Kubelet]
+            .into_iter()
+            .filter(is_used)
+        {
             let work = Work::Kubernetes(step);
             if let Some(operation) = operation.filter(|_| current == Some(step)) {
                 self.add_entries(operation, work, version, group);

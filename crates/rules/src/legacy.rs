@@ -5,7 +5,9 @@
 
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::config_record::HeldChange;
-use ichor_api::rules_version::{AUTOMATIC_RESUME, CORRECTIONS, PATCH_RELEASES, UNDO};
+use ichor_api::rules_version::{
+    AUTOMATIC_RESUME, COMBINED_STEPS, CORRECTIONS, PATCH_RELEASES, UNDO,
+};
 use ichor_api::{Condition, TalosCluster, TalosMachine, TalosOperation};
 
 /// A way to continue that the work of some earlier release does not have.
@@ -35,6 +37,8 @@ pub enum Capability {
     Undo,
     /// A blocked target does not block a patch release of the other component.
     PatchReleases,
+    /// A Kubernetes upgrade has no separate step for the controllers.
+    CombinedSteps,
 }
 
 impl Capability {
@@ -51,6 +55,7 @@ impl Capability {
                 UNDO
             }
             Self::PatchReleases => PATCH_RELEASES,
+            Self::CombinedSteps => COMBINED_STEPS,
         }
     }
 

@@ -166,7 +166,7 @@ fn kubernetes_upgrade_repeats_no_call_despite_a_crash_at_any_failpoint() {
         }
         until_complete(world, "up").await;
         let steps = [
-            ["cp-1", "cp-2", "cp-3"].repeat(3),
+            ["cp-1", "cp-2", "cp-3"].repeat(2),
             vec!["worker-1", "worker-2"],
         ];
         assert_eq!(world.calls("ApplyConfiguration"), steps.concat());

@@ -171,14 +171,14 @@ fn no_call_is_repeated_after_a_lost_response_or_a_late_arrival() {
             until_withdrawn(world).await;
             holder.fault("ApplyConfiguration", fault);
             world.settle().await;
-            // The trial, the original configuration and three steps of the upgrade.
+            // The trial, the original configuration and two steps of the upgrade.
             assert_eq!(
                 world
                     .calls("ApplyConfiguration")
                     .iter()
                     .filter(|name| *name == HOLDER)
                     .count(),
-                5
+                4
             );
         }));
     }

@@ -62,12 +62,7 @@ fn one_bar_covers_talos_and_kubernetes_and_the_next_plan_has_an_estimate() {
                 &[&summary[..], &["100%", "cp-1"]].concat(),
             );
             assert_mentions(&log, &summary);
-            for step in [
-                "Talos v1.14.2",
-                "API server v1.37.0",
-                "controllers v1.37.0",
-                "kubelet v1.37.0",
-            ] {
+            for step in ["Talos v1.14.2", "API server v1.37.0", "kubelet v1.37.0"] {
                 assert_eq!(
                     log.matches(&format!("{step} done")).count(),
                     machines,

@@ -16,6 +16,7 @@ use super::state::State;
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::refresh;
 use crate::engine::rollout::Rollout;
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
@@ -192,7 +193,7 @@ impl UpgradeComponents<'_> {
             Step::Complete => {
                 let (machine, version) = (machine?, orders.version.to_string());
                 // The planner must not see a finished upgrade together with the old versions.
-                write(&ctx.client, machine, |status| {
+                let stored = write(&ctx.client, machine, |status| {
                     if machine.is_control_plane() {
                         status.api_server_version = Some(version.clone());
                     }
@@ -202,6 +203,12 @@ impl UpgradeComponents<'_> {
                 })
                 .await?;
                 ctx.wake(machine);
+                Box::pin(refresh::statuses(
+                    ctx,
+                    Some(&stored),
+                    subject.cluster.as_ref(),
+                ))
+                .await;
                 outcome = Outcome::Done;
                 Report::Complete(format!("the components are ready with {version}"))
             }

@@ -28,7 +28,13 @@ pub(super) async fn check(
     components: &[Component],
     version: Option<&Version>,
 ) -> Result<(), Blocked> {
-    for &component in components.iter().filter(|c| machine.images.contains_key(c)) {
+    let mut components = components.to_vec();
+    // Without its kubelet, no pod is ready either.
+    components.sort_by_key(|component| *component != Component::Kubelet);
+    for component in components
+        .into_iter()
+        .filter(|c| machine.images.contains_key(c))
+    {
         let running = running(reader, machine, component).await?;
         if let Some(version) = version.filter(|v| running.version.as_ref() != Some(v)) {
             return Err(not_ready(&format!(

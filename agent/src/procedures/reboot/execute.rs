@@ -14,9 +14,10 @@ use super::observe::{Observed, observe};
 use super::report::{record, report};
 use super::send::EndBoot;
 use super::state::State;
-use super::{baseline, daemon_sets, downtime, install, refresh};
+use super::{baseline, daemon_sets, downtime, install};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::refresh;
 use crate::engine::rollout::{BootOutcome, Progress, Rollout};
 use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
@@ -300,7 +301,8 @@ async fn execute(
             // A finished operation is not run again, so release first.
             run.release(ctx).await;
             if phase == Complete && uncordon {
-                Box::pin(refresh::statuses(ctx, observed)).await;
+                let (machine, cluster) = (observed.machine.as_ref(), observed.cluster.as_ref());
+                Box::pin(refresh::statuses(ctx, machine, cluster)).await;
                 if let DaemonSetFact::Excused(why) = &observed.snapshot.daemon_sets {
                     let (operation, name) = (&observed.operation, &observed.snapshot.machine);
                     let reason = Reason::DaemonSetNotReady;

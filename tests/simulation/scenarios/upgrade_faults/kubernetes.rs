@@ -32,7 +32,7 @@ fn configured(world: &World) -> Vec<String> {
 
 /// The calls of a complete upgrade: one for each machine and step.
 fn each_step_once() -> Vec<&'static str> {
-    [&MACHINES[..3], &MACHINES[..3], &MACHINES].concat()
+    [&MACHINES[..3], &MACHINES].concat()
 }
 
 #[test]
@@ -96,7 +96,53 @@ fn a_broken_api_server_pauses_the_upgrade_and_a_dead_worker_can_be_skipped() {
         world.restore_power("worker-2").await;
         world.types("kubectl ichor resume broken").await;
         assert_eq!(until_complete(world, "broken").await, ["worker-2"]);
-        assert_eq!(configured(world), each_step_once()[..10]);
+        assert_eq!(configured(world), each_step_once()[..7]);
+    });
+}
+
+#[test]
+fn a_failure_in_the_combined_step_names_its_component() {
+    for component in ["kube-controller-manager", "kube-scheduler", "kubelet"] {
+        on_cluster(AllPurpose, 0, V1_14, async |world| {
+            let cp_1 = world.machine("cp-1");
+            cp_1.break_image(Some(&format!("{component}:{NEW}")));
+            request(world, "broken", NEW);
+            let status = || world.object(OPERATION, "broken").unwrap()["status"].clone();
+            world
+                .until(25, "the upgrade pauses", || status()["phase"] == "Paused")
+                .await;
+            let message = status()["message"].to_string();
+            assert!(message.contains(&format!("{component} ")), "{message}");
+            assert_eq!(configured(world), ["cp-1", "cp-2", "cp-3", "cp-1"]);
+
+            cp_1.break_image(None);
+            world.types("kubectl ichor resume broken").await;
+            until_complete(world, "broken").await;
+            assert_eq!(configured(world), each_step_once()[..6]);
+        });
+    }
+}
+
+#[test]
+fn an_upgrade_that_an_earlier_release_began_keeps_its_steps_after_a_resume() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        let cp_1 = world.machine("cp-1");
+        cp_1.break_image(Some(NEW));
+        request(world, "old", NEW);
+        let operation = || world.object(OPERATION, "old").unwrap();
+        world
+            .until(15, "the upgrade pauses", || {
+                operation()["status"]["phase"] == "Paused"
+            })
+            .await;
+        let earlier = json!({"status": {"rulesVersion": ichor_api::rules_version::UNDO}});
+        world.api.patch(OPERATION, &operation(), &earlier);
+
+        world.types("kubectl ichor resume old").await;
+        clock::seconds(10).await;
+        cp_1.break_image(None);
+        until_complete(world, "old").await;
+        assert_eq!(configured(world), [&MACHINES[..3]; 3].concat());
     });
 }
 
@@ -155,7 +201,7 @@ fn a_single_node_needs_consent_and_survives_the_loss_of_its_api_server() {
         let operation = world.unfinished_operations().remove(0);
         until_complete(world, operation.name()).await;
         assert!(world.journal().contains("the API is down"));
-        assert_eq!(configured(world), ["cp-1"; 3]);
+        assert_eq!(configured(world), ["cp-1"; 2]);
         assert_eq!(
             world.machine("cp-1").config(),
             before.replace(OLD, "v1.36.4")

@@ -104,7 +104,15 @@ impl Node {
             .unwrap_or_default()
     }
 
-    /// Makes static pods crash while their image contains `part`.
+    pub(super) fn has_broken_kubelet(&self) -> bool {
+        let state = lock(&self.kubernetes);
+        let kubelet = state.components.get(&Component::Kubelet);
+        kubelet
+            .zip(state.broken.as_ref())
+            .is_some_and(|(kubelet, part)| kubelet.image.contains(part))
+    }
+
+    /// Makes the kubelet and the static pods crash while their image contains `part`.
     pub fn break_image(&self, part: Option<&str>) {
         lock(&self.kubernetes).broken = part.map(str::to_owned);
     }

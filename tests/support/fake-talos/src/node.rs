@@ -348,6 +348,7 @@ impl Node {
     /// Publishes the current state to subscribers.
     pub(super) fn touch(&self) {
         let kubelet_version = self.kubelet_version();
+        let has_broken_kubelet = self.has_broken_kubelet();
         let state = {
             let inner = lock(&self.inner);
             let configured = inner.disk.node_id.is_some();
@@ -360,7 +361,7 @@ impl Node {
                 stage: ichor_talos::Stage::from(i32::from(inner.stage)),
                 configured,
                 in_cluster: inner.powered && configured && inner.kubelet && !self.is_cut(),
-                kubelet_crashes: inner.kubelet_crashes,
+                kubelet_crashes: inner.kubelet_crashes || has_broken_kubelet,
                 kubelet_version,
                 graceful_shutdowns: inner.graceful_shutdowns,
                 boot_id: inner.boot_id.clone(),

@@ -1,4 +1,4 @@
-//! Lets the status of a machine and its cluster catch up with a reboot before the operation ends.
+//! Lets the status of a machine and its cluster catch up with a restart before the operation ends.
 //!
 //! While the operation runs, it explains why the machine is reported as down. Afterwards, the same
 //! report would look like a failure.
@@ -7,12 +7,15 @@ use ichor_api::conditions::READY;
 use ichor_api::{TalosCluster, TalosMachine};
 use kube::ResourceExt as _;
 
-use super::observe::Observed;
 use crate::runtime::context::Context;
 
 /// Returns once both report the machine as healthy, or after one interval of their health checks.
-pub(super) async fn statuses(ctx: &Context, observed: &Observed) {
-    let (Some(machine), Some(cluster)) = (&observed.machine, &observed.cluster) else {
+pub async fn statuses(
+    ctx: &Context,
+    machine: Option<&TalosMachine>,
+    cluster: Option<&TalosCluster>,
+) {
+    let (Some(machine), Some(cluster)) = (machine, cluster) else {
         return;
     };
     let mut stale = Stale::of(machine, cluster);
