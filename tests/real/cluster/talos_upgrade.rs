@@ -71,7 +71,9 @@ fn one_commit_upgrades_three_nodes_under_a_database() {
         install(cluster).await;
         probes::deploy(cluster).await;
         if std::env::var_os("ICHOR_EXAMPLE_PATCH").is_some() {
+            report_idle_cpu("without the example patch").await;
             apply_example_patch(cluster).await;
+            report_idle_cpu("with the example patch").await;
         }
         Box::pin(upgrade_under_a_database(cluster)).await;
         if std::env::var_os("UPDATE").is_some() {
@@ -82,6 +84,30 @@ fn one_commit_upgrades_three_nodes_under_a_database() {
             .unwrap();
         }
     });
+}
+
+/// Prints the CPU use of all kubelets on this host, and of Talos, which serves their static pods.
+async fn report_idle_cpu(when: &str) {
+    let ticks = || -> u32 {
+        let stats = std::fs::read_dir("/proc").unwrap().flatten();
+        let stats =
+            stats.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
+        stats
+            .filter(|stat| stat.contains(" (kubelet) ") || stat.contains(" (init) "))
+            .map(|stat| {
+                let user_and_system = stat.split(' ').skip(13).take(2);
+                user_and_system
+                    .map(|n| n.parse::<u32>().unwrap())
+                    .sum::<u32>()
+            })
+            .sum()
+    };
+    tokio::time::sleep(MINUTE / 4).await;
+    let before = ticks();
+    tokio::time::sleep(MINUTE).await;
+    // A tick is 10 ms.
+    let millicores = f64::from(ticks() - before) * 10.0 / 60.0 / 3.0;
+    println!("proof: idle CPU of a node's kubelet and Talos, {when}: {millicores:.1} millicores");
 }
 
 async fn apply_example_patch(cluster: &Cluster) {
