@@ -30,6 +30,8 @@ const COMPONENTS: [&str; 3] = [
 const ALL_COMPONENTS: &str = "tier=control-plane";
 /// Twice the interval at which Talos copies the status of the static pods.
 const TALOS_LAG: SignedDuration = SignedDuration::from_secs(30);
+/// For this long after a boot, a component may have exited because the API was not available yet.
+const BOOTING: SignedDuration = SignedDuration::from_mins(5);
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Why a control plane is not known to be ready.
@@ -136,7 +138,18 @@ fn has_just_started(pod: &Pod, boot: Timestamp, now: Timestamp) -> bool {
         .flat_map(|status| status.conditions.iter().flatten());
     let ready = conditions.find(|c| c.type_ == "Ready" && c.status == "True");
     let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-    started_at(pod).is_some_and(|at| at > boot)
+    // A container in a crash loop is briefly Ready each time that it starts.
+    let mut containers = pod
+        .status
+        .iter()
+        .flat_map(|s| s.container_statuses.iter().flatten());
+    let has_exited = containers.any(|c| {
+        c.last_state
+            .as_ref()
+            .is_some_and(|s| s.terminated.is_some())
+    });
+    (!has_exited || now.duration_since(boot) <= BOOTING)
+        && started_at(pod).is_some_and(|at| at > boot)
         && since
             .is_some_and(|since| since.0 > boot && now.duration_since(since.0).abs() <= TALOS_LAG)
 }
@@ -268,6 +281,22 @@ mod tests {
                 "{pod:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_container_that_has_exited_overrules_talos_only_during_a_boot() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let overrules = |last_state, now| {
+            let pod = serde_json::json!({"status": {
+                "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": Time(at(now))}],
+                "containerStatuses": [{"state": {"running": {"startedAt": Time(at(now))}}, "lastState": last_state}],
+            }});
+            has_just_started(&serde_json::from_value(pod).unwrap(), at(0), at(now))
+        };
+        let exited = serde_json::json!({"terminated": {"exitCode": 1}});
+        assert!(overrules(exited.clone(), 60));
+        assert!(!overrules(exited, 3600));
+        assert!(overrules(serde_json::json!({}), 3600));
     }
 
     #[test]

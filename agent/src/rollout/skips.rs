@@ -156,7 +156,7 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         progress::record(status, operation, new);
     }
     if is_resumed(operation) && !operation.is_being_deleted() {
-        // A Kubernetes upgrade keeps the steps with which it began.
+        // A Kubernetes upgrade keeps the steps with which it began, and so gets no later rule either.
         let keeps_steps = operation.kubernetes_step() > KubernetesStep::Preflight
             && !Capability::CombinedSteps.applies_to(operation);
         status.rules_version = Some(if keeps_steps {

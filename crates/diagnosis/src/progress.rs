@@ -64,7 +64,7 @@ impl Step<'_> {
         self.stage == Stage::In(State::Done)
     }
 
-    /// A drain and a boot take about as long as all Kubernetes components of a control plane.
+    /// A drain and a boot take about three times as long as a step of a Kubernetes upgrade.
     fn weight(&self) -> usize {
         if matches!(self.work, Work::Kubernetes(_)) {
             1

@@ -203,12 +203,14 @@ impl UpgradeComponents<'_> {
                 })
                 .await?;
                 ctx.wake(machine);
-                Box::pin(refresh::statuses(
-                    ctx,
-                    Some(&stored),
-                    subject.cluster.as_ref(),
-                ))
-                .await;
+                if orders.components == Component::ALL {
+                    Box::pin(refresh::statuses(
+                        ctx,
+                        Some(&stored),
+                        subject.cluster.as_ref(),
+                    ))
+                    .await;
+                }
                 outcome = Outcome::Done;
                 Report::Complete(format!("the components are ready with {version}"))
             }
