@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the release artifacts in target/dist.
+# Builds the release artifacts in $DIST, by default target/dist.
 #
 # Usage: dist.sh [PART...]      (default: all three, in an empty directory)
 #   programs   the plugin and ichor-agent, for this host or the Rust target $TARGET
@@ -8,7 +8,7 @@
 # shellcheck source=deploy/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$root"
-out=$root/target/dist
+out=${DIST:-$root/target/dist}
 
 programs() {
   local triple=${TARGET:-$(rustc -vV | sed -n 's/^host: //p')} platform suffix='' program
@@ -25,10 +25,8 @@ programs() {
   *) die "no release has programs for $triple" ;;
   esac
   cargo build --release --locked ${TARGET:+--target "$TARGET"} --package "$1" ${2:+--package "$2"}
-  for program; do
-    mkdir -p "$out/${program}_$platform"
-    cp LICENSE "$target_dir/${TARGET:-.}/release/$program$suffix" "$out/${program}_$platform/"
-  done
+  mkdir -p "$out/kubectl-ichor_$platform"
+  for program; do cp "$target_dir/${TARGET:-.}/release/$program$suffix" "$out/kubectl-ichor_$platform/"; done
 }
 
 images() {
@@ -43,11 +41,6 @@ packages() (
   ls -d kubectl-ichor_*/ >/dev/null 2>&1 || die "there is no program to package. Run: make dist"
   "$root/deploy/package.sh" . >/dev/null
   "$root/krew/package.sh" . >/dev/null
-  for program in ichor-agent_*/ichor-agent; do
-    # The workflow's artifacts lose their modes.
-    chmod 755 "$program"
-    pack "${program%/*}" | gzip -n -9 >"${program%/*}.tar.gz"
-  done
   for file in *.*; do echo "$(sha256 "$file")  $file"; done | tee SHA256SUMS
 )
 

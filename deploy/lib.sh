@@ -9,7 +9,8 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
 # A fork publishes under its own name.
 repository=${GITHUB_REPOSITORY:-maesh-dev/ichor}
 base_image=ghcr.io/maesh-dev/ichor-agent
-release_image=ghcr.io/$(echo "${repository%/*}" | tr '[:upper:]' '[:lower:]')/ichor-agent
+release_url=${GITHUB_SERVER_URL:-https://github.com}/$repository/releases
+release_image=${RELEASE_REGISTRY:-ghcr.io}/$(echo "${repository%/*}" | tr '[:upper:]' '[:lower:]')/ichor-agent
 
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }

@@ -17,7 +17,7 @@ spec:
       kubectl ichor remove MACHINE -w
   caveats: |
     The plugin requires the Ichor CRDs and agent in the cluster.
-    Restoring etcd requires the program ichor-agent from the same release.
-    Download it before you need it.
+    The commands restore, defrag and rotate-ca run only on Linux and macOS.
+    On Windows, install the plugin in WSL before you need them.
     To enable shell completion, install its helper in a directory on your PATH:
       kubectl ichor completion --install ~/.local/bin

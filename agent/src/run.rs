@@ -303,9 +303,9 @@ mod tests {
     #[test]
     fn the_commands_in_the_guide_parse() {
         let lines = include_str!("../../docs/disaster-recovery.md").lines();
-        let commands = lines.filter(|line| line.trim().starts_with("ichor-agent restore"));
+        let commands = lines.filter(|line| line.trim().starts_with("kubectl ichor restore"));
         let parsed: Result<Vec<_>, _> = commands
-            .map(|line| Args::try_parse_from(line.split_whitespace()))
+            .map(|line| Args::try_parse_from(line.split_whitespace().skip(1)))
             .collect();
         assert!(!parsed.unwrap().is_empty());
     }
@@ -336,7 +336,9 @@ mod tests {
              <!-- Generated from the agent's help. To update: UPDATE=1 cargo test -p ichor-agent flag_reference -->\n\n\
              Pass flags with the [chart value](helm-values.md) `extraArgs`, or patch the Deployment `ichor-agent`.\n\
              A flag takes precedence over its environment variable. Write durations as `250ms`, `300s` or `1h30m`.\n\
-             The variable `ICHOR_LOG` sets the log level: `error`, `warn`, `info` (the default), `debug` or `trace`.\n",
+             The variable `ICHOR_LOG` sets the log level: `error`, `warn`, `info` (the default), `debug` or `trace`.\n\n\
+             `kubectl ichor restore`, `defrag` and `rotate-ca` start the commands with those names, and pass on all later arguments.\n\
+             Before `defrag` or `rotate-ca`, the plugin accepts `--kubeconfig` and `--context`. It refuses all other connection flags.\n",
         );
         let code = |text: Option<&std::ffi::OsStr>| match text.and_then(std::ffi::OsStr::to_str) {
             None | Some("") => String::new(),

@@ -82,7 +82,7 @@ spec:
           annotations:
             summary: 'The etcd database of TalosCluster {{ $labels.cluster }} is at {{ $value | printf "%.0f" }}% of its quota'
             description: >-
-              At the quota, etcd rejects writes. Run ichor-agent defrag,
+              At the quota, etcd rejects writes. Defragment etcd,
               or raise the quota if most of the database is in use.
               For the steps in this cluster, run: kubectl ichor doctor
         # An etcd database has been at 90% of its quota for a minute.
@@ -94,7 +94,7 @@ spec:
           annotations:
             summary: 'The etcd database of TalosCluster {{ $labels.cluster }} is at {{ $value | printf "%.0f" }}% of its quota'
             description: >-
-              At the quota, etcd rejects writes. Run ichor-agent defrag,
+              At the quota, etcd rejects writes. Defragment etcd,
               or raise the quota if most of the database is in use.
               For the steps in this cluster, run: kubectl ichor doctor
         # Work has been on hold for 5 minutes because etcd was, or may have been, restored.

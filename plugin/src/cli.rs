@@ -15,6 +15,7 @@ use crate::args::write::WriteFlags;
 use crate::client::flags::ConnectionFlags;
 use crate::client::session::DryRun;
 use crate::commands::Command;
+use crate::commands::workstation::Task;
 use crate::ui::format::Output;
 
 /// How results are shown.
@@ -36,7 +37,7 @@ pub struct OutputFlags {
 
 /// Manage Talos Linux machines without losing etcd quorum or data.
 ///
-/// The plugin uses only the Kubernetes API, with your permissions. The state of Talos and etcd
+/// The plugin itself uses only the Kubernetes API, with your permissions. The state of Talos and etcd
 /// comes from the status that the Ichor agent last reported.
 #[derive(Parser, Debug)]
 #[command(
@@ -61,6 +62,9 @@ pub struct Cli {
     /// The mode of a command that writes.
     #[arg(skip)]
     pub dry_run: DryRun,
+    /// The words after a command of `ichor-agent`, which only that program parses.
+    #[arg(skip)]
+    pub unparsed: Vec<OsString>,
 }
 
 /// Parses a command line.
@@ -68,6 +72,7 @@ pub struct Cli {
 /// # Errors
 /// If the command line is invalid or requests help.
 pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let unparsed = end_of_task(&command, &args).map_or_else(Vec::new, |end| args.split_off(end));
     if let Some((at, true)) = separate_mode(&command, &args) {
         let mode = args.remove(at + 1);
         args[at].extend(["=".into(), mode]);
@@ -83,12 +88,22 @@ pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, cl
     };
     let matches = matches?;
     let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.unparsed = unparsed;
     if let Some((_, leaf)) = leaf(&matches)
         && matches!(leaf.try_contains_id("dry_run"), Ok(true))
     {
         cli.dry_run = WriteFlags::from_arg_matches(leaf)?.dry_run;
     }
     Ok(cli)
+}
+
+/// The position after a command of `ichor-agent`. The same word can also be a name or a flag's value.
+fn end_of_task(command: &clap::Command, args: &[OsString]) -> Option<usize> {
+    (1..args.len()).find_map(|at| {
+        let task = Task::ALL.into_iter().find(|task| args[at] == task.name())?;
+        let matches = switches_with_values(command.clone()).try_get_matches_from(&args[..=at]);
+        (matches.ok()?.subcommand_name() == Some(task.name())).then_some(at + 1)
+    })
 }
 
 fn leaf(matches: &ArgMatches) -> Option<(&str, &ArgMatches)> {
@@ -100,6 +115,7 @@ fn leaf(matches: &ArgMatches) -> Option<(&str, &ArgMatches)> {
 pub(crate) fn separate_mode(command: &clap::Command, args: &[OsString]) -> Option<(usize, bool)> {
     const RELEASED: [&str; 4] = ["approve", "reject", "update-patch", "delete-patch"];
     let is_mode = |word: &OsString| matches!(word.to_str(), Some("client" | "server" | "none"));
+    let args = &args[..end_of_task(command, args).unwrap_or(args.len())];
     let at = args
         .windows(2)
         .position(|pair| pair[0] == "--dry-run" && is_mode(&pair[1]))?;

@@ -6,6 +6,7 @@ pub mod factory;
 pub mod flags;
 pub mod kinds;
 pub mod kubeconfig;
+pub mod location;
 pub mod objects;
 pub mod percent;
 pub mod proxy;

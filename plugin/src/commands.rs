@@ -34,6 +34,7 @@ pub mod upgrade;
 pub mod version;
 pub mod where_;
 pub mod why;
+pub mod workstation;
 
 use clap::Subcommand;
 use clap_complete::engine::ArgValueCompleter;
@@ -68,6 +69,8 @@ pub enum Command {
     Rollback(rollback::RollbackArgs),
     Extensions(extensions::ExtensionsCommand),
     Backup(backup::BackupArgs),
+    #[command(flatten)]
+    Workstation(workstation::Task),
     Start(start::StartArgs),
     Cancel(cancel::CancelArgs),
     Pause(pause::PauseArgs),
@@ -255,8 +258,8 @@ impl Command {
             Self::Check(args) => boxed(|| check::run(args, &session.env, io)).await,
             Self::Version(_) => version::run(session, io).await,
             Self::Completion(args) => completion::run(args, io),
-            // These describe the command line itself, so the entry point answers them.
-            Self::Options | Self::Complete { .. } => Ok(exit::DONE),
+            // These need the command line itself, so the entry point answers them.
+            Self::Options | Self::Complete { .. } | Self::Workstation(_) => Ok(exit::DONE),
         }
     }
 }

@@ -45,7 +45,7 @@ pub mod internal {
 
 /// Runs the program. `args` is the command line, starting with the program's name.
 pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
-    io.colour = env.get("NO_COLOR").is_none() && env.get("TERM") != Some("dumb");
+    io.colour = io.has_escapes && env.get("NO_COLOR").is_none() && env.get("TERM") != Some("dumb");
     let program = args.first().cloned().unwrap_or_default();
     let stem = Path::new(&program)
         .file_stem()
@@ -88,7 +88,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
 /// Prints clap's output: help and version go to stdout, and everything else is a usage error.
 fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
     if let Some(text) = cli::help::elsewhere(error) {
-        io.note(&text);
+        io.note(text);
         return exit::USAGE;
     }
     let text = error.render();
@@ -125,6 +125,15 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         output::only(output, &[], "options")?;
         io.out(&cli::help::options());
         return Ok(exit::DONE);
+    }
+    if let Command::Workstation(task) = cli.command {
+        output::only(output, &[], task.name())?;
+        return Err(commands::workstation::run(
+            task,
+            &cli.connection,
+            &cli.unparsed,
+            env,
+        ));
     }
     if let Some(result) = cli
         .command

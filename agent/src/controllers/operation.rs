@@ -43,7 +43,7 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
     }
     if operation.spec.etcd_restore.is_some() {
         return Some(
-            "etcd was not restored, because etcdRestore is deprecated: a restore runs outside the cluster. To start, run: ichor-agent restore --help",
+            "etcd was not restored, because etcdRestore is deprecated: a restore runs outside the cluster. To start, run: kubectl ichor restore --help",
         );
     }
     if snapshot.is_none() && operation.spec.node.is_none() && !operation.is_rollout() {

@@ -32,8 +32,8 @@ use kube::Resource;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-pub use self::cluster::{is_ready, new_talosconfig};
-pub use self::etcd::{restore_command, silent};
+pub use self::cluster::{is_ready, new_talosconfig, store_talosconfig};
+pub use self::etcd::{defrag_command, restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
 pub use self::patch::{for_patch, is_unedited, revert_patch};

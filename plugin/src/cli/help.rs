@@ -25,7 +25,17 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Change the software",
         &["upgrade", "undo", "rollback", "extensions", "config"],
     ),
-    ("Maintain the cluster", &["reboot", "shutdown", "backup"]),
+    (
+        "Maintain the cluster",
+        &[
+            "reboot",
+            "shutdown",
+            "backup",
+            "restore",
+            "defrag",
+            "rotate-ca",
+        ],
+    ),
     ("Control a change", &["start", "pause", "resume", "cancel"]),
     ("Work with Git", &["check", "where", "override"]),
     ("Other commands", &["options", "completion", "version"]),
@@ -88,20 +98,10 @@ fn groups(root: &Command) -> String {
     text + "To see a command's examples and flags, add --help to it."
 }
 
-/// Replaces the error for a command that exists in another program. clap would suggest `remove`.
-pub fn elsewhere(error: &clap::Error) -> Option<String> {
-    let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
-        return None;
-    };
-    let task = match name.as_str() {
-        "restore" => "restore etcd, because a restore must work while the API server is down",
-        "defrag" => "defragment etcd, because that must work while etcd rejects writes",
-        "rotate-ca" => "rotate the Talos CA, because the new keys must stay on your workstation",
-        _ => return None,
-    };
-    (error.kind() == ErrorKind::InvalidSubcommand).then(|| format!(
-            "error: the plugin cannot {task}.\n\
-             Use the agent's program, which calls the Talos API directly:\n  ichor-agent {name} --help\n\
-             If ichor-agent is not installed, run this in a checkout of Ichor, on Linux or macOS:\n  make install"
-))
+/// Replaces the error for `backup restore`. clap would not suggest a command from another level.
+pub fn elsewhere(error: &clap::Error) -> Option<&'static str> {
+    let name = error.get(ContextKind::InvalidSubcommand)?;
+    (error.kind() == ErrorKind::InvalidSubcommand && *name == ContextValue::String("restore".into())).then_some(
+        "error: restore is a separate command, because it works while the API server is down.\nTo list its flags:\n  kubectl ichor restore --help",
+    )
 }

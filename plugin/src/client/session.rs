@@ -372,7 +372,8 @@ impl Session {
             && agent > plugin
         {
             self.journal().warn(format!(
-                "the Ichor agent ({agent}) is newer than this plugin ({plugin}), so the results may be wrong or incomplete. To upgrade the plugin: kubectl krew upgrade ichor"
+                "the Ichor agent ({agent}) is newer than this plugin ({plugin}), so the results may be wrong or incomplete. To upgrade the plugin: {}",
+super::location::upgrade()
             ));
         }
     }

@@ -71,6 +71,8 @@ pub struct Io<'a> {
     pub err_is_terminal: bool,
     /// Whether stdin is a terminal.
     pub in_is_terminal: bool,
+    /// Whether a terminal acts on escape sequences.
+    pub has_escapes: bool,
     /// Whether to use colors on a terminal.
     pub colour: bool,
     /// Returns the size of the terminal.
@@ -107,6 +109,7 @@ impl<'a> Io<'a> {
             out_is_terminal: false,
             err_is_terminal: false,
             in_is_terminal: false,
+            has_escapes: true,
             colour: false,
             size: || None,
             output: None,
@@ -136,6 +139,8 @@ impl<'a> Io<'a> {
         io.err_is_terminal = std::io::stderr().is_terminal();
         io.in_is_terminal = std::io::stdin().is_terminal();
         io.size = terminal_size;
+        // The classic Windows console prints escape sequences as text until they are enabled.
+        io.has_escapes = anstyle_query::windows::enable_ansi_colors() != Some(false);
         io
     }
 

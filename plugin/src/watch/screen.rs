@@ -9,7 +9,7 @@ use crate::ui::io::{Io, Size};
 
 /// Whether frames replace each other on a terminal.
 pub fn redraws(io: &Io<'_>) -> bool {
-    io.out_is_terminal && !io.lines_to_stderr
+    io.out_is_terminal && io.has_escapes && !io.lines_to_stderr
 }
 
 /// The state of the displayed output.

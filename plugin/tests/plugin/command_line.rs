@@ -1,6 +1,6 @@
 //! Tests the help, the completion of names, and the errors of the command line.
 
-use crate::reference::commands;
+use crate::reference::{commands, help_words};
 use crate::support::cluster::Cluster;
 use crate::support::{ichor_env, kubeconfig};
 
@@ -34,7 +34,7 @@ fn help_fits_80_columns_and_shows_examples_before_flags() {
     let visible = commands().into_iter().filter(|(_, c)| !c.is_hide_set());
     for path in visible.map(|(path, _)| path).chain([String::new()]) {
         for flag in ["-h", "--help"] {
-            let text = help(&format!("{path} {flag}"));
+            let text = help(&help_words(&path, flag));
             let wide = text.lines().find(|line| line.chars().count() > 80);
             assert_eq!(wide, None, "{path} {flag}");
             if let Some((before, rest)) = text.split_once("Examples:\n") {
@@ -64,20 +64,13 @@ fn every_example_parses() {
 }
 
 #[test]
-fn restore_names_the_program_that_restores() {
-    for words in [
-        "restore",
-        "restore --from x",
-        "backup restore",
-        "help restore",
-    ] {
-        let ran = ichor_env(&[], words, None);
-        assert_eq!(ran.code, 2, "{ran:?}");
-        assert!(
-            ran.err.contains("ichor-agent restore") && !ran.err.contains("remove"),
-            "{ran:?}"
-        );
-    }
+fn backup_restore_names_the_command_that_restores() {
+    let ran = ichor_env(&[], "backup restore", None);
+    assert_eq!(ran.code, 2, "{ran:?}");
+    assert!(
+        ran.err.contains("kubectl ichor restore") && !ran.err.contains("remove"),
+        "{ran:?}"
+    );
 }
 
 #[test]

@@ -604,7 +604,7 @@ fn completion_offers_live_names_and_no_files() {
     assert_eq!(
         words,
         [
-            "remove", "replace", "reset", "reboot", "resume", "reject", "report", ":4"
+            "remove", "replace", "reset", "reboot", "restore", "resume", "reject", "report", ":4"
         ]
     );
     // Names complete in any position, and also after `override`.

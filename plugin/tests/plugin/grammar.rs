@@ -171,7 +171,7 @@ fn clusters_machines_and_durations_are_spelled_alike() {
 fn help_has_the_examples_and_flags_in_45_lines() {
     let mut long = Vec::new();
     for (path, command) in commands().into_iter().filter(|(_, c)| !c.is_hide_set()) {
-        let text = ichor_env(&[], &format!("{path} --help"), None).out;
+        let text = ichor_env(&[], &crate::reference::help_words(&path, "--help"), None).out;
         assert!(
             command.has_subcommands() || text.contains("Examples:"),
             "{text}"

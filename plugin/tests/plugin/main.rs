@@ -26,4 +26,5 @@ mod rollouts;
 mod terminal;
 mod untrusted_text;
 mod upgrade;
+mod workstation;
 mod write_plan;

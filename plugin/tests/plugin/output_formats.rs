@@ -8,8 +8,15 @@ use crate::reference::commands;
 use crate::support::cluster::Cluster;
 use crate::support::{Ran, ichor};
 
-/// Commands whose output is help, shell code or completion candidates.
-const NOT_REPORTS: [&str; 3] = ["options", "completion", "__complete"];
+/// Commands whose output is help, shell code, completion candidates or that of another program.
+const NOT_REPORTS: [&str; 6] = [
+    "restore",
+    "defrag",
+    "rotate-ca",
+    "options",
+    "completion",
+    "__complete",
+];
 
 /// Each command, the argument lists to run it with, and whether it prints an AuditRecord.
 /// `FILE` is a Talos patch, `cp-new` is being deleted, and `gone` has been removed.

@@ -118,3 +118,12 @@ fn the_cli_reference_is_current() {
         "docs/reference/cli.md is out of date. Run: {UPDATE}"
     );
 }
+
+/// The words that show a command's page of the plugin's help. A flag after one of `ichor-agent`'s
+/// commands would go to that program.
+pub fn help_words(path: &str, flag: &str) -> String {
+    match path {
+        "restore" | "defrag" | "rotate-ca" => format!("help {path}"),
+        _ => format!("{path} {flag}"),
+    }
+}

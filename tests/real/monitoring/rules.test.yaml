@@ -259,17 +259,17 @@ tests:
           - exp_labels: {severity: warning, namespace: default, cluster: demo}
             exp_annotations:
               summary: 'The etcd database of TalosCluster demo is at 75% of its quota'
-              description: 'At the quota, etcd rejects writes. Run ichor-agent defrag, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+              description: 'At the quota, etcd rejects writes. Defragment etcd, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
       - eval_time: 110m
         alertname: IchorEtcdNearQuota
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: demo}
             exp_annotations:
               summary: 'The etcd database of TalosCluster demo is at 95% of its quota'
-              description: 'At the quota, etcd rejects writes. Run ichor-agent defrag, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+              description: 'At the quota, etcd rejects writes. Defragment etcd, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
           - exp_labels: {severity: critical, namespace: default, cluster: demo}
             exp_annotations:
               summary: 'The etcd database of TalosCluster demo is at 95% of its quota'
-              description: 'At the quota, etcd rejects writes. Run ichor-agent defrag, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
+              description: 'At the quota, etcd rejects writes. Defragment etcd, or raise the quota if most of the database is in use. For the steps in this cluster, run: kubectl ichor doctor'
       - eval_time: 130m
         alertname: IchorEtcdNearQuota

@@ -150,7 +150,7 @@ fn an_operation_cannot_choose_a_destination_or_restore() {
             ),
             (
                 json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": place}}),
-                "ichor-agent restore",
+                "kubectl ichor restore",
             ),
         ] {
             let ended = run(world, spec).await;

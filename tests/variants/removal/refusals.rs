@@ -59,7 +59,7 @@ fn full_etcd_blocks_removal_and_suggests_commands() {
         assert!(message.contains("defragmented"), "{message}");
         let why = env.kubectl(&["ichor", "why"]).await;
         assert!(
-            why.stdout.contains("  ichor-agent defrag --nodes "),
+            why.stdout.contains("  kubectl ichor defrag --nodes "),
             "{why:?}"
         );
         let etcd = env.cluster().await.status.unwrap().etcd.unwrap();

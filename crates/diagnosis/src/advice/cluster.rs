@@ -31,20 +31,30 @@ pub fn new_talosconfig(
     let issue = talosctl(address, "config new")
         .flag("--roles", roles::needed_for(mode).join(","))
         .words("--crt-ttl 43800h ichor.talosconfig");
+    let [create, label] = store_talosconfig(namespace, secret, "ichor.talosconfig", flags);
+    vec![
+        format!("{issue} &&"),
+        create,
+        label + " &&",
+        "rm ichor.talosconfig".to_owned(),
+    ]
+}
+
+/// The shell lines that store `file` in the agent's Secret. `kubectl apply` can remove its label.
+pub fn store_talosconfig(namespace: &str, secret: &str, file: &str, flags: &str) -> [String; 2] {
     let create = Command::new("kubectl create secret generic")
         .arg(secret)
         .namespace(namespace)
-        .words("--from-file=talosconfig=ichor.talosconfig --dry-run=client -o yaml");
+        .arg(format_args!("--from-file=talosconfig={file}"))
+        .words("--dry-run=client -o yaml");
     let label = Command::new("kubectl label")
         .object("secret", secret)
         .namespace(namespace)
         .words("--overwrite")
         .arg(format_args!("{}=talos", names::CREDENTIALS));
-    vec![
-        format!("{issue} &&"),
+    [
         format!("{create}{flags} | kubectl apply -f -{flags} &&"),
-        format!("{label}{flags} &&"),
-        "rm ichor.talosconfig".to_owned(),
+        format!("{label}{flags}"),
     ]
 }
 

@@ -29,7 +29,7 @@ pub fn restore_command(addresses: &[&str], backup: Option<(&S3Bucket, &str)>) ->
     } else {
         addresses.join(",")
     };
-    let mut command = Command::new("ichor-agent restore").flag("--nodes", nodes);
+    let mut command = Command::new("kubectl ichor restore").flag("--nodes", nodes);
     if let Some((s3, key)) = backup {
         command = command.flag("--from", format_args!("s3://{}/{key}", s3.bucket));
         let ca = s3.ca.as_ref().map(|_| "CA-FILE");
@@ -48,6 +48,11 @@ pub fn restore_command(addresses: &[&str], backup: Option<(&S3Bucket, &str)>) ->
         command = command.words("--identity KEY-FILE");
     }
     command.words("--dry-run")
+}
+
+/// The command that defragments etcd. Do not append a namespace, because its `-n` means `--nodes`.
+pub fn defrag_command(addresses: &[&str]) -> Command {
+    Command::new("kubectl ichor defrag").flag("--nodes", addresses.join(","))
 }
 
 pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
@@ -199,12 +204,10 @@ impl Advisor<'_> {
                     .control_planes()
                     .filter(|m| ichor_rules::membership::may_be_member(m));
                 let addresses: Vec<_> = members.map(|m| m.spec.address.as_str()).collect();
-                let defrag =
-                    Command::new("ichor-agent defrag").flag("--nodes", addresses.join(","));
                 return Advice::run(
                     "etcd is full. To free space and end the alarm, run this with your talosconfig:",
-                    defrag,
-                    "",
+                    defrag_command(&addresses),
+                    &self.reader.given.place,
                 );
             }
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");

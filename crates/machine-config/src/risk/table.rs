@@ -178,7 +178,7 @@ pub const REFUSED: [(&str, &str); 4] = [
         "machine.type",
     ),
     (
-        "a patch cannot change certificate authorities. Use ichor-agent rotate-ca for the Talos CA, or talosctl rotate-ca for the Kubernetes CA",
+        "a patch cannot change certificate authorities. Use kubectl ichor rotate-ca for the Talos CA, or talosctl rotate-ca for the Kubernetes CA",
         "machine.ca machine.acceptedCAs cluster.ca cluster.acceptedCAs cluster.aggregatorCA cluster.etcd.ca \
         KubeAPIServerCAConfig KubeAggregatorCAConfig",
     ),

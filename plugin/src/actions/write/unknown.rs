@@ -3,9 +3,15 @@
 use ichor_text::{abridged, printable};
 use serde_json::Value;
 
+use crate::client::location;
 use crate::ui::error::Error;
 
-pub const ADVICE: &str = "Correct their names, or upgrade the plugin: kubectl krew upgrade ichor";
+pub fn advice() -> String {
+    format!(
+        "Correct their names, or upgrade the plugin: {}",
+        location::upgrade()
+    )
+}
 
 /// Describes the fields at or below `path` that a typed copy of `object` would drop.
 pub fn dropped(object: &Value, path: &[&str]) -> Option<String> {
@@ -20,5 +26,5 @@ pub fn dropped(object: &Value, path: &[&str]) -> Option<String> {
 
 /// Fails if any field would be [`dropped`].
 pub fn refuse_unknown(object: &Value, path: &[&str]) -> Result<(), Error> {
-    dropped(object, path).map_or(Ok(()), |cause| Err(Error::refused(cause).note(ADVICE)))
+    dropped(object, path).map_or(Ok(()), |cause| Err(Error::refused(cause).note(advice())))
 }

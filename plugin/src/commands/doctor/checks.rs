@@ -9,6 +9,7 @@ mod election;
 mod etcd;
 mod health_checks;
 mod installation;
+mod installer;
 mod machines;
 mod older_builds;
 mod pods;

@@ -411,7 +411,7 @@ fn a_second_control_plane_requires_a_higher_count_first() {
 
 #[test]
 fn why_prints_the_restore_command_when_quorum_is_lost() {
-    const RESTORE: &str = "ichor-agent restore --nodes ";
+    const RESTORE: &str = "kubectl ichor restore --nodes ";
     let server = cluster(|state| {
         let s3 = json!({"bucket": "b", "region": "auto", "credentialsSecretRef": {"name": "s3"}});
         spec(state)["backup"] = json!({"s3": s3, "recipients": []});

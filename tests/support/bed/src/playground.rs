@@ -176,7 +176,7 @@ async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf
         program.display()
     );
     crate::bed::write_program(&bin.join("kubectl-ichor"), &wrapper)?;
-    // For `ichor-agent restore`.
+    // For `kubectl ichor restore`.
     let (agent, link) = (
         bed.state().join("agents/ichor-agent"),
         bin.join("ichor-agent"),

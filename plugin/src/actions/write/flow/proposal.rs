@@ -147,7 +147,7 @@ impl Run<'_> {
             return Ok(());
         }
         if let Some(what) = unknown::dropped(git, base.path) {
-            let next = unknown::ADVICE.to_owned();
+            let next = unknown::advice();
             return Err(Error::Failed { what, next });
         }
         if base.is_made(git) {

@@ -4,7 +4,8 @@ use ichor_diagnosis::age::Clock;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use x509_parser::pem::Pem;
 
-use super::{Check, EXEMPT, Found, INSTALL, RESTART, State, check, lasts, starting, wrong};
+use super::installer::reinstall;
+use super::{Check, EXEMPT, Found, RESTART, State, check, lasts, starting, wrong};
 use crate::client::resources::{agent_container, name_of, namespace_of};
 
 const POD_NETWORK: &str = "The pod network may be broken. Check the CNI's pods and recent network patches. Users with the override verb can still edit or delete a patch:";
@@ -39,7 +40,7 @@ pub(super) fn webhook(found: &Found, is_starting: bool) -> Check {
         Ok(None) => {
             let told =
                 "ValidatingWebhookConfiguration ichor is missing, so the webhook checks no changes";
-            return wrong(NAME, told, found.kubectl(INSTALL));
+            return reinstall(found, NAME, told);
         }
         Err(why) => return check(NAME, State::Unknown, why),
     };

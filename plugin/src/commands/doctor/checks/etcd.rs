@@ -131,7 +131,7 @@ impl<'a> Etcd<'a> {
         } else if self.status.voters < 3 {
             result = result.with_hint("The Kubernetes API pauses during a defragmentation");
         }
-        Check { commands: vec![self.defrag().into()],
+        Check { commands: vec![self.defrag()],
 ..result.with_hint("To free space at every reboot, apply deploy/examples/patches/etcd-defrag.yaml").with_hint("To defragment one member at a time now, and end any NOSPACE alarm, run this with your talosconfig:") }
     }
 
@@ -185,8 +185,9 @@ impl<'a> Etcd<'a> {
         }
     }
 
-    fn defrag(&self) -> Command {
-        Command::new("ichor-agent defrag").flag("--nodes", self.addresses(|_| true).join(","))
+    fn defrag(&self) -> String {
+        ichor_diagnosis::advice::defrag_command(&self.addresses(|_| true)).to_string()
+            + &self.found.given.place
     }
 
     /// Whether the member is healthy, apart from an alarm.
@@ -237,7 +238,7 @@ mod tests {
     use super::*;
     use crate::testing::{ago, clock, cluster, control_plane};
 
-    const DEFRAGMENT: &str = "ichor-agent defrag --nodes cp-2.test,cp-3.test,cp-1.test";
+    const DEFRAGMENT: &str = "kubectl ichor defrag --nodes cp-2.test,cp-3.test,cp-1.test";
 
     /// The check of three members that `cp-1` leads. Sizes are percentages of the quota.
     fn checked(size: i64, in_use: i64, change: impl FnOnce(&mut EtcdStatus)) -> Check {

@@ -1,13 +1,14 @@
 //! Checks that the agent, the CRDs and the roles are installed and match the plugin's version.
 
+use std::collections::BTreeSet;
+
 use ichor_api::names;
 use ichor_diagnosis::age::Clock;
 use ichor_text::printable;
-use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::Value;
 
+use super::installer::{image, reinstall, version};
 use super::{Check, Found, INSTALL, OWN, State, check, election, is_recent, pods, starting, wrong};
-use crate::client::resources::agent_container;
 
 /// Returns this release's CRDs and roles, which may be outdated in a cluster.
 pub fn shipped() -> Vec<Value> {
@@ -31,10 +32,12 @@ pub fn shipped() -> Vec<Value> {
 }
 
 /// Whether `there` contains everything in `shipped`. The API server adds defaults and omits empty
-/// values.
+/// values. A description has no effect, so it may differ.
 pub(super) fn covers(there: &Value, shipped: &Value) -> bool {
     match (there, shipped) {
-        (_, Value::Object(fields)) => fields.iter().all(|(key, value)| covers(&there[key], value)),
+        (_, Value::Object(fields)) => fields.iter().all(|(key, value)| {
+            (key == "description" && value.is_string()) || covers(&there[key], value)
+        }),
         (_, Value::Array(items)) => {
             let there = there.as_array().map_or(&[][..], Vec::as_slice);
             items
@@ -46,26 +49,34 @@ pub(super) fn covers(there: &Value, shipped: &Value) -> bool {
     }
 }
 
-/// Parses `v1.2.3`, alone or as an image tag, into numbers.
-fn version(text: &str) -> Option<Vec<u64>> {
-    let tag = text.split('@').next()?.rsplit(':').next()?;
-    let numbers = tag.strip_prefix('v')?.split('-').next()?;
-    numbers.split('.').map(|n| n.parse().ok()).collect()
-}
-
-fn image(agent: &Deployment) -> &str {
-    let image = agent_container(agent).and_then(|c| c.image.as_deref());
-    image.unwrap_or_default()
-}
-
-/// The command that upgrades the plugin or the installation, whichever is older.
-fn renew(found: &Found) -> String {
-    match &found.agent {
-        Ok(Some(agent)) if version(image(agent)) > version(OWN) => {
-            "kubectl krew upgrade ichor".to_owned()
+/// Whether the CRD `there` has every field of `shipped`, and more. New fields can change the
+/// validation rules of their parents.
+fn extends(there: &Value, shipped: &Value) -> bool {
+    fn collect(schema: &Value, path: &str, all: &mut BTreeSet<String>) {
+        all.insert(format!("{path}: {}", schema["type"]));
+        let properties = schema["properties"].as_object().into_iter().flatten();
+        let elements = ["items", "additionalProperties"]
+            .into_iter()
+            .filter_map(|key| Some(("*", schema.get(key)?)));
+        for (name, child) in properties
+            .map(|(name, child)| (name.as_str(), child))
+            .chain(elements)
+        {
+            collect(child, &format!("{path}.{name}"), all);
         }
-        _ => found.kubectl(INSTALL),
     }
+    let [there, shipped] = [there, shipped].map(|crd| {
+        let mut all = BTreeSet::new();
+        for version in crd["spec"]["versions"].as_array().into_iter().flatten() {
+            collect(
+                &version["schema"]["openAPIV3Schema"],
+                &version["name"].to_string(),
+                &mut all,
+            );
+        }
+        all
+    });
+    there.len() > shipped.len() && there.is_superset(&shipped)
 }
 
 pub(super) fn agent(found: &Found, clock: Clock) -> Check {
@@ -114,7 +125,7 @@ pub(super) fn agent(found: &Found, clock: Clock) -> Check {
     let theirs = version(image);
     if theirs.is_some() && theirs != version(OWN) {
         let told = format!("version mismatch: the agent runs {image}, but the plugin is {OWN}");
-        return wrong(NAME, told, renew(found));
+        return reinstall(found, NAME, &told);
     }
     check(NAME, State::Ok, told)
 }
@@ -124,7 +135,7 @@ pub(super) fn in_step(found: &Found) -> Check {
     let mut others = Vec::new();
     for (shipped, there) in &found.shipped {
         match there {
-            Ok(Some(there)) if covers(there, shipped) => {}
+            Ok(Some(there)) if covers(there, shipped) || extends(there, shipped) => {}
             Ok(_) => others.push(shipped["metadata"]["name"].as_str().unwrap_or_default()),
             Err(why) => return check(NAME, State::Unknown, why),
         }
@@ -137,5 +148,5 @@ pub(super) fn in_step(found: &Found) -> Check {
         );
     }
     let told = format!("missing or from a different release: {}", others.join(", "));
-    wrong(NAME, told, renew(found))
+    reinstall(found, NAME, &told)
 }

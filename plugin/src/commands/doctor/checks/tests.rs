@@ -107,7 +107,7 @@ fn failures_are_listed_first_with_a_fix() {
                 spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.into());
             },
             "v99.0.0",
-            "kubectl krew upgrade ichor",
+            "make install",
         ),
         (
             |f| f.shipped[0].1 = Ok(Some(json!({"kind": "CustomResourceDefinition"}))),
@@ -296,4 +296,31 @@ fn default_gitops_accounts_are_exempt_under_the_shipped_webhook_configuration() 
         .find(|object| object["webhooks"].is_array())
         .map(from));
     assert_eq!(gitops(&found).state, State::Ok);
+}
+
+#[test]
+fn newer_crds_that_only_add_are_accepted() {
+    let state = |edit: fn(&mut Value)| {
+        let mut found = well();
+        let mut crd = found.shipped[0].0.clone();
+        edit(&mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]);
+        found.shipped[0].1 = Ok(Some(crd));
+        in_step(&found).state
+    };
+    assert_eq!(
+        state(|spec| spec["properties"]["talos"]["description"] = json!("Reworded.")),
+        State::Ok
+    );
+    let extended = |spec: &mut Value| {
+        spec["properties"]["later"] = json!({"type": "string"});
+        spec["required"] = json!([]);
+    };
+    assert_eq!(state(extended), State::Ok);
+    assert_eq!(state(|spec| spec["required"] = json!([])), State::Wrong);
+    let renamed = |spec: &mut Value| {
+        let fields = spec["properties"].as_object_mut().unwrap();
+        let talos = fields.remove("talos").unwrap();
+        fields.extend([("one".to_owned(), talos.clone()), ("two".to_owned(), talos)]);
+    };
+    assert_eq!(state(renamed), State::Wrong);
 }
