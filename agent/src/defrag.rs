@@ -21,13 +21,13 @@ use crate::workstation::cluster::{Cluster, release};
 use crate::workstation::error::{Error, Result};
 use crate::workstation::output::{detail, line, note};
 use crate::workstation::pace::Pace;
-use crate::workstation::state::State;
+use crate::workstation::state::{self, State};
 use crate::workstation::{CommonArgs, connect};
 
 const AFTER_HELP: &str = "\
 Examples:
   # Show how much space each member would free
-  ichor-agent defrag --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --dry-run
+  kubectl ichor defrag --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --dry-run
 
 After an interruption, run the same command again. Every member has another turn.";
 
@@ -61,6 +61,7 @@ pub async fn defrag(args: DefragArgs) -> ExitCode {
 }
 
 async fn run(args: &DefragArgs) -> Result<()> {
+    state::check(&args.state)?;
     let config = args.common.talosconfig()?;
     let etcd = Etcd::read(&config, &args.nodes).await?;
     etcd.check()?;

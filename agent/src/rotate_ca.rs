@@ -39,10 +39,10 @@ use crate::workstation::{CommonArgs, connect};
 const AFTER_HELP: &str = "\
 Examples:
   # Switch every machine to a new CA, while the previous one stays accepted
-  ichor-agent rotate-ca
+  kubectl ichor rotate-ca
 
   # After updating Secrets and Git, revoke the previous CA
-  ichor-agent rotate-ca --finish
+  kubectl ichor rotate-ca --finish
 
 To continue after an interruption, run the same command again.";
 
@@ -213,7 +213,7 @@ async fn run(args: &RotateCaArgs) -> Result<()> {
     release(lock).await;
     result?;
     state.record(&Entry::Reached(goal))?;
-    handover::summarize(goal, &plan, &cluster, &args.state);
+    handover::summarize(goal, &plan, &cluster, args);
     for name in &args.offline {
         note(format_args!(
             "Warning: {name} was left out. Wipe it before you reconnect it."
@@ -247,6 +247,7 @@ async fn prepare(args: &RotateCaArgs, cluster: &Cluster, machines: &[Machine]) -
     let keys = Keys::generate(
         settings.ca,
         &admin,
+        agent.as_deref(),
         needed_for(if only_observes {
             Mode::Observe
         } else {

@@ -20,7 +20,7 @@ use crate::runtime::settings::duration;
 pub struct CommonArgs {
     /// A talosconfig with the role os:admin. Defaults to ~/.talos/config.
     #[arg(long, env = "TALOSCONFIG", value_name = "FILE")]
-    talosconfig: Option<PathBuf>,
+    pub talosconfig: Option<PathBuf>,
     /// An administrator's kubeconfig for the cluster in which Ichor runs. Defaults to that of kubectl.
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,

@@ -1,5 +1,7 @@
 //! `ichor-agent rotate-ca` on simulated machines, with a fault at every call.
 
+mod printed_steps;
+
 use ichor_api::ConditionStatus;
 use ichor_bed::shared::SharedBed;
 use ichor_talos::{TalosClient, TalosConfig};
@@ -67,10 +69,11 @@ pub async fn refuses(workstation: &Workstation, flags: &str, cause: &str) {
 pub async fn update_agent(env: &TestEnv, workstation: &Workstation, output: &str) {
     // The base64 encoding of every PEM file starts like this.
     assert!(!output.contains("LS0tLS1"));
-    let command = output
-        .lines()
-        .find(|line| line.starts_with("  kubectl create secret"))
-        .unwrap();
+    let is_step = |line: &&str| {
+        line.starts_with("  kubectl create secret") || line.starts_with("  kubectl label")
+    };
+    let command: String = output.lines().filter(is_step).collect();
+    assert!(!command.is_empty(), "{output}");
     let ran = env
         .types(
             &format!("cd {} && {command}", workstation.path("").display()),

@@ -10,10 +10,10 @@ use crate::runtime::settings::duration;
 const AFTER_HELP: &str = "\
 Examples:
   # Show what a restore from the surviving control plane would lose
-  ichor-agent restore --nodes 10.0.0.1 --offline cp-2,cp-3 --dry-run
+  kubectl ichor restore --nodes 10.0.0.1 --offline cp-2,cp-3 --dry-run
 
   # Restore the newest backup in a bucket
-  ichor-agent restore --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --from s3://backups/prod/ --identity key.txt
+  kubectl ichor restore --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --from s3://backups/prod/ --identity key.txt
 
 Bucket credentials are read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
 To resume an interrupted restore, run the same command again.";

@@ -136,6 +136,8 @@ pub(super) enum Refusal {
         "etcd on {0} does not contain the snapshot's data. An old member may have returned: power it off, and start again with --rollback and a new --state directory"
     )]
     OtherData(String),
+    #[error(transparent)]
+    Occupied(crate::workstation::state::Occupied),
 }
 
 impl Refusal {
@@ -155,7 +157,7 @@ impl Refusal {
             Self::Version { .. } => "version",
             Self::Quota(..) => "quota",
             Self::LocalData(_) => "local-data",
-            Self::OtherRestore(_) | Self::Outdated(_) => "journal",
+            Self::OtherRestore(_) | Self::Outdated(_) | Self::Occupied(_) => "journal",
             Self::RecoveryFailed { .. } | Self::OtherData(_) => "restored-data",
         }
     }

@@ -31,7 +31,8 @@ pub(super) async fn require_observing(cluster: &Cluster) -> Result<()> {
     let patch = Command::new("kubectl patch")
         .object("tcl", &cluster.name)
         .namespace(&cluster.namespace);
-    Err(Refusal::NotObserving(patch.merge_patch(&json!({"spec": {"mode": "Observe"}}))).into())
+    let patch = patch.merge_patch(&json!({"spec": {"mode": "Observe"}}));
+    Err(Refusal::NotObserving(format!("{patch}{}", cluster.flags)).into())
 }
 
 pub(super) struct Execution<'a> {

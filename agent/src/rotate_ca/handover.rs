@@ -1,13 +1,12 @@
 //! Gives the user the new credentials, and says where they belong.
 
-use std::path::Path;
-
+use ichor_diagnosis::advice::store_talosconfig;
 use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::keys::Trust;
 use super::stage::Stage;
-use super::{Entry, Plan};
+use super::{Entry, Plan, RotateCaArgs};
 use crate::workstation::cluster::Cluster;
 use crate::workstation::error::Result;
 use crate::workstation::output::line;
@@ -17,17 +16,34 @@ const ADMIN: &str = "talosconfig";
 const AGENT: &str = "ichor.talosconfig";
 const BOTH: &str = "transition.talosconfig";
 const AUTHORITY: &str = "ca.yaml";
-pub(super) const FILES: [&str; 4] = [ADMIN, AGENT, BOTH, AUTHORITY];
+const PREVIOUS_ADMIN: &str = "previous.talosconfig";
+const PREVIOUS_AGENT: &str = "previous-ichor.talosconfig";
+const PREVIOUS_AUTHORITY: &str = "previous-ca.yaml";
+pub(super) const FILES: [&str; 7] = [
+    ADMIN,
+    AGENT,
+    BOTH,
+    AUTHORITY,
+    PREVIOUS_ADMIN,
+    PREVIOUS_AGENT,
+    PREVIOUS_AUTHORITY,
+];
 
 pub(super) fn save(state: &State<Entry>, Plan { keys, .. }: &Plan, cluster: &str) -> Result<()> {
-    state.save(
-        ADMIN,
-        &keys.talosconfig(&[(cluster, &keys.new_admin)], Trust::New),
-    )?;
-    state.save(
-        AGENT,
-        &keys.talosconfig(&[(cluster, &keys.agent)], Trust::New),
-    )?;
+    for (file, client, trust) in [
+        (ADMIN, Some(&keys.new_admin), Trust::New),
+        (AGENT, Some(&keys.agent), Trust::New),
+        (PREVIOUS_ADMIN, Some(&keys.previous_admin), Trust::Previous),
+        (
+            PREVIOUS_AGENT,
+            keys.previous_agent.as_ref(),
+            Trust::Previous,
+        ),
+    ] {
+        if let Some(client) = client {
+            state.save(file, &keys.talosconfig(&[(cluster, client)], trust))?;
+        }
+    }
     state.save(
         BOTH,
         &keys.talosconfig(
@@ -36,44 +52,44 @@ pub(super) fn save(state: &State<Entry>, Plan { keys, .. }: &Plan, cluster: &str
         ),
     )?;
     state.save(AUTHORITY, &ichor_yaml_edit::manifest(&json!(keys.new)))?;
+    state.save(
+        PREVIOUS_AUTHORITY,
+        &ichor_yaml_edit::manifest(&json!(keys.previous)),
+    )?;
     Ok(())
 }
 
 /// Prints the result, and the user's next steps.
-pub(super) fn summarize(reached: Stage, plan: &Plan, cluster: &Cluster, state: &Path) {
-    let [admin, agent, _, authority] = FILES.map(|name| state.join(name).display().to_string());
-    let talos = &cluster.object.spec.talos;
+pub(super) fn summarize(reached: Stage, plan: &Plan, cluster: &Cluster, args: &RotateCaArgs) {
+    let (talos, state, flags) = (&cluster.object.spec.talos, &args.state, &cluster.flags);
+    let manage = ichor_rules::mode::manage_command(&cluster.name).namespace(&cluster.namespace);
     match reached {
         Stage::Previous => {
             line(
-                "The rotation is reverted: every machine uses only the previous CA. Undo your changes to Secrets and Git, and then set Manage mode.",
+                "The rotation is reverted: every machine uses only the previous CA. If you have installed the new credentials, restore the previous ones:",
             );
+            let agent = plan.keys.previous_agent.as_ref().map(|_| PREVIOUS_AGENT);
+            install(cluster, args, PREVIOUS_ADMIN, PREVIOUS_AUTHORITY, agent);
+            line("4. Set Manage mode in Git or with:");
+            line(format_args!("  {manage}{flags}"));
         }
         Stage::Accepting | Stage::Issuing => {
-            line("Every machine uses the new CA, and still accepts the previous one. Next:");
-            line(format_args!(
-                "1. Replace your talosconfig with {admin}, which lasts one year. Every other talosconfig needs replacing too."
-            ));
-            line(format_args!(
-                "2. Copy {authority} to certs.os in your secrets.yaml."
-            ));
-            if let Some(secret) = &talos.config_secret_ref {
-                line(format_args!(
-                    "   Copy it to machine.ca in the join Secret {} too, without the key for workers.",
-                    secret.name
-                ));
+            line(
+                "Every machine uses the new CA, and still accepts the previous one. Your new talosconfig lasts one year, and every other user needs a new one too. Next:",
+            );
+            install(cluster, args, ADMIN, AUTHORITY, Some(AGENT));
+            let mut finish =
+                Command::new("kubectl ichor rotate-ca --finish").flag("--state", state.display());
+            if let Some(file) = &args.common.talosconfig {
+                finish = finish.flag("--talosconfig", file.display());
+            }
+            if !args.offline.is_empty() {
+                finish = finish.flag("--offline", args.offline.join(","));
             }
             line(
-                "3. Update the agent's Secret, unless a Talos ServiceAccount issues it. If Git or a secret store provides the Secret, update it there. Otherwise:",
+                "4. Revoke the previous CA. To undo the rotation instead, replace --finish with --revert.",
             );
-            let create = Command::new("kubectl create secret generic")
-                .arg(&talos.credentials_secret_ref.name)
-                .namespace(&cluster.namespace)
-                .flag("--from-file", format_args!("talosconfig={agent}"));
-            line(format_args!(
-                "  {create} --dry-run=client -o yaml | kubectl apply -f -"
-            ));
-            line("4. Run this command again with --finish. Or undo the rotation with --revert.");
+            line(format_args!("  {finish}{flags}"));
         }
         Stage::New => {
             line("The rotation is complete: every machine rejects the previous certificate.");
@@ -93,10 +109,55 @@ pub(super) fn summarize(reached: Stage, plan: &Plan, cluster: &Cluster, state: &
                 state.display()
             ));
             line("Take a backup, and then set Manage mode in Git or with:");
-            line(format_args!(
-                "  {}",
-                ichor_rules::mode::manage_command(&cluster.name).namespace(&cluster.namespace)
-            ));
+            line(format_args!("  {manage}{flags}"));
         }
+    }
+}
+
+/// Prints the three steps that put these files of the state directory in place.
+fn install(
+    cluster: &Cluster,
+    args: &RotateCaArgs,
+    admin: &str,
+    authority: &str,
+    agent: Option<&str>,
+) {
+    let path = |name: &str| args.state.join(name).display().to_string();
+    let talos = &cluster.object.spec.talos;
+    let mut merge = Command::new("talosctl config merge").arg(path(admin));
+    if let Some(file) = &args.common.talosconfig {
+        merge = merge.flag("--talosconfig", file.display());
+    }
+    line(
+        "1. Add the context to your talosconfig, and select it. Your other contexts stay unchanged.",
+    );
+    line(format_args!("  {merge}"));
+    line(format_args!(
+        "2. Copy {} to certs.os in your secrets.yaml.",
+        path(authority)
+    ));
+    if let Some(secret) = &talos.config_secret_ref {
+        line(format_args!(
+            "   Copy it to machine.ca in the join Secret {} too, without the key for workers.",
+            secret.name
+        ));
+    }
+    let update = "3. Update the agent's Secret, unless a Talos ServiceAccount issues it.";
+    let Some(agent) = agent else {
+        let doctor = Command::new("kubectl ichor doctor").namespace(&cluster.namespace);
+        line(format_args!(
+            "{update} Its previous talosconfig was not saved. For the commands that issue one, run:"
+        ));
+        return line(format_args!("  {doctor}{}", cluster.flags));
+    };
+    line(format_args!(
+        "{update} If Git or a secret store provides the Secret, update it there. Otherwise:"
+    ));
+    let (secret, flags) = (
+        &talos.credentials_secret_ref.name,
+        cluster.flags.to_string(),
+    );
+    for command in store_talosconfig(&cluster.namespace, secret, &path(agent), &flags) {
+        line(format_args!("  {command}"));
     }
 }

@@ -64,16 +64,22 @@ pub(super) struct Keys {
     pub previous_admin: Pair,
     pub new_admin: Pair,
     pub agent: Pair,
+    /// Absent if the agent had no usable talosconfig, or an earlier release started the rotation.
+    #[serde(default)]
+    pub previous_agent: Option<Pair>,
     /// The CA text of the talosconfig that started the rotation, and of the new ones.
     previous_pem: String,
     new_pem: String,
     endpoints: Vec<String>,
+    #[serde(default)]
+    nodes: Vec<String>,
 }
 
 impl Keys {
     pub(super) fn generate(
         previous: Pair,
         admin: &TalosConfig,
+        agent: Option<&TalosConfig>,
         agent_roles: &[&str],
     ) -> Result<Self, rcgen::Error> {
         let mut authority = parameters(&["talos"], 10);
@@ -96,9 +102,11 @@ impl Keys {
             previous_admin: Pair::of(&admin.cert_pem, &admin.key_pem),
             new_admin: issue(&["os:admin"], 1)?,
             agent: issue(agent_roles, 5)?,
+            previous_agent: agent.map(|agent| Pair::of(&agent.cert_pem, &agent.key_pem)),
             previous_pem: admin.ca_pem.clone(),
             new_pem: issuer.pem(),
             endpoints: admin.endpoints.clone(),
+            nodes: admin.nodes.clone(),
         })
     }
 
@@ -111,8 +119,7 @@ impl Keys {
         });
         let mut file = json!({"context": contexts.first().map(|(name, _)| name)});
         for (name, Pair { crt, key }) in contexts {
-            file["contexts"][name] =
-                json!({"endpoints": self.endpoints, "ca": ca, "crt": crt, "key": key});
+            file["contexts"][name] = json!({"endpoints": self.endpoints, "nodes": self.nodes, "ca": ca, "crt": crt, "key": key});
         }
         ichor_yaml_edit::manifest(&file)
     }

@@ -1,7 +1,5 @@
 //! The safety rules of a rotation.
 
-use ichor_text::shell::Command;
-
 use super::machines::Unavailable;
 use crate::workstation::error::Error;
 
@@ -10,7 +8,7 @@ pub(super) enum Refusal {
     #[error(
         "the condition Observing is not True, so the agent could change machines too. Set Observe mode in Git or with this command, and wait for the condition: {0}"
     )]
-    NotObserving(Command),
+    NotObserving(String),
     #[error(
         "the Talos Node {0} has no TalosMachine, and would be left with the previous CA. Declare its machine, or delete the Node if the machine is gone"
     )]

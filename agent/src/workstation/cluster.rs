@@ -1,5 +1,6 @@
 //! Finds a TalosCluster with the user's kubeconfig, and takes its lock.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use ichor_lock::{
     AcquireError, BootClock, DisruptiveLock, Durations, LockManager, Operation, UnsettledIntent,
     View, ViewError, acquire_disruptive,
 };
+use ichor_text::shell::Command;
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, ResourceExt as _};
@@ -29,6 +31,8 @@ pub struct Cluster {
     pub object: TalosCluster,
     pub namespace: String,
     pub name: String,
+    /// The `--kubeconfig` and `--context` that every printed command needs.
+    pub flags: Command,
 }
 
 /// `NAMESPACE/NAME`.
@@ -38,6 +42,24 @@ pub fn full_name(cluster: &TalosCluster) -> String {
         cluster.namespace().unwrap_or_default(),
         cluster.name_any()
     )
+}
+
+/// The flags that select this cluster, even in a later shell with another current context.
+fn selection(args: &CommonArgs, file: &Kubeconfig) -> Command {
+    let variable = std::env::var_os("KUBECONFIG").map(PathBuf::from);
+    let mut flags = Command::new("");
+    // The variable can also list several files, which the flag cannot.
+    if let Some(path) = args
+        .kubeconfig
+        .clone()
+        .or(variable.filter(|path| path.is_file()))
+    {
+        flags = flags.flag("--kubeconfig", path.display());
+    }
+    if let Some(context) = args.context.as_ref().or(file.current_context.as_ref()) {
+        flags = flags.flag("--context", context);
+    }
+    flags
 }
 
 impl Cluster {
@@ -53,6 +75,7 @@ impl Cluster {
         };
         // The parser's error could quote a key.
         let file = file.map_err(|_| Error::kubernetes("the kubeconfig is missing or malformed"))?;
+        let flags = selection(args, &file);
         let config = Config::from_custom_kubeconfig(file, &options)
             .await
             .map_err(Error::kubernetes)?;
@@ -72,6 +95,7 @@ impl Cluster {
         }
         let object = clusters.pop().ok_or(Error::NoCluster)?;
         Ok(Self {
+            flags,
             reader: DirectReader::new(client.clone()),
             client,
             namespace: object.namespace().unwrap_or_default(),

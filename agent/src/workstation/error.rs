@@ -8,6 +8,7 @@ use ichor_talos::{CallError, ConfigError};
 
 use super::output::note;
 use super::pace::Stalled;
+use super::state::Occupied;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -83,6 +84,12 @@ impl Error {
             Self::Refused(_) => 3,
             _ => 1,
         })
+    }
+}
+
+impl From<Occupied> for Error {
+    fn from(refusal: Occupied) -> Self {
+        Self::Refused(refusal.into())
     }
 }
 

@@ -13,17 +13,39 @@ use serde::de::DeserializeOwned;
 
 use super::error::{Error, Result};
 
-/// Prepares a state directory, unless it already has files.
+/// The working directory is often the cluster's Git repository.
+const IGNORE: &str = "*\n";
+
+/// The user will be told to delete the state directory, so it must hold nothing else.
+#[derive(Debug, thiserror::Error)]
+#[error("the state directory {} has other files. Choose a new or empty one with --state", .0.display())]
+pub struct Occupied(PathBuf);
+
+/// Checks that `directory` is new or empty, or that an earlier run has used it.
+pub fn check(directory: &Path) -> Result<(), Occupied> {
+    let mut files = fs::read_dir(directory).into_iter().flatten().flatten();
+    let is_prepared =
+        || fs::read(directory.join(".gitignore")).is_ok_and(|text| text == IGNORE.as_bytes());
+    // The root of an empty file system has lost+found.
+    let is_empty = files.all(|file| {
+        file.file_name() == "lost+found" || (file.file_name() == ".gitignore" && is_prepared())
+    });
+    if is_empty || directory.join("journal").is_file() {
+        return Ok(());
+    }
+    Err(Occupied(directory.to_owned()))
+}
+
+/// Prepares a state directory that has passed [`check`].
 pub fn create(directory: &Path) -> io::Result<()> {
-    if fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some()) {
+    if directory.join("journal").exists() {
         return Ok(());
     }
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(directory)?;
-    // The working directory is often the cluster's Git repository.
-    fs::write(directory.join(".gitignore"), "*\n")
+    fs::write(directory.join(".gitignore"), IGNORE)
 }
 
 /// A locked state directory whose journal has entries of the type `E`.
@@ -35,6 +57,7 @@ pub struct State<E> {
 
 impl<E: Serialize + DeserializeOwned> State<E> {
     pub fn open(directory: &Path) -> Result<(Self, Vec<E>)> {
+        check(directory)?;
         create(directory).map_err(Error::file(directory))?;
         let (journal, lines) = Journal::open(directory)?;
         let path = directory.join("journal");
@@ -80,5 +103,28 @@ impl<E: Serialize + DeserializeOwned> State<E> {
         let name = format!("workstation-{:016x}", RandomState::new().hash_one(()));
         let path = self.save("instance", &name)?;
         fs::read_to_string(&path).map_err(Error::file(&path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_state_directory_must_be_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("state");
+        let (state, _) = State::<String>::open(&directory).unwrap();
+        state.save("kept", "").unwrap();
+        drop(state);
+        State::<String>::open(&directory).unwrap();
+
+        let refusal = State::<String>::open(root.path()).err().unwrap();
+        assert!(matches!(refusal, Error::Refused(_)), "{refusal}");
+        assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
+
+        let repository = tempfile::tempdir().unwrap();
+        fs::write(repository.path().join(".gitignore"), "target\n").unwrap();
+        assert!(check(repository.path()).is_err());
     }
 }

@@ -39,6 +39,8 @@ pub enum ConfigError {
 pub struct TalosConfig {
     /// The context's endpoints; may be empty. Ichor dials machines by their own addresses.
     pub endpoints: Vec<String>,
+    /// The nodes that talosctl uses by default; may be empty.
+    pub nodes: Vec<String>,
     /// The authority that signed the nodes' certificates, PEM.
     pub ca_pem: String,
     /// The client certificate, PEM.
@@ -73,6 +75,8 @@ struct File {
 struct Context {
     #[serde(default)]
     endpoints: Option<Vec<String>>,
+    #[serde(default)]
+    nodes: Option<Vec<String>>,
     #[serde(default)]
     ca: Option<String>,
     #[serde(default)]
@@ -125,6 +129,7 @@ impl TalosConfig {
         let tls = Arc::new(client_tls(&ca_pem, &cert_pem, &key_pem)?);
         let config = Self {
             endpoints: context.endpoints.unwrap_or_default(),
+            nodes: context.nodes.unwrap_or_default(),
             ca_pem,
             cert_pem,
             key_pem,

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{agent_program, apply, report, scenario, scenario_with};
 
-/// Runs a script that can call `ichor-agent`.
+/// Runs a script whose plugin finds the debug build of `ichor-agent`, which has fail points.
 async fn run(cluster: &Cluster, script: &str) -> String {
     let directory = agent_program().with_file_name("");
     super::run(
@@ -34,8 +34,8 @@ fn runbook(heading: &str) -> String {
         .replace("CONTROL_PLANES", &address(1))
         .replace("CONTROL_PLANE", &address(1))
         .replace(
-            "ichor-agent rotate-ca",
-            "ichor-agent rotate-ca --yes --timeout 2m",
+            "kubectl ichor rotate-ca",
+            "kubectl ichor rotate-ca --yes --timeout 2m",
         )
         .replace("NAMESPACE", CLUSTERS_NAMESPACE)
         .replace("demo", "main")
@@ -98,7 +98,7 @@ async fn rotate_talos_ca(cluster: &Cluster) {
     run(cluster, "for node in cp-1 worker-1; do ip netns exec $node nft insert rule ip lab proxy ip saddr 10.77.0.1 accept; done").await;
     let crash = async |flags: &str| {
         let command = format!(
-            "ICHOR_FAILPOINT=rotate-after-call ichor-agent rotate-ca --yes --timeout 2m {flags}"
+            "ICHOR_FAILPOINT=rotate-after-call kubectl ichor rotate-ca --yes --timeout 2m {flags}"
         );
         run(
             cluster,
@@ -227,7 +227,7 @@ fn the_advice_of_doctor_ends_nospace_and_the_example_patch_shrinks_the_file() {
         println!("proof: the example patch shrank {before} MiB to {after} MiB");
 
         run(cluster, &format!("until kubectl ichor doctor >/dev/null; do sleep 2; done; i=0; while {fill}; do i=$((i + 1)); done")).await;
-        let advice = "until kubectl ichor doctor --timeout=0 -o json > doctor || true; grep -o -m1 'ichor-agent defrag --nodes [0-9.]*' doctor; do sleep 2; done 2>/dev/null";
+        let advice = "until kubectl ichor doctor --timeout=0 -o json > doctor || true; grep -o -m1 'kubectl ichor defrag --nodes [0-9.]*' doctor; do sleep 2; done 2>/dev/null";
         let defrag = format!("{} --yes", run(cluster, advice).await.trim());
         // Each success must restore writes, which continue until nothing is left to free.
         let refusal = run(

@@ -3,6 +3,8 @@
 //
 //	talos-conformance compatibility
 //	    prints the versions that each Talos release accepts
+//	talos-conformance config merge FILE --talosconfig FILE
+//	    merges one talosconfig into another, as talosctl does, and prints the renamed contexts
 //	talos-conformance descriptors
 //	    prints the fields of Talos' messages and the methods of its services
 //	talos-conformance drive -talosconfig FILE -node ADDRESS
@@ -40,7 +42,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("usage: talos-conformance compatibility | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | validate | merge | patch")
+		return fmt.Errorf("usage: talos-conformance compatibility | config merge | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | validate | merge | patch")
 	}
 
 	switch args[0] {
@@ -51,6 +53,8 @@ func run(args []string) error {
 		}
 
 		return print(table)
+	case "config":
+		return mergeTalosconfig(args[1:])
 	case "descriptors":
 		return print(descriptors())
 	case "drive":
