@@ -1,6 +1,7 @@
 //! The image, `install.yaml` and the chart, used as an administrator would on a new cluster.
 
 mod drift;
+mod published;
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;

@@ -9,11 +9,12 @@ use ichor_test_inputs::docs as pages;
 use kubectl_ichor::cli::{Cli, parsed};
 
 /// The tests that run whole sections of the docs, identified by page and heading.
-const TYPING: [&str; 5] = [
+const TYPING: [&str; 6] = [
     "tests/real/gitops/incident.rs",
     "tests/support/bed/src/cluster/install.rs",
     "tests/e2e/joining/base.rs",
     "tests/real/install.rs",
+    "tests/real/install/published.rs",
     "tests/e2e/bed_playground.rs",
 ];
 
