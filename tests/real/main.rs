@@ -8,5 +8,6 @@ mod cluster;
 mod gitops;
 mod install;
 mod monitoring;
+mod platforms;
 mod real_talos;
 mod renovate;

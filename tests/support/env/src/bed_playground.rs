@@ -32,11 +32,17 @@ impl Playground {
 
     /// For a test that has already reserved its slot.
     pub fn start(args: &[&str]) -> Self {
+        Self::start_with(args, &[])
+    }
+
+    /// Like `start`, with more environment variables.
+    pub fn start_with(args: &[&str], variables: &[(&str, &str)]) -> Self {
         let state = tempfile::tempdir().unwrap();
         let mut process = Command::new(program())
             .args(["up", "--state"])
             .arg(state.path())
             .args(args)
+            .envs(variables.iter().copied())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
