@@ -23,8 +23,8 @@ help:
 	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, contract, simulation and e2e"
 	@echo "make TIER          Run one of those tiers, or variants or real. FILTER=TEXT selects tests by name"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
-	@echo "                   SHARDS='NAME...' selects shards"
-	@echo "make proof-status  List the shards of make proof, and which have passed on this tree"
+	@echo "                   SHARDS='NAME...' selects shards, and SHARDS=required those for a release"
+	@echo "make proof-status  List the shards of make proof, and when each last passed"
 	@echo "make deny          Check security advisories and licenses (requires cargo-deny)"
 	@echo "make cluster-test  Test Ichor as pods in a real Talos cluster (as root)"
 	@echo "make cluster       Start that cluster for manual use (as root)"
@@ -45,7 +45,7 @@ control-plane:
 
 # Builds Gitea, Argo CD and Flux.
 gitops:
-	@command -v redis-server > /dev/null || { echo "error: redis-server is not installed: Argo CD keeps its cache in Redis"; exit 1; }
+	@tests/support/prerequisites.sh check gitops
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
 	@for part in gitea argocd flux; do tests/support/go/build-gitops.sh $$part > /dev/null || exit 1; done
 

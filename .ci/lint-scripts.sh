@@ -20,7 +20,7 @@ find . -path ./target -prune -o -name '*.sh' -exec shellcheck --external-sources
 unformatted=$(gofmt -l tests)
 [ -z "$unformatted" ] || { echo "error: Go files are not formatted. Run: gofmt -w ${unformatted//$'\n'/ }" >&2; exit 1; }
 
-# Vetting a package compiles its dependencies, so `make real-talos` vets those that import Talos.
+# Vetting a package compiles its dependencies, so `make lab-lint` vets those that import Talos.
 export CGO_ENABLED=0
 go -C tests/support/go/talos vet -trimpath ./fake-installer ./first ./node
 go -C tests/support/go/conformance vet -trimpath .

@@ -3,7 +3,7 @@ name: Release
 on:
   push:
     tags: ["v*"]
-  # A dry run, which uploads the artifacts and publishes nothing.
+  # A dry run, which runs the same tests, uploads the artifacts and publishes nothing.
   workflow_dispatch:
 
 permissions:
@@ -14,8 +14,9 @@ jobs:
     uses: ./.github/workflows/ci.yml
 
   proof:
-    if: github.event_name == 'push'
     uses: ./.github/workflows/proof.yml
+    with:
+      shards: required
 
   programs:
     strategy:
@@ -66,6 +67,8 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: cargo install --locked cargo-auditable@0.7.7
       - run: make dist PARTS=images ARCHITECTURES=${{ matrix.architecture }}
+      - name: Start the image
+        run: docker run --rm "$(docker load --quiet --input target/dist/image_*.tar | sed 's/.* //')" --version
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: part-image-${{ matrix.architecture }}
@@ -94,7 +97,10 @@ jobs:
           if-no-files-found: error
 
   publish:
-    if: github.event_name == 'push'
+    # The default condition can skip this job, because the required shards skip the job `lab`.
+    if: >-
+      !cancelled() && github.event_name == 'push' &&
+      needs.test.result == 'success' && needs.proof.result == 'success' && needs.dist.result == 'success'
     needs: [test, proof, dist]
     runs-on: ubuntu-24.04
     permissions:
@@ -113,27 +119,4 @@ jobs:
           path: target/dist
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - uses: anchore/sbom-action/download-syft@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
-      - name: Push the image with its signature and SBOM
-        working-directory: target/dist
-        run: |
-          image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/ichor-agent
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          podman manifest create release oci-archive:image_linux_amd64.tar oci-archive:image_linux_arm64.tar
-          podman manifest push --all --digestfile digest release "docker://$image:$GITHUB_REF_NAME"
-          image+=@$(cat digest)
-          syft scan "registry:$image" --output cyclonedx-json=ichor-agent.cdx.json
-          cosign sign --yes "$image"
-          cosign attest --yes --type cyclonedx --predicate ichor-agent.cdx.json "$image"
-      - name: Push the chart with its signature
-        shell: bash
-        run: |
-          charts=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts
-          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          helm push target/dist/ichor-chart.tgz "oci://$charts" 2>&1 | tee "$RUNNER_TEMP/pushed"
-          cosign sign --yes "$charts/ichor@$(sed -n 's/^Digest: //p' "$RUNNER_TEMP/pushed")"
-      - name: Publish everything else
-        run: |
-          cd target/dist
-          sha256sum ichor-agent.cdx.json >>SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" SHA256SUMS ./*.* --verify-tag --generate-notes \
-            --prerelease=${{ contains(github.ref_name, '-') }}
+      - run: deploy/publish.sh "$GITHUB_REF_NAME"

@@ -1,6 +1,6 @@
 # The tests that run real Talos nodes. They need root, and keep their logs in target/lab.
 
-.PHONY: lab lab-talos lab-release cluster cluster-test bench-upgrade real-talos real-talos-metal
+.PHONY: lab lab-talos lab-lint lab-release cluster cluster-test bench-upgrade real-talos real-talos-metal
 
 # The most clusters that `make cluster-test` runs at a time. The number of cores also limits them.
 CLUSTER_JOBS ?= 16
@@ -20,20 +20,22 @@ WITH_CILIUM := ICHOR_CILIUM=$$(tests/support/go/build-cilium.sh) && export ICHOR
 lab:
 	@tests/support/go/talos/enter.sh
 
-# `make lint` skips the packages that import Talos or CoreDNS, because it would have to compile them.
 lab-talos: lab
 	@tests/support/go/build-talos.sh > /dev/null
+
+# `make lint` skips the packages that import Talos or CoreDNS, because it would have to compile them.
+lab-lint: lab-talos
 	cd tests/support/go/talos && CGO_ENABLED=0 go vet -trimpath -tags tcell_minimal,grpcnotrace ./lab ./talosctl
+	$(WITH_CLUSTER) cd tests/support/go/addons && CGO_ENABLED=0 go vet -trimpath ./coredns
 
 lab-release: lab-talos
-	$(WITH_CLUSTER) cd tests/support/go/addons && CGO_ENABLED=0 go vet -trimpath ./coredns
 	$(PROGRAMS) --bin cluster --test real
 	PATH="$$(tests/support/go/build-cluster.sh)/bin:$$PATH" tests/support/go/talos/release.sh "$(LAB)/release" $(CLUSTER_IMAGE)
 
 cluster: lab-release
 	$(WITH_CLUSTER) $(if $(filter --cilium,$(CLUSTER_FLAGS)),$(WITH_CILIUM)) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
 
-cluster-test: lab-release
+cluster-test: lab-lint lab-release
 	$(WITH_CLUSTER) $(if $(filter cilium%,$(or $(FILTER),cilium)),$(WITH_CILIUM)) $(TESTS) --test real -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 

@@ -23,7 +23,10 @@ impl Checkout {
         let checkout = Self(tempfile::tempdir().unwrap());
         fs::create_dir_all(checkout.path("tests/tools/proof")).unwrap();
         let runner = fs::read_to_string(workspace_root().join("tests/tools/proof/run.sh")).unwrap();
+        let inputs =
+            fs::read_to_string(workspace_root().join("tests/tools/proof/inputs.txt")).unwrap();
         for (name, text) in [
+            ("tests/tools/proof/inputs.txt", &*inputs),
             ("tests/tools/proof/run.sh", &*runner),
             ("tests/tools/proof/shards.txt", shards),
             ("../cargo", CARGO),
@@ -81,7 +84,7 @@ impl Checkout {
 }
 
 #[test]
-fn a_rerun_continues_with_the_shards_that_have_not_passed_on_this_tree() {
+fn a_rerun_continues_with_the_shards_that_have_not_passed() {
     let checkout = Checkout::new(SHARDS);
     fs::write(checkout.path("../a::x"), "").unwrap();
     checkout.assert_runs(1, &["a::x", "b::a::x2"]);
@@ -108,4 +111,67 @@ fn a_test_without_a_shard_and_a_shard_without_a_test_fail() {
 #[test]
 fn a_shard_fails_if_its_programs_cannot_be_built() {
     Checkout::new(&SHARDS.replacen("nothing", "beds", 1)).assert_runs(1, &["b::a::x2"]);
+}
+
+#[test]
+fn an_edit_repeats_only_the_shards_that_depend_on_it() {
+    let checkout = Checkout::new(&SHARDS.replace("two", "manual"));
+    checkout.assert_runs(0, &["a::x", "b::a::x2"]);
+    for (edit, repeated) in [
+        ("mkdir docs; touch docs/a.md", &["b::a::x2"][..]),
+        ("mkdir tests/simulation; touch tests/simulation/a.rs", &[]),
+        (
+            "mkdir tests/variants; touch tests/variants/a.rs",
+            &["a::x", "b::a::x2"],
+        ),
+        (
+            "sed -i s/SIZE=2/SIZE=3/ tests/tools/proof/shards.txt",
+            &["b::a::x3"],
+        ),
+    ] {
+        assert_eq!(checkout.shell(edit).0, 0);
+        checkout.assert_runs(0, repeated);
+    }
+}
+
+#[test]
+fn a_release_does_not_wait_for_the_lab() {
+    let checkout = Checkout::new(&format!("{SHARDS}lab qemu real c::"));
+    let run = |words: &str| checkout.shell(&format!("tests/tools/proof/run.sh {words}"));
+    assert_eq!(run("status").0, 1);
+    assert_eq!(run("run one typo").0, 2);
+    assert_eq!(run("run required").0, 0);
+    let (code, status) = run("status");
+    let lab = status.lines().last().unwrap().split_whitespace();
+    assert!(
+        code == 0 && lab.eq("lab no not run never".split(' ')),
+        "{status}"
+    );
+}
+
+#[test]
+fn the_lists_of_inputs_and_packages_name_existing_shards() {
+    let rows = |path: &str| -> Vec<Vec<String>> {
+        let text = fs::read_to_string(workspace_root().join(path)).unwrap();
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        lines
+            .map(|line| line.split_whitespace().map(str::to_owned).collect())
+            .collect()
+    };
+    let shards = rows("tests/tools/proof/shards.txt");
+    for reader in rows("tests/tools/proof/inputs.txt")
+        .iter()
+        .flat_map(|row| &row[1..])
+    {
+        assert!(
+            shards.iter().any(|row| row[..3].contains(reader)),
+            "{reader}"
+        );
+    }
+    for needs in rows("tests/support/prerequisites.txt")
+        .iter()
+        .flat_map(|row| row[0].split(','))
+    {
+        assert!(shards.iter().any(|row| row[1] == needs), "{needs}");
+    }
 }

@@ -9,10 +9,6 @@
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 efi=/usr/lib/systemd/boot/efi
-if ! hash mformat objcopy || [ ! -d $efi ] || [ ! -d /usr/share/OVMF ]; then
-  echo "error: the UEFI tools are missing. On Debian: apt-get install binutils mtools ovmf systemd-boot-efi" >&2
-  exit 1
-fi
 
 metal=$("$here/build-talos-metal.sh")
 out=$metal/installers-$(cat "$here"/{build-talos-installers.sh,kernel-arguments.txt,talos/fake-installer/main.go} | sha256sum | cut -c1-16)

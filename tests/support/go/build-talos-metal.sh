@@ -3,12 +3,9 @@
 # tools. Prints the directory that contains vmlinuz and initrd.img.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
-missing=$(for program in qemu-system-x86_64 sfdisk apt-get dpkg mksquashfs cpio modprobe depmod xz; do command -v $program >/dev/null || echo -n " $program"; done)
-[ -z "$missing" ] || die "not installed:$missing. On Debian: apt-get install qemu-system-x86 fdisk squashfs-tools cpio kmod xz-utils"
+"$here/../prerequisites.sh" check qemu
 keys=/usr/share/keyrings/debian-archive-keyring.gpg
-[ -e $keys ] || die "debian-archive-keyring is not installed"
 
 talos=$("$here/build-talos.sh")
 out=$talos/metal-$(cat "$here/build-talos-metal.sh" "$here/talos/first/main.go" | sha256sum | cut -c1-16)

@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Runs the shards in shards.txt, and keeps their results and logs outside the checkout.
 #
-# Usage: run.sh run [SHARD...]   run the shards that have not passed on this tree (default: all)
-#        run.sh status           list the shards; fails unless all have passed on this tree
-#        run.sh names            print the names of the shards
+# Usage: run.sh run [SHARD...]     run the shards that have not passed on their current inputs
+#        run.sh status             list the shards; fails unless the required ones have passed
+#        run.sh names [SHARD...]   print the names of the shards
+#        run.sh needs [SHARD...]   print their values of NEEDS
+#
+# SHARD is a name, `required` for the shards that a release requires, or `all`, which is the default.
 #
 #   ICHOR_CACHE  the cache directory (default: ~/.cache/ichor)
 set -euo pipefail
@@ -15,16 +18,49 @@ tests=("${CARGO:-cargo}" test --workspace --locked)
 
 die() { echo "error: $*" >&2; exit 2; }
 rows() { awk -v shard="${1:-}" 'NF && !/^#/ && (shard == "" || $1 == shard)' tests/tools/proof/shards.txt; }
-names() { rows | awk '!seen[$1]++ { print $1 }'; }
 
-# A hash of the files in the checkout, whether or not they are committed.
-tree() {
-  "${git[@]}" ls-files -z --cached --others --exclude-standard | LC_ALL=C sort -zu |
-    while IFS= read -rd '' file; do [ ! -f "$file" ] || printf '%s\0' "$file"; done |
-    xargs -0 sha256sum | sha256sum | cut -c1-16
+names() {
+  local shard
+  for shard in "${@:-all}"; do
+    case $shard in
+    all) rows ;;
+    required) rows | awk '$2 ~ /^(nothing|beds|release|image|cross)$/' ;;
+    *) rows "$shard" | grep . || die "there is no shard $shard. To list the shards: make proof-status" ;;
+    esac
+  done | awk '!seen[$1]++ { print $1 }'
 }
 
-has_passed() { [[ $(grep -s " $tree " "$results/$1" | tail -n 1) == passed* ]]; }
+needs() {
+  local shard selected
+  selected=$(names "$@")
+  for shard in $selected; do rows "$shard"; done | awk '!seen[$2]++ { print $2 }'
+}
+
+# Prints "HASH  PATH" for each file in the checkout, whether or not it is committed.
+files() {
+  "${git[@]}" ls-files -z --cached --others --exclude-standard | LC_ALL=C sort -zu |
+    while IFS= read -rd '' file; do [ ! -f "$file" ] || printf '%s\0' "$file"; done | xargs -0 sha256sum
+}
+
+# inputs SHARD: keeps the lines from `files` that the shard depends on, according to inputs.txt.
+inputs() {
+  awk -v names=" $(rows "$1" | awk '{ print $1, $2, $3 }' | xargs) " '
+    NR == FNR {
+      if (!NF || /^#/) next
+      is_read = 0
+      for (i = 2; i <= NF; i++) if (index(names, " " $i " ")) is_read = 1
+      if (is_read) kept = kept "|" $1; else dropped = dropped "|" $1
+      next
+    }
+    { path = substr($0, 67) }
+    path ~ "^(/" kept ")" || path !~ "^(/" dropped ")"' tests/tools/proof/inputs.txt -
+}
+
+# fingerprint SHARD: hashes the shard's rows, and its inputs among the lines from `files`.
+fingerprint() { { inputs "$1"; rows "$1" | tr -s ' '; } | sha256sum | cut -c1-16; }
+
+# state SHARD FINGERPRINT: prints the last result on these inputs.
+state() { grep -s " $2 " "$results/$1" | tail -n 1 | cut -d ' ' -f 1 || echo 'not run'; }
 
 selector() { if [ "$1" = lib ]; then echo --lib; else echo "--test=$1"; fi; }
 
@@ -41,27 +77,24 @@ provide() {
 # prepare NEEDS: builds the programs of a shard, so that no cluster waits for a compiler.
 prepare() {
   [ "$1" != nothing ] || return 0
+  tests/support/prerequisites.sh check "$1"
   make --no-print-directory programs
   export ICHOR_AGENT=$PWD/target/debug/ichor-agent KUBECTL_ICHOR=$PWD/target/debug/kubectl-ichor
   case $1 in
   beds) tests/support/go/build.sh etcd-3.7 ;;
   release) for release in e004a3ce "$(<tests/releases/latest)"; do tests/releases/build.sh "$release"; done ;;
   stores) for server in garage minio; do tests/support/go/fetch-s3-server.sh $server; done ;;
-  prometheus)
-    command -v prometheus-alertmanager >/dev/null || die "Alertmanager is not installed. Run: apt-get install prometheus-alertmanager"
-    for program in promtool prometheus; do tests/support/go/build.sh $program; done
-    ;;
+  prometheus) for program in promtool prometheus; do tests/support/go/build.sh $program; done ;;
   renovate) provide ICHOR_RENOVATE tests/real/renovate/install.sh ;;
   ceph) tests/support/go/fetch-ceph.sh ;;
   gitops) make gitops ;;
   image)
-    for tool in bsdtar busybox skopeo; do
-      command -v $tool >/dev/null || die "$tool is not installed. Run: apt-get install busybox libarchive-tools skopeo"
-    done
-    make gitops image
+    make gitops
+    deploy/image.sh "$(go env GOARCH)"
     tests/support/go/build-tools.sh
     ;;
-  talos) make lab-talos ;;
+  cross) for platform in arm64 windows macos; do tests/real/platforms/build.sh $platform; done ;;
+  talos) make lab-lint ;;
   cluster | cilium | checkout)
     make lab-release
     [ "$1" != checkout ] || make install CARGO_INSTALL_ROOT=target/lab
@@ -92,6 +125,8 @@ execute() {
   local needs binary pattern variables selected flags started seconds=0 code=0
   # With one of these, a shard would pass after it ran only a part, or rewrote its expected results.
   unset ICHOR_CASE ICHOR_CASES ICHOR_SEED ICHOR_PAGE ICHOR_PART ICHOR_CAPTURE UPDATE
+  ICHOR_SHARD_PAGES=$(files | inputs "$1" | cut -c 67- | grep '[.]md$' || true)
+  export ICHOR_SHARD_PAGES
   while read -r _ needs binary pattern variables <&3; do
     prepare "$needs"
     check_coverage "$binary"
@@ -114,13 +149,13 @@ execute() {
 }
 
 run() {
-  local shard result failed=() commit
-  for shard; do [ -n "$(rows "$shard")" ] || die "there is no shard $shard. To list the shards: make proof-status"; done
+  local shard selected result failed=() commit inputs
+  selected=$(names "$@")
   mkdir -p "$results"
-  for shard; do
-    tree=$(tree) commit=$("${git[@]}" describe --always --dirty)
-    if has_passed "$shard"; then
-      echo "$shard has already passed on this tree"
+  for shard in $selected; do
+    inputs=$(files | fingerprint "$shard") commit=$("${git[@]}" describe --always --dirty)
+    if [ "$(state "$shard" "$inputs")" = passed ]; then
+      echo "$shard has already passed on its current inputs"
       continue
     fi
     echo "$shard is running. Its log is $results/$shard.log"
@@ -133,42 +168,39 @@ run() {
       result=failed failed+=("$shard")
       tail -n 15 "$results/$shard.log"
     fi
-    if [ "$(tree)" != "$tree" ]; then
-      echo "warning: files changed while $shard ran, so the next run repeats it" >&2
-      tree=none
+    if [ "$(files | fingerprint "$shard")" != "$inputs" ]; then
+      echo "warning: the inputs of $shard changed while it ran, so the next run repeats it" >&2
+      inputs=none
     fi
-    echo "$result $tree $commit $(<"$results/$shard.seconds") $(date -u +%F)" >>"$results/$shard"
+    echo "$result $inputs $commit $(<"$results/$shard.seconds") $(date -u +%F)" >>"$results/$shard"
     echo "$shard $result after $(<"$results/$shard.seconds") s"
   done
   [ ${#failed[@]} = 0 ] || { echo "error: shards failed. To run them again: make proof SHARDS='${failed[*]}'" >&2; exit 1; }
 }
 
 status() {
-  local shard state commit seconds date last left=0 format='%-20s %-10s %s\n'
-  tree=$(tree)
+  local shard state commit seconds date last files required is_required left=0 format='%-20s %-9s %-15s %s\n'
+  files=$(files) required=$(names required)
   # shellcheck disable=SC2059
-  printf "$format" SHARD 'THIS TREE' 'LAST PASS'
+  printf "$format" SHARD REQUIRED 'CURRENT INPUTS' 'LAST PASS'
   for shard in $(names); do
-    state=$(grep -s " $tree " "$results/$shard" | tail -n 1 | cut -d ' ' -f 1) || state='not run'
-    [ "$state" = passed ] || left=$((left + 1))
+    state=$(state "$shard" "$(fingerprint "$shard" <<<"$files")") is_required=no
+    if grep -qx "$shard" <<<"$required"; then
+      is_required=yes
+      [ "$state" = passed ] || left=$((left + 1))
+    fi
     last=never
     if read -r _ _ commit seconds date < <(grep -s ^passed "$results/$shard" | tail -n 1); then
       last="$date at $commit, in $((seconds / 60))m$((seconds % 60))s"
       [ "$seconds" -le 1200 ] || last+=" (over 20 minutes: split this shard)"
     fi
     # shellcheck disable=SC2059
-    printf "$format" "$shard" "$state" "$last"
+    printf "$format" "$shard" $is_required "$state" "$last"
   done
-  [ $left = 0 ] || { echo "$left of $(names | wc -l) shards have not passed on this tree. Logs are in $results. To run them: make proof"; exit 1; }
+  [ $left = 0 ] || { echo "$left of $(wc -l <<<"$required") required shards have not passed on their current inputs. Logs are in $results. To run them: make proof SHARDS=required"; exit 1; }
 }
 
 case ${1:-} in
-run)
-  shards=("${@:2}")
-  [ $# -gt 1 ] || mapfile -t shards < <(names)
-  run "${shards[@]}"
-  ;;
-execute) execute "$2" ;;
-status | names) "$1" ;;
-*) die "usage: run.sh run [SHARD...] | status | names" ;;
+run | execute | status | names | needs) "$@" ;;
+*) die "usage: run.sh run | names | needs [SHARD...], or run.sh status" ;;
 esac

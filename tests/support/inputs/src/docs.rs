@@ -55,8 +55,15 @@ pub fn commands(text: &str) -> Vec<(String, String)> {
 
 /// The commands under one heading of a page.
 ///
-/// Errors: the page cannot be read.
+/// Errors: the page cannot be read, or is not an input of the running shard.
 pub fn section(page: &str, heading: &str) -> std::io::Result<Vec<String>> {
+    if let Ok(inputs) = std::env::var("ICHOR_SHARD_PAGES")
+        && !inputs.lines().any(|input| input == page)
+    {
+        return Err(std::io::Error::other(format!(
+            "this shard reads {page}. Add it to tests/tools/proof/inputs.txt"
+        )));
+    }
     let all = commands(&std::fs::read_to_string(root().join(page))?);
     let own = all.into_iter().filter(|(under, _)| under == heading);
     Ok(own.map(|(_, command)| command).collect())
