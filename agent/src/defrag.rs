@@ -24,6 +24,7 @@ use crate::workstation::pace::Pace;
 use crate::workstation::state::{self, State};
 use crate::workstation::{CommonArgs, connect};
 
+const COMMAND: &str = "defrag";
 const AFTER_HELP: &str = "\
 Examples:
   # Show how much space each member would free
@@ -61,7 +62,7 @@ pub async fn defrag(args: DefragArgs) -> ExitCode {
 }
 
 async fn run(args: &DefragArgs) -> Result<()> {
-    state::check(&args.state)?;
+    state::check(&args.state, COMMAND)?;
     let config = args.common.talosconfig()?;
     let etcd = Etcd::read(&config, &args.nodes).await?;
     etcd.check()?;
@@ -83,7 +84,7 @@ async fn run(args: &DefragArgs) -> Result<()> {
         return Ok(());
     }
     args.common.confirm("Each member pauses during its turn.")?;
-    let (state, entries) = State::open(&args.state)?;
+    let (state, entries) = State::open(&args.state, COMMAND)?;
     let lock = match cluster {
         Some(cluster) => Some(
             cluster

@@ -116,8 +116,8 @@ async fn exit_on(kind: SignalKind, state: PathBuf, is_started: Arc<Mutex<bool>>)
 fn open(args: &RestoreArgs) -> Result<(TalosConfig, Log)> {
     let text = source::read(&workstation::talosconfig_path(args.talosconfig.as_deref()))?;
     let config = TalosConfig::parse(&text, Timestamp::now())?;
-    workstation::state::check(&args.state).map_err(error::Refusal::Occupied)?;
-    workstation::state::create(&args.state).map_err(Error::file(&args.state))?;
+    workstation::state::check(&args.state, "restore").map_err(error::Refusal::Occupied)?;
+    workstation::state::create(&args.state, "restore").map_err(Error::file(&args.state))?;
     Ok((config, Log::open(&args.state)?))
 }
 

@@ -143,7 +143,7 @@ pub async fn rotate_ca(args: RotateCaArgs) -> ExitCode {
 }
 
 async fn run(args: &RotateCaArgs) -> Result<()> {
-    let (mut state, entries) = State::open(&args.state)?;
+    let (mut state, entries) = State::open(&args.state, "rotate-ca")?;
     let progress = Progress::of(entries);
     let goal = progress.requested(args)?;
     let matches = |cluster: &TalosCluster| {

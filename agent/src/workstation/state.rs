@@ -13,31 +13,35 @@ use serde::de::DeserializeOwned;
 
 use super::error::{Error, Result};
 
-/// The working directory is often the cluster's Git repository.
-const IGNORE: &str = "*\n";
+const OWNER: &str = "# The state of kubectl ichor ";
 
 /// The user will be told to delete the state directory, so it must hold nothing else.
 #[derive(Debug, thiserror::Error)]
-#[error("the state directory {} has other files. Choose a new or empty one with --state", .0.display())]
+#[error("the state directory {} has other files, or belongs to another command. Choose a new or empty one with --state", .0.display())]
 pub struct Occupied(PathBuf);
 
-/// Checks that `directory` is new or empty, or that an earlier run has used it.
-pub fn check(directory: &Path) -> Result<(), Occupied> {
-    let mut files = fs::read_dir(directory).into_iter().flatten().flatten();
-    let is_prepared =
-        || fs::read(directory.join(".gitignore")).is_ok_and(|text| text == IGNORE.as_bytes());
-    // The root of an empty file system has lost+found.
-    let is_empty = files.all(|file| {
-        file.file_name() == "lost+found" || (file.file_name() == ".gitignore" && is_prepared())
-    });
-    if is_empty || directory.join("journal").is_file() {
-        return Ok(());
-    }
-    Err(Occupied(directory.to_owned()))
+/// The `.gitignore` of a state directory, which is often inside the cluster's Git repository.
+fn ignore_file(command: &str) -> String {
+    format!("{OWNER}{command}\n*\n")
+}
+
+/// Checks that `directory` is new or empty, or that an earlier run of `command` has used it.
+pub fn check(directory: &Path, command: &str) -> Result<(), Occupied> {
+    let ignored = fs::read_to_string(directory.join(".gitignore")).unwrap_or_default();
+    let is_usable = if ignored.starts_with(OWNER) {
+        ignored == ignore_file(command)
+    } else {
+        let mut files = fs::read_dir(directory).into_iter().flatten().flatten();
+        // An earlier release did not name the command. An empty file system has lost+found.
+        directory.join("journal").is_file() || files.all(|file| file.file_name() == "lost+found")
+    };
+    is_usable
+        .then_some(())
+        .ok_or_else(|| Occupied(directory.to_owned()))
 }
 
 /// Prepares a state directory that has passed [`check`].
-pub fn create(directory: &Path) -> io::Result<()> {
+pub fn create(directory: &Path, command: &str) -> io::Result<()> {
     if directory.join("journal").exists() {
         return Ok(());
     }
@@ -45,7 +49,7 @@ pub fn create(directory: &Path) -> io::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(directory)?;
-    fs::write(directory.join(".gitignore"), IGNORE)
+    fs::write(directory.join(".gitignore"), ignore_file(command))
 }
 
 /// A locked state directory whose journal has entries of the type `E`.
@@ -56,9 +60,9 @@ pub struct State<E> {
 }
 
 impl<E: Serialize + DeserializeOwned> State<E> {
-    pub fn open(directory: &Path) -> Result<(Self, Vec<E>)> {
-        check(directory)?;
-        create(directory).map_err(Error::file(directory))?;
+    pub fn open(directory: &Path, command: &str) -> Result<(Self, Vec<E>)> {
+        check(directory, command)?;
+        create(directory, command).map_err(Error::file(directory))?;
         let (journal, lines) = Journal::open(directory)?;
         let path = directory.join("journal");
         fs::set_permissions(&path, Permissions::from_mode(0o600)).map_err(Error::file(&path))?;
@@ -114,17 +118,20 @@ mod tests {
     fn a_new_state_directory_must_be_empty() {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("state");
-        let (state, _) = State::<String>::open(&directory).unwrap();
+        let (state, _) = State::<String>::open(&directory, "defrag").unwrap();
         state.save("kept", "").unwrap();
         drop(state);
-        State::<String>::open(&directory).unwrap();
+        State::<String>::open(&directory, "defrag").unwrap();
+        assert!(check(&directory, "restore").is_err());
+        fs::write(directory.join(".gitignore"), "*\n").unwrap();
+        check(&directory, "defrag").unwrap();
 
-        let refusal = State::<String>::open(root.path()).err().unwrap();
+        let refusal = State::<String>::open(root.path(), "defrag").err().unwrap();
         assert!(matches!(refusal, Error::Refused(_)), "{refusal}");
         assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
 
         let repository = tempfile::tempdir().unwrap();
         fs::write(repository.path().join(".gitignore"), "target\n").unwrap();
-        assert!(check(repository.path()).is_err());
+        assert!(check(repository.path(), "defrag").is_err());
     }
 }

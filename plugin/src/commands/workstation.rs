@@ -26,7 +26,7 @@ pub enum Task {
     /// Shrink etcd's databases, and end a NOSPACE alarm
     ///
     /// Starts the program ichor-agent, which calls the Talos API with your talosconfig. All later arguments go to that program, for which -n means --nodes.
-    #[command(after_help = examples!("defrag --nodes 10.0.0.1 --dry-run", "defrag --help"))]
+    #[command(after_help = examples!("defrag --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --dry-run", "defrag --help"))]
     Defrag,
     /// Replace the Talos CA
     ///
