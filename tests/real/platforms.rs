@@ -24,8 +24,15 @@ fn succeeds(command: &mut Command) -> String {
     printed
 }
 
+/// With `-w`, the plugin would wait for a blocked upgrade forever.
+fn limited(program: &str) -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["6m", program]);
+    command
+}
+
 fn kubectl(playground: &Playground, words: &str) -> String {
-    let mut command = Command::new(playground.ready["kubectl"].as_str().unwrap());
+    let mut command = limited(playground.ready["kubectl"].as_str().unwrap());
     command.env(
         "KUBECONFIG",
         playground.ready["kubeconfig"].as_str().unwrap(),
@@ -36,12 +43,12 @@ fn kubectl(playground: &Playground, words: &str) -> String {
 fn assert_is_upgraded(playground: &Playground) {
     let versions = kubectl(
         playground,
-        "get tm cp-1 cp-2 cp-3 worker-1 -o jsonpath={..status.talosVersion}",
+        "get tm cp-1 cp-2 cp-3 worker-1 worker-2 -o jsonpath={..status.talosVersion}",
     );
-    assert_eq!(versions, ["v1.14.2"; 4].join(" "));
+    assert_eq!(versions, ["v1.14.2"; 5].join(" "));
 }
 
-const OPTIONS: [&str; 5] = ["--workers", "1", "--backups", "--divide-durations", "5"];
+const OPTIONS: [&str; 5] = ["--workers", "2", "--backups", "--divide-durations", "5"];
 const UPGRADE: &str = "upgrade --talos v1.14.2 --yes -w";
 
 #[test]
@@ -72,7 +79,7 @@ fn the_windows_plugin_checks_and_upgrades_a_playground() {
     let kubeconfig =
         format!("Z:{}", playground.ready["kubeconfig"].as_str().unwrap()).replace('/', "\\");
     let plugin = |words: &str| {
-        let mut command = Command::new(&program);
+        let mut command = limited(&program);
         command.args(words.split(' ')).current_dir(workspace_root());
         command.env("KUBECONFIG", &kubeconfig).env(
             "ICHOR_FACTORY",

@@ -49,9 +49,10 @@ C
   ;;
 macos)
   add_target aarch64-apple-darwin
-  # A check links nothing, so the C libraries only need to exist as empty objects.
+  # A check links nothing, so the C libraries only need to exist as empty objects. Only
+  # Microsoft's compiler accepts -?.
   # shellcheck disable=SC2016 # The script expands these.
-  compiler=$(wrap cc 'while [ $# -gt 0 ]; do [ "$1" != -o ] || : >"$2"; shift; done; echo clang; :')
+  compiler=$(wrap cc 'while [ $# -gt 0 ]; do case $1 in -o) : >"$2" ;; "-?") exit 1 ;; esac; shift; done; echo clang; :')
   CC_aarch64_apple_darwin=$compiler SDKROOT=/ \
     cargo check --locked --target "$target" --package kubectl-ichor --package ichor-agent
   ;;
