@@ -72,18 +72,12 @@ async fn request_kubernetes(env: &TestEnv) {
     env.patch_cluster(spec).await;
 }
 
-/// Waits for the upgrade, and checks that each machine was configured once in each step.
-async fn until_kubernetes_is_upgraded(env: &TestEnv) {
+/// Waits for the upgrade, and checks that each machine was configured once in each of its steps.
+async fn until_kubernetes_is_upgraded(env: &TestEnv, control_plane_steps: usize) {
     env.until_cluster("UpToDate", ConditionStatus::True, "VersionsMatch")
         .await;
-    let control_planes = ["cp-1", "cp-2", "cp-3"];
-    let steps = [
-        &control_planes[..],
-        &control_planes,
-        &control_planes,
-        &WORKERS,
-    ]
-    .concat();
+    let mut steps = ["cp-1", "cp-2", "cp-3"].repeat(control_plane_steps);
+    steps.extend(WORKERS);
     let calls: Vec<_> = steps
         .iter()
         .map(|name| format!("ApplyConfiguration of {name}"))
@@ -106,7 +100,7 @@ fn an_automatic_kubernetes_upgrade_of_2a6af6d_finishes() {
         load(env, "2a6af6d", "kubernetes-upgrade", &objects).await;
 
         upgrade(env).await;
-        until_kubernetes_is_upgraded(env).await;
+        until_kubernetes_is_upgraded(env, 3).await;
         until_phase(env, &name, OperationPhase::Complete).await;
         assert_eq!(operations(env).await, [name]);
     });
@@ -148,7 +142,8 @@ fn an_upgrade_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         registry.set_fault(KUBERNETES, None);
 
         is_held_until_resumed(env, 4).await;
-        until_kubernetes_is_upgraded(env).await;
+        // The resume begins a new operation, which has no separate step for the controllers.
+        until_kubernetes_is_upgraded(env, 2).await;
     });
 }
 
