@@ -90,7 +90,7 @@ fn doctor_warns_before_the_quota_and_its_commands_end_nospace() {
         let command = check["commands"][0]
             .as_str()
             .unwrap()
-            .strip_prefix("ichor-agent ")
+            .strip_prefix("kubectl ichor ")
             .unwrap();
         let workstation = Workstation::of(env, command).await;
         workstation.succeeds("--dry-run").await;
