@@ -19,6 +19,8 @@ pub struct Reader<'a> {
 pub struct Given {
     /// The flags that select the cluster and the credentials.
     pub place: String,
+    /// Only `--kubeconfig` and `--context`, because `defrag` accepts no other connection flags.
+    pub context: String,
     /// The impersonation flags.
     pub impersonation: String,
     /// The namespace of commands that do not specify one.

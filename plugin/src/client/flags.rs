@@ -118,9 +118,11 @@ pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
         path.as_deref().map(Path::to_string_lossy).map(String::from)
     };
     // Omit the token, which must not be printed.
-    let single = [
+    let context = [
         ("--kubeconfig", path(&flags.kubeconfig)),
         ("--context", flags.context.clone()),
+    ];
+    let others = [
         ("--cluster", flags.cluster.clone()),
         ("--user", flags.user.clone()),
         ("--server", flags.server.clone()),
@@ -136,8 +138,11 @@ pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
         let append = |suffix: Command, (flag, value)| suffix.flag(flag, value);
         flags.fold(Command::new(""), append).to_string()
     };
-    let single = single.iter().map(|(flag, value)| (*flag, value.as_ref()));
-    let mut place = written(&mut single.filter_map(|(flag, value)| Some((flag, value?))));
+    let [context, others] = [&context[..], &others].map(|flags| {
+        let set = flags.iter().map(|(flag, value)| (*flag, value.as_ref()));
+        written(&mut set.filter_map(|(flag, value)| Some((flag, value?))))
+    });
+    let mut place = format!("{context}{others}");
     if flags.insecure_skip_tls_verify {
         place.push_str(" --insecure-skip-tls-verify");
     }
@@ -148,6 +153,7 @@ pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
     let extra = extra.map(|extra| ("--as-user-extra", extra));
     Given {
         place,
+        context,
         impersonation: written(&mut user.chain(uid).chain(groups).chain(extra)),
         namespace: namespace.to_owned(),
         has_namespace: flags.namespace.is_some(),

@@ -207,7 +207,7 @@ impl Advisor<'_> {
                 return Advice::run(
                     "etcd is full. To free space and end the alarm, run this with your talosconfig:",
                     defrag_command(&addresses),
-                    &self.reader.given.place,
+                    &self.reader.given.context,
                 );
             }
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");

@@ -187,7 +187,7 @@ impl<'a> Etcd<'a> {
 
     fn defrag(&self) -> String {
         ichor_diagnosis::advice::defrag_command(&self.addresses(|_| true)).to_string()
-            + &self.found.given.place
+            + &self.found.given.context
     }
 
     /// Whether the member is healthy, apart from an alarm.
@@ -236,12 +236,17 @@ mod tests {
 
     use super::super::tests::well;
     use super::*;
+    use crate::client::flags::{ConnectionFlags, given};
     use crate::testing::{ago, clock, cluster, control_plane};
 
     const DEFRAGMENT: &str = "kubectl ichor defrag --nodes cp-2.test,cp-3.test,cp-1.test";
 
     /// The check of three members that `cp-1` leads. Sizes are percentages of the quota.
     fn checked(size: i64, in_use: i64, change: impl FnOnce(&mut EtcdStatus)) -> Check {
+        checks(&found(size, in_use, change), clock()).remove(0)
+    }
+
+    fn found(size: i64, in_use: i64, change: impl FnOnce(&mut EtcdStatus)) -> Found {
         let names = ["cp-1", "cp-2", "cp-3"];
         let mut demo = cluster(&names);
         let etcd = demo.status.as_mut().unwrap().etcd.as_mut().unwrap();
@@ -258,12 +263,11 @@ mod tests {
             machine.spec.address = format!("{name}.test");
             machine
         });
-        let found = Found {
+        Found {
             clusters: Ok(Some(vec![demo])),
             machines: Ok(Some(machines.into())),
             ..well()
-        };
-        checks(&found, clock()).remove(0)
+        }
     }
 
     fn raise(alarm: AlarmKind) -> impl FnOnce(&mut EtcdStatus) {
@@ -282,6 +286,22 @@ mod tests {
             assert_eq!(check.state, state);
             assert_eq!(check.commands, [DEFRAGMENT]);
         }
+    }
+
+    #[test]
+    fn the_advised_command_has_only_flags_that_defrag_accepts() {
+        let flags = ConnectionFlags {
+            context: Some("prod".into()),
+            server: Some("https://cp-1.test:6443".into()),
+            insecure_skip_tls_verify: true,
+            ..ConnectionFlags::default()
+        };
+        let mut found = found(70, 10, |_| {});
+        found.given = given(&flags, "default");
+        assert_eq!(
+            checks(&found, clock())[0].commands,
+            [format!("{DEFRAGMENT} --context prod")]
+        );
     }
 
     #[test]
