@@ -6,6 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory as _};
 
 use super::Cli;
+use crate::commands::workstation::Task;
 
 /// The columns that help uses at most.
 const WIDTH: usize = 80;
@@ -44,7 +45,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 const ROOT: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}{after-help}";
 /// A command's `before_help` holds its description, and its `after_help` its examples.
-const EXAMPLES_FIRST: &str = "{before-help}{usage-heading} {usage}{after-help}\n\n{all-args}\n\nFor -n, -o and the connection flags: kubectl ichor options";
+const EXAMPLES_FIRST: &str = "{before-help}{usage-heading} {usage}{after-help}\n\n{all-args}";
+const GLOBAL_FLAGS: &str = "\n\nFor -n, -o and the connection flags: kubectl ichor options";
 
 /// The command line with its help layout.
 pub fn command() -> Command {
@@ -75,10 +77,13 @@ fn brief(command: Command) -> Command {
         let is_hidden = flag.is_hide_set() || flag.is_global_set();
         flag.long_help(None).hide(is_hidden)
     };
+    // The later arguments of these commands go to another program.
+    let is_task = Task::ALL.map(Task::name).contains(&command.get_name());
+    let footer = if is_task { "" } else { GLOBAL_FLAGS };
     command
         .before_help(paragraphs.join("\n\n"))
         .long_about(None)
-        .help_template(EXAMPLES_FIRST)
+        .help_template(format!("{EXAMPLES_FIRST}{footer}"))
         .mut_args(flag)
         .mut_subcommands(brief)
 }

@@ -71,3 +71,13 @@ fn a_missing_sibling_is_unpacked_beside_the_plugin() {
         "{output}"
     );
 }
+
+#[test]
+fn help_does_not_offer_the_global_flags() {
+    let offers = |command: &str| {
+        let (_, help) = run(true, &format!("help {command}"));
+        help.contains("kubectl ichor options")
+    };
+    assert!(offers("status"));
+    assert!(!offers("defrag"));
+}
