@@ -79,6 +79,22 @@ fn upgrade_continues_when_its_window_is_removed() {
     });
 }
 
+fn is_second_cordoned(world: &World) -> bool {
+    world.object(NODE, "cp-2").unwrap()["spec"]["unschedulable"] == true
+}
+
+/// Reboots cp-1 and then cp-2. Returns when cp-1 starts its static pods, for which cp-2 has waited.
+async fn reboot_with_slow_static_pods(world: &World) {
+    world.machine("cp-1").hold_static_pods(true);
+    let target = json!({"machines": ["cp-1", "cp-2"]});
+    world.create(OPERATION, "roll", json!({"reboot": {"target": target}}));
+    world.reach("call-Reboot", "cp-1").await;
+    // Longer than the engine's limit on consecutive passes.
+    clock::seconds(105).await;
+    assert!(!is_second_cordoned(world));
+    world.machine("cp-1").hold_static_pods(false);
+}
+
 #[test]
 fn next_control_plane_does_not_wait_for_talos_to_copy_the_pod_status() {
     with_defaults(Dedicated, async |world| {
@@ -104,17 +120,9 @@ fn next_control_plane_does_not_wait_for_talos_to_copy_the_pod_status() {
         world
             .machine("cp-1")
             .delay_pod_status(Duration::from_mins(4));
-        world.machine("cp-1").hold_static_pods(true);
-        let target = json!({"machines": ["cp-1", "cp-2"]});
-        world.create(OPERATION, "roll", json!({"reboot": {"target": target}}));
-        world.reach("call-Reboot", "cp-1").await;
-        clock::seconds(105).await;
-        let is_cordoned = || world.object(NODE, "cp-2").unwrap()["spec"]["unschedulable"] == true;
-        assert!(!is_cordoned());
-
-        world.machine("cp-1").hold_static_pods(false);
+        reboot_with_slow_static_pods(world).await;
         time_until(|| mirror("kube-controller-manager").is_ready()).await;
-        assert_within(PROMPT, is_cordoned).await;
+        assert_within(PROMPT, || is_second_cordoned(world)).await;
         world.machine("cp-1").delay_pod_status(Duration::ZERO);
     });
 }
@@ -122,19 +130,10 @@ fn next_control_plane_does_not_wait_for_talos_to_copy_the_pod_status() {
 #[test]
 fn next_control_plane_starts_when_the_static_pods_are_ready() {
     with_defaults(Dedicated, async |world| {
-        world.machine("cp-1").hold_static_pods(true);
-        let target = json!({"machines": ["cp-1", "cp-2"]});
-        world.create(OPERATION, "roll", json!({"reboot": {"target": target}}));
-        world.reach("call-Reboot", "cp-1").await;
-        // Longer than the engine's limit on consecutive passes.
-        clock::seconds(105).await;
-        let is_cordoned = || world.object(NODE, "cp-2").unwrap()["spec"]["unschedulable"] == true;
-        assert!(!is_cordoned());
-
-        world.machine("cp-1").hold_static_pods(false);
+        reboot_with_slow_static_pods(world).await;
         let mirror = || world.api.get(POD, "kube-system", "kube-apiserver-cp-1");
         time_until(|| mirror().is_some_and(|pod| pod.is_ready())).await;
-        assert_within(PROMPT, is_cordoned).await;
+        assert_within(PROMPT, || is_second_cordoned(world)).await;
     });
 }
 
