@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ichor_backup::bump::STORAGE_VERSIONS;
 use ichor_bed::assets::ControlPlanePrograms;
 use ichor_bed::process::Supervisor;
 use ichor_bed::shared::reserve_slot;
@@ -52,7 +53,8 @@ impl Fixture {
         for node in fixture.sim.nodes() {
             let has_version = async || match EtcdClient::default().status(&node.client_url()).await
             {
-                Ok(status) if !status.storage_version.is_empty() => Ok(()),
+                // Until etcd has stored its version, it reports 3.5.0.
+                Ok(status) if STORAGE_VERSIONS.contains(&&*status.storage_version) => Ok(()),
                 other => Err(format!("{other:?}")),
             };
             until(SOON, "a storage version", has_version).await.unwrap();
