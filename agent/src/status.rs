@@ -9,12 +9,15 @@ pub mod overrides;
 pub mod overwrite;
 pub mod removal;
 
+use crate::error::PassError;
+use crate::runtime::context::Context;
+use crate::runtime::errors::is_conflict;
 use crate::runtime::time;
 use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
-use ichor_api::{Condition, ConditionStatus, TalosClusterStatus};
+use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosClusterStatus};
 use ichor_k8s::Namespaced;
 use kube::Client;
 use kube::api::{Api, PostParams};
@@ -84,6 +87,36 @@ where
     .await
 }
 
+/// Like [`write`], for the records of a removal. The cluster controller can rewrite the status while
+/// a probe of an unreachable machine times out, so a conflict is retried once on the current object.
+pub async fn record_in_cluster(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    change: impl Fn(&mut TalosClusterStatus),
+) -> Result<TalosCluster, PassError> {
+    let conflict = match write(&ctx.client, cluster, &change).await {
+        Err(error) if is_conflict(&error) => error,
+        written => return Ok(written?),
+    };
+    let meta = &cluster.metadata;
+    let namespace = meta.namespace.as_deref().unwrap_or_default();
+    let name = meta.name.as_deref().unwrap_or_default();
+    let current: Option<TalosCluster> = ctx.reader.get(namespace, name).await?;
+    let current = current
+        .filter(|current| can_retry_on(current, cluster))
+        .ok_or(conflict)?;
+    Ok(write(&ctx.client, &current, &change).await?)
+}
+
+/// Whether a removal's decision about `seen` still holds. If a removal has ended since, another
+/// leader may have finished the same work.
+fn can_retry_on(current: &TalosCluster, seen: &TalosCluster) -> bool {
+    let [ended_now, ended_before] = [current, seen].map(|c| Some(&c.status.as_ref()?.removals));
+    current.metadata.uid == seen.metadata.uid
+        && current.metadata.generation == seen.metadata.generation
+        && ended_now == ended_before
+}
+
 /// Sets the conditions of an object at one generation.
 pub struct Conditions<'a>(pub &'a mut Vec<Condition>, pub Option<i64>);
 
@@ -91,5 +124,43 @@ impl Conditions<'_> {
     pub fn set(&mut self, type_: &str, value: ConditionStatus, reason: &str, message: &str) {
         let now = time::now();
         set_condition(self.0, type_, value, reason, message, self.1, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn cluster(uid: &str, generation: i64, status: &Value) -> TalosCluster {
+        let mut cluster: TalosCluster = serde_json::from_value(json!({
+            "metadata": {"uid": uid, "generation": generation},
+            "spec": {
+                "controlPlane": {"count": 3},
+                "talos": {"credentialsSecretRef": {"name": "talos"}},
+            },
+        }))
+        .unwrap();
+        cluster.status = Some(serde_json::from_value(status.clone()).unwrap());
+        cluster
+    }
+
+    #[test]
+    fn a_record_is_not_retried_after_a_replacement_an_edit_or_another_removal() {
+        let (empty, checked) = (json!({}), json!({"agentVersion": "v1"}));
+        let time = "2027-01-01T00:00:00Z";
+        let ended = json!({"removals": [{
+            "machine": "worker-1",
+            "uid": "m",
+            "requestedAt": time,
+            "finishedAt": time,
+            "outcome": "TakenBack",
+        }]});
+        let seen = cluster("a", 1, &empty);
+        assert!(can_retry_on(&cluster("a", 1, &checked), &seen));
+        assert!(!can_retry_on(&cluster("b", 1, &empty), &seen));
+        assert!(!can_retry_on(&cluster("a", 2, &empty), &seen));
+        assert!(!can_retry_on(&cluster("a", 1, &ended), &seen));
     }
 }

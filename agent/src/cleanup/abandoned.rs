@@ -15,7 +15,7 @@ use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::time;
-use crate::status::write;
+use crate::status::{record_in_cluster, write};
 
 /// What one reconcile of the cluster observed about abandoned machines.
 pub struct Abandoned<'f> {
@@ -296,9 +296,9 @@ pub async fn record_predecessor(
     if vanished.is_empty() {
         return Ok(());
     }
-    write(&ctx.client, cluster, |status| {
-        for entry in vanished {
-            add(status, entry);
+    record_in_cluster(ctx, cluster, |status| {
+        for entry in &vanished {
+            add(status, entry.clone());
         }
     })
     .await?;
@@ -321,9 +321,9 @@ pub async fn record_not_wiped(
         since: Some(Time(time::now())),
         seen_again_at: None,
     };
-    write(&ctx.client, cluster, |status| {
+    record_in_cluster(ctx, cluster, |status| {
         if !status.not_wiped.iter().any(|n| n.hardware_uuid == uuid) {
-            status.not_wiped.push(entry);
+            status.not_wiped.push(entry.clone());
         }
     })
     .await?;

@@ -15,8 +15,7 @@ use crate::probe::facts::TargetFact;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
-use crate::status::history;
-use crate::status::write;
+use crate::status::{history, record_in_cluster, write};
 use ichor_api::machine::EntryState;
 
 /// Whether an annotation applies only to the removal that it was set for.
@@ -70,9 +69,9 @@ pub async fn record(
     target: &TargetFact,
 ) -> Result<TalosCluster, PassError> {
     let entry = taken_back(machine, target);
-    let written = write(&ctx.client, cluster, |status| {
+    let written = record_in_cluster(ctx, cluster, |status| {
         status.taken_back.retain(|other| other.name != entry.name);
-        status.taken_back.push(entry);
+        status.taken_back.push(entry.clone());
         history::add(status, machine, RemovalOutcome::TakenBack);
     })
     .await?;

@@ -36,8 +36,7 @@ use crate::runtime::key::Key;
 use crate::runtime::time::{deadline, hold_token};
 use crate::status::finalizers;
 use crate::status::removal::{begin, finish, record_left, reopen, set_blocked, set_progressing};
-use crate::status::write;
-use crate::status::{events, history};
+use crate::status::{events, history, record_in_cluster, write};
 
 /// These steps observe again themselves, only wait, or write conditionally on the objects that were
 /// read. Each reuse saves three API requests.
@@ -496,7 +495,7 @@ async fn finish_removal(
     }
     let recorded = match &observed.cluster {
         Some(cluster) => {
-            let written = write(&ctx.client, cluster, |status| {
+            let written = record_in_cluster(ctx, cluster, |status| {
                 let machine = &observed.machine;
                 recreate::removed(status, machine);
                 history::add(status, machine, history::outcome(machine));

@@ -4,22 +4,58 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ichor_agent::Settings;
 use ichor_api::names;
 use ichor_api::names::SKIP_RESET;
-use ichor_bed::sim::Fault;
+use ichor_bed::sim::{Fault, SimOptions};
 use ichor_talos::Stage;
 use serde_json::json;
 
 use super::{
     LOCK, assert_mentions, blocked, changes, cluster_is, delete, free, join_spare, machine,
-    members, not_wiped, removal, remove_blocked, run_pod, stays, unlocked,
+    members, not_wiped, removal, removal_with, remove_blocked, run_pod, stays, unlocked,
 };
 use crate::api::resources::{CLUSTER, LEASE, MACHINE, NODE, POD};
 use crate::api::{RequestFault, text};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::steps::advises;
-use crate::world::World;
+use crate::world::{Partial, World};
+
+/// Makes each probe of worker-1 time out, and reconciles the cluster several times during a probe.
+fn with_slow_probes(test: impl AsyncFnOnce(&World) + Send) {
+    let often = |_: &mut SimOptions, settings: &mut Settings| {
+        settings.observe = Duration::from_secs(1);
+    };
+    removal_with(2, often, async |world| {
+        world.inject(Partial::Partition, "worker-1");
+        remove(world, "worker-1");
+        blocked(world, "worker-1", "SkipResetNeeded").await;
+        test(world).await;
+        unlocked(world).await;
+    });
+}
+
+#[test]
+fn removal_finishes_although_the_cluster_status_changes_during_each_probe() {
+    with_slow_probes(async |world| {
+        world.annotate(MACHINE, "worker-1", SKIP_RESET, "true");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(not_wiped(world), ["worker-1"]);
+    });
+}
+
+#[test]
+fn removal_is_canceled_although_the_cluster_status_changes_during_each_probe() {
+    with_slow_probes(async |world| {
+        world.annotate(MACHINE, "worker-1", names::CANCEL_REMOVAL, "true");
+        let is_recreated = || {
+            let machine = world.object(MACHINE, "worker-1");
+            machine.is_some_and(|machine| !machine.is_deleted())
+        };
+        world.until(2, "worker-1 is recreated", is_recreated).await;
+    });
+}
 
 #[test]
 fn node_that_dies_during_a_long_grace_period_is_detected() {
