@@ -113,6 +113,10 @@ pub(super) enum Refusal {
     )]
     Quota(String, u64),
     #[error(
+        "the data and its old revisions need more than {1} bytes, which exceeds etcd's quota on {0}. Raise quota-backend-bytes, or repeat the command without --no-bump to discard the old revisions"
+    )]
+    Uncompacted(String, u64),
+    #[error(
         "the wipe would erase local data. Copy what you need with talosctl copy, then accept the loss with{0}"
     )]
     LocalData(Command),
@@ -155,7 +159,7 @@ impl Refusal {
             Self::OtherCluster(_) => "identity",
             Self::Encryption(..) => "encryption",
             Self::Version { .. } => "version",
-            Self::Quota(..) => "quota",
+            Self::Quota(..) | Self::Uncompacted(..) => "quota",
             Self::LocalData(_) => "local-data",
             Self::OtherRestore(_) | Self::Outdated(_) | Self::Occupied(_) => "journal",
             Self::RecoveryFailed { .. } | Self::OtherData(_) => "restored-data",

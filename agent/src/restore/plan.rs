@@ -77,7 +77,8 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
             &survivors,
         ),
     )?;
-    let machines = targets(args, &survey, &source)?;
+    let bumped_revision = bump::target(&source.summary, Timestamp::now()).filter(|_| !args.no_bump);
+    let machines = targets(args, &survey, &source, bumped_revision.is_some())?;
     detail(format_args!(
         "Verified revision {} with {}",
         source.summary.revision,
@@ -94,7 +95,6 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         peer.in_maintenance &= !args.offline.iter().any(|name| peer.matches(name));
     }
     members::account(&survey, &offline, &args.offline)?;
-    let bumped_revision = bump::target(&source.summary, Timestamp::now()).filter(|_| !args.no_bump);
     let mut plan = Plan {
         confirmed_at: 0,
         from: args.from.clone(),
@@ -200,7 +200,12 @@ async fn rescue_all(
 }
 
 /// Checks each machine against the snapshot, and selects the partition to wipe.
-fn targets(args: &RestoreArgs, survey: &Survey, source: &Database) -> Result<Vec<Target>, Refusal> {
+fn targets(
+    args: &RestoreArgs,
+    survey: &Survey,
+    source: &Database,
+    is_bumped: bool,
+) -> Result<Vec<Target>, Refusal> {
     if source.contents.keys() == 0 {
         return Err(Refusal::Empty);
     }
@@ -218,16 +223,24 @@ fn targets(args: &RestoreArgs, survey: &Survey, source: &Database) -> Result<Vec
         // While the old cluster has quorum, an empty machine can join it at any moment. Otherwise,
         // data that appears later was not rescued, and stops the restore.
         let needs_wipe = machine.observed.has_data || survey.quorum_witness().is_some();
+        let partition = needs_wipe.then(|| checks::partition(machine)).transpose()?;
+        let quota = checks::quota(machine, source.contents.bytes())?;
+        // Only the raised revision makes etcd compact the snapshot.
+        let uncompacted = source.contents.uncompacted_bytes;
+        if !is_bumped && uncompacted >= quota {
+            let name = machine.name.clone();
+            return Err(match bump::target(&source.summary, Timestamp::now()) {
+                Some(_) => Refusal::Uncompacted(name, uncompacted),
+                None => Refusal::Quota(name, uncompacted),
+            });
+        }
         targets.push(Target {
             name: machine.name.clone(),
             address: machine.address.clone(),
             node_id: machine.observed.node_id.clone(),
             boot_id: machine.observed.boot_id.clone(),
-            partition: needs_wipe
-                .then(|| checks::partition(machine))
-                .transpose()?
-                .map(str::to_owned),
-            quota: checks::quota(machine, source.contents.bytes())?,
+            partition: partition.map(str::to_owned),
+            quota,
         });
     }
     Ok(targets)

@@ -49,6 +49,8 @@ pub struct Contents {
     pub members: Vec<Member>,
     /// Whether etcd had reported that its members' data differs.
     pub has_corruption_alarm: bool,
+    /// The size of all keys and values, including deleted and overwritten ones.
+    pub uncompacted_bytes: u64,
     versions: BTreeMap<Vec<u8>, Version>,
     /// The most recently written path and value for each encryption key.
     samples: BTreeMap<KeyName, (String, Vec<u8>)>,
@@ -73,6 +75,7 @@ impl Contents {
             Ok(())
         })?;
         records(&database, |record| {
+            contents.uncompacted_bytes += (record.key.len() + record.value.len()) as u64;
             if record.mod_revision == 0 {
                 contents.versions.remove(&record.key);
                 return;

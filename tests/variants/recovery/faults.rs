@@ -160,6 +160,9 @@ fn a_snapshot_of_a_full_database_accepts_writes_after_the_restore() {
             );
         }
         lose_all(&fixture.sim).await;
+        // Only the raised revision makes etcd discard the deleted values.
+        let flags = "--from full.snap --no-bump --yes";
+        fixture.workstation.is_refused(flags, "quota").await;
         fixture.workstation.succeeds("--from full.snap --yes").await;
         fixture.assert_data("new").await;
     });
