@@ -218,6 +218,13 @@ async fn owners(play: &Play<'_>) {
     play.record("ghost", identity).await;
     let why = Why::Removal(Removal::DuplicateMachine);
     play.fix(name, why).await;
+    // Admission reserves the name until the agent has decided not to recreate the object.
+    let is_canceled = async || {
+        let cluster = env.clusters().get(CLUSTER).await.unwrap();
+        let saved = cluster.status.unwrap().taken_back;
+        saved.is_empty().then_some(()).ok_or(format!("{saved:?}"))
+    };
+    env.wait("the cancellation to finish", is_canceled).await;
     env.create(env.object(name, true)).await;
     let why = Why::Machine(Machine::DuplicateMachine);
     play.fix(name, why).await;
