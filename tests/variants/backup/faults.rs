@@ -58,6 +58,7 @@ fn a_full_spool_fails_the_backup() {
 fn backups_continue_with_a_full_database_a_lost_member_and_a_held_lock() {
     with_env(&BED, async |env| {
         let backups = Backups::enable(env.bed).await.unwrap();
+        let worker = env.machine("worker-1").await;
         env.blocked_pod("worker-1").await;
         env.delete("worker-1").await;
         env.stands("worker-1", "DrainFailed").await;
@@ -78,6 +79,11 @@ fn backups_continue_with_a_full_database_a_lost_member_and_a_held_lock() {
         env.until_cluster(BACKED_UP, True, "Verified").await;
         assert_ne!(backups.take().await.unwrap().machine, *lost);
         backups.disable().await.unwrap();
+
+        // The next test's set-up deletes the PodDisruptionBudget, which would let the wipe start.
+        plugin(env, "remove worker-1 --cancel", 0).await;
+        env.managed_again(&worker).await;
+        env.until_unlocked().await;
     });
 }
 
