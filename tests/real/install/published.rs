@@ -5,6 +5,7 @@ use std::process::Stdio;
 use ichor_bed::assets::workspace_root;
 use ichor_bed::bed::BedOptions;
 use ichor_bed::docs;
+use ichor_bed::sim::EtcdClient;
 use ichor_test_env::bed_playground::{Playground, wait_until};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
@@ -172,9 +173,21 @@ fn the_krew_archive_restores_a_playground() {
         "kubectl wait tcl/demo --for=condition=BackedUp --timeout=2m; kubectl create configmap survivor",
     );
     let addresses = types("kubectl get tm cp-1 cp-2 cp-3 -o jsonpath={.items[*].spec.address}");
+    let (etcd, survivor) = (EtcdClient::default(), addresses.split(' ').next().unwrap());
+    let survivor = format!("http://{survivor}:2379");
+    // A linearizable read returns once cp-1 has the ConfigMap.
+    wait_until("cp-1 to catch up", || {
+        let read = etcd.kv(&survivor, "range", serde_json::json!({"key": "AA=="}));
+        runtime.block_on(read).is_ok()
+    });
     for name in ["cp-2", "cp-3"] {
         playground.told(&["node", name, "power-off"]);
     }
+    // A member reports its leader until the election timeout, and a restore is refused meanwhile.
+    wait_until("quorum to be lost", || {
+        let status = runtime.block_on(etcd.status(&survivor));
+        status.is_ok_and(|status| status.leader == 0)
+    });
     let guide = std::fs::read_to_string(docs::root().join("docs/disaster-recovery.md")).unwrap();
     let mut steps = guide
         .lines()
@@ -189,6 +202,7 @@ fn the_krew_archive_restores_a_playground() {
         })
     };
     let preview = types(&format!("{} 2>&1 || [ $? = 3 ]", next()));
+    assert!(preview.contains("etcd has no leader"), "{preview}");
     assert!(preview.contains("--offline cp-2,cp-3"), "{preview}");
     types(&format!("{} --yes", next()));
     wait_until("the restored API", || {
