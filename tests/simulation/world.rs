@@ -217,6 +217,8 @@ impl World {
             journal: Mutex::default(),
             violations: Mutex::default(),
         });
+        world.api.settings().latency = Some(|| Duration::from_millis(2));
+        world.api.settings().records_requests = false;
         let (writes, calls) = (Arc::downgrade(&world), Arc::downgrade(&world));
         world.api.observe(move |change| {
             let world = writes.upgrade().unwrap();
@@ -406,7 +408,7 @@ impl World {
     ) -> kube::Client {
         let has_api = self.has_api.clone();
         self.api
-            .client(user, move || has_api.load(Ordering::Relaxed) && is_online())
+            .client_of(user, move || has_api.load(Ordering::Relaxed) && is_online())
     }
 
     /// Adds a line to the record that a failure prints.

@@ -10,7 +10,7 @@ use kube::Client;
 use kube::api::{DynamicObject, WatchEvent};
 use serde_json::{Value, json};
 
-use super::{Api, User, items};
+use super::{Api, items};
 use crate::clock::simulate;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -218,7 +218,7 @@ async fn in_memory_api_responds_like_the_real_one() {
     .await
     .unwrap();
     plane.stop().await.unwrap();
-    let simulated = simulate(async || run(Api::default().client(User::Admin, || true)).await);
+    let simulated = simulate(async || run(Api::default().client()).await);
     assert_eq!(real.len(), simulated.len());
     for (real, simulated) in real.iter().zip(&simulated) {
         assert_eq!(real, simulated);

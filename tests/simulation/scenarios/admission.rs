@@ -33,7 +33,7 @@ fn record_override(world: &World, verb: &str) {
 #[test]
 fn a_privileged_operation_without_a_record_changes_nothing() {
     scenario(Dedicated, async |world| {
-        world.api.record_admissions(false);
+        world.api.settings().records_admissions = false;
         world.edit_cluster(json!({"talos": {"version": world.machine("cp-1").system().version}}));
         // An administrator created an earlier operation with the same name.
         record_override(world, "create");
@@ -65,7 +65,7 @@ fn a_privileged_operation_without_a_record_changes_nothing() {
 #[test]
 fn what_the_previous_release_admitted_runs_and_history_names_the_user_if_known() {
     scenario(Dedicated, async |world| {
-        world.api.record_admissions(false);
+        world.api.settings().records_admissions = false;
         create(world, "up", &json!({}), installer(world));
         record_override(world, "create");
         assert!(world.end_of("up").await.starts_with("Complete"));

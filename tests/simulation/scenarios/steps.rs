@@ -311,7 +311,7 @@ pub fn fail_requests(
         let count = &mut shared.lock().unwrap()[patterns.matches(&line).iter().next()?];
         (*count < times).then(|| {
             *count += 1;
-            fault
+            fault.clone()
         })
     });
     move || counts.lock().unwrap().iter().sum()

@@ -1,123 +1,49 @@
-//! Serves the store as a tower service.
+//! Routes each request to the store.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use http::{Method, Request, Response, header};
+use http::{Method, Request, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
 use ichor_api::names;
-use kube::Client;
+use json_patch::merge;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
+use super::Api;
 use super::access::{Access, User};
 use super::admission::admit;
-use super::resources::{ALL, Resource, discovery};
-use super::select::{Selector, merge, merge_strategically, text};
+use super::resources::{Resource, discovery};
+use super::select::{Selector, merge_strategically, text};
 use super::store::{Failure, Store};
-use super::{Api, RequestFault};
-use crate::clock;
 
-/// The delay of a request, and again of its response.
-const LATENCY: Duration = Duration::from_millis(2);
-
-type Body = UnsyncBoxBody<Bytes, Infallible>;
+pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 impl Api {
-    /// A client of `user` whose requests and responses arrive only while `is_connected` holds.
-    pub fn client(
+    pub(crate) async fn respond(
         &self,
         user: User,
-        is_connected: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Client {
-        let (api, is_connected) = (self.clone(), Arc::new(is_connected));
-        let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-            let (api, is_connected) = (api.clone(), is_connected.clone());
-            async move {
-                let travel = async || {
-                    sleep(LATENCY).await;
-                    let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
-                    is_connected().then_some(()).ok_or(refused)
-                };
-                travel().await?;
-                let (head, body) = request.into_parts();
-                let body = body.collect_bytes().await.unwrap();
-                let body = serde_json::from_slice(&body).unwrap_or_default();
-                let mut request = Request::from_parts(head, body);
-                request.extensions_mut().insert(user);
-                let fault = api.fault_for(&request);
-                if let Some(RequestFault::Delay(delay)) = fault {
-                    sleep(delay).await;
-                }
-                let injected = |code| {
-                    Err(Failure::new(
-                        code,
-                        if code == 409 {
-                            "Conflict"
-                        } else {
-                            "InternalError"
-                        },
-                        "injected fault",
-                    ))
-                };
-                let response = match fault {
-                    Some(RequestFault::Status(code)) => injected(code),
-                    Some(RequestFault::NoSpace) => Err(Failure::new(
-                        500,
-                        "",
-                        "etcdserver: mvcc: database space exceeded",
-                    )),
-                    Some(RequestFault::StatusAfterEffect(code)) => {
-                        api.respond(user, &request).await.and(injected(code))
-                    }
-                    _ => api.respond(user, &request).await,
-                };
-                travel().await?;
-                let (code, body) = response.unwrap_or_else(|Failure(status)| {
-                    (
-                        u16::try_from(status["code"].as_u64().unwrap()).unwrap(),
-                        whole(status.to_string()),
-                    )
-                });
-                let date = clock::now()
-                    .strftime("%a, %d %b %Y %H:%M:%S GMT")
-                    .to_string();
-                let response = Response::builder().status(code).header(header::DATE, date);
-                Ok::<_, std::io::Error>(response.body(body).unwrap())
-            }
-        });
-        Client::new(service, "default")
-    }
-
-    async fn respond(&self, user: User, request: &Request<Value>) -> Result<(u16, Body), Failure> {
+        request: &Request<Value>,
+    ) -> Result<(u16, Body), Failure> {
         let (path, body) = (request.uri().path(), request.body());
         let segments: Vec<&str> = path.split('/').filter(|s| !s.is_empty()).collect();
         let (group, api_version, rest) = match segments.as_slice() {
             ["api", version, rest @ ..] => ("", (*version).to_owned(), rest),
-            // A storage system counts as installed once it has an object.
-            ["apis", group]
-                if ALL
-                    .iter()
-                    .any(|r| r.api_version.starts_with(group) && !self.list(*r).is_empty()) =>
-            {
-                return Ok((
-                    200,
-                    whole(json!({"kind": "APIGroup", "name": group, "versions": []}).to_string()),
-                ));
-            }
+            ["apis", group] => return self.group(group).ok_or_else(|| Failure::not_found(path)),
+            ["version"] => return Ok((200, whole(version().to_string()))),
             ["apis", group, version, rest @ ..] => (*group, format!("{group}/{version}"), rest),
             _ => return Err(Failure::not_found(path)),
         };
         let (namespace, plural, rest) = match rest {
             [] => {
-                let list = discovery(&api_version).ok_or_else(|| Failure::not_found(path))?;
+                let list = discovery(&self.settings().served, &api_version);
+                let list = list.ok_or_else(|| Failure::not_found(path))?;
                 return Ok((200, whole(list.to_string())));
             }
             [review] if review.ends_with("reviews") => {
@@ -158,14 +84,14 @@ impl Api {
             );
             return Err(Failure::new(403, "Forbidden", message));
         }
-        let Some(resource) = Resource::find(&api_version, plural) else {
+        let is_named = |r: &Resource| r.api_version == api_version && r.plural == plural;
+        let Some(resource) = self.settings().served.iter().copied().find(is_named) else {
             return Ok((404, whole("404 page not found\n")));
         };
         if matches!(verb, "list" | "watch") {
-            return Ok((
-                200,
-                self.with(|store| list(store, resource, namespace, &query)),
-            ));
+            let page_size = self.settings().page_size;
+            let body = self.with(|store| list(store, resource, namespace, &query, page_size));
+            return Ok((200, body));
         }
         let options = body.get("deleteOptions").unwrap_or(body);
         let is_dry_run = query.contains_key("dryRun") || options.get("dryRun").is_some();
@@ -177,7 +103,11 @@ impl Api {
                 response
             })
         };
-        if group == names::GROUP && verb != "get" && rest.len() < 2 {
+        if let Some(find_webhook) = self.0.webhook.get()
+            && group == names::GROUP
+            && verb != "get"
+            && rest.len() < 2
+        {
             let old = self.get(resource, namespace, name);
             let new: Value = serde_json::from_str(&execute(true)?.1).unwrap();
             let operation = match (&old, verb) {
@@ -193,7 +123,7 @@ impl Api {
                 "object": (verb != "delete").then_some(&new), "oldObject": old.as_ref().map(|old| Value::clone(old)),
                 "dryRun": is_dry_run, "options": {"fieldManager": query.get("fieldManager"), "preconditions": options["preconditions"]},
             });
-            admit(user, &review, self.webhook.get().and_then(|find| find())).await?;
+            admit(user, &review, find_webhook()).await?;
             if old.is_none() && !is_dry_run {
                 // The object keeps the name and the UID that the webhook has seen.
                 return Ok((
@@ -203,6 +133,16 @@ impl Api {
             }
         }
         execute(is_dry_run).map(|(code, json)| (code, whole(json)))
+    }
+
+    /// The discovery document of an API group. A storage system or a GitOps controller counts as
+    /// installed once it has an object, or after [`Self::serve`].
+    fn group(&self, name: &str) -> Option<(u16, Body)> {
+        let mut served = self.settings().served.clone().into_iter();
+        let resource = served.find(|r| r.group() == name && self.is_installed(*r))?;
+        let version = json!({"groupVersion": resource.api_version, "version": resource.api_version[name.len() + 1..]});
+        let group = json!({"kind": "APIGroup", "name": name, "versions": [version], "preferredVersion": version});
+        Some((200, whole(group.to_string())))
     }
 
     /// Completes a SelfSubjectReview or an access review.
@@ -224,7 +164,14 @@ impl Api {
     }
 }
 
-fn whole(text: impl Into<String>) -> Body {
+fn version() -> Value {
+    json!({
+        "major": "1", "minor": "36", "gitVersion": "v1.36.3", "gitCommit": "", "gitTreeState": "",
+        "buildDate": "", "goVersion": "", "compiler": "", "platform": "",
+    })
+}
+
+pub fn whole(text: impl Into<String>) -> Body {
     Full::new(text.into().into()).boxed_unsync()
 }
 
@@ -262,6 +209,10 @@ fn on_object(
             let mut new = Value::clone(&old);
             if media.contains("strategic") {
                 merge_strategically(&mut new, body);
+            } else if media.contains("json-patch") {
+                let patch: json_patch::Patch = serde_json::from_value(body.clone()).unwrap();
+                json_patch::patch(&mut new, &patch)
+                    .map_err(|error| Failure::new(422, "Invalid", error.to_string()))?;
             } else {
                 merge(&mut new, body);
             }
@@ -280,12 +231,13 @@ fn on_object(
     Ok((200, stored.json().to_owned()))
 }
 
-/// A list or a watch. A list ignores `limit`, as the API allows.
+/// A list or a watch. Without `page_size`, a list ignores `limit`, as the API allows.
 fn list(
     store: &mut Store,
     resource: Resource,
     namespace: &str,
     query: &HashMap<String, String>,
+    page_size: Option<usize>,
 ) -> Body {
     let parameter = |name: &str| query.get(name).cloned().unwrap_or_default();
     let selector = Selector {
@@ -308,14 +260,17 @@ fn list(
     *store.lists.entry(resource).or_default() += 1;
     let objects = store.list(resource);
     let selected = objects.iter().filter(|object| selector.matches(object));
+    let first = parameter("continue").parse().unwrap_or(0);
+    let mut rest = selected.skip(first).map(|object| object.json());
+    let size = page_size.filter(|_| query.contains_key("limit"));
+    let page: Vec<_> = rest.by_ref().take(size.unwrap_or(usize::MAX)).collect();
+    let next = rest.next().map(|_| (first + page.len()).to_string());
     whole(format!(
-        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{}"}},"items":[{}]}}"#,
+        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{}","continue":"{}"}},"items":[{}]}}"#,
         resource.api_version,
         resource.kind,
         store.version,
-        selected
-            .map(|object| object.json())
-            .collect::<Vec<_>>()
-            .join(",")
+        next.unwrap_or_default(),
+        page.join(",")
     ))
 }

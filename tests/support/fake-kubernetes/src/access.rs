@@ -55,9 +55,7 @@ impl Rule {
 
 /// The objects in a file under `deploy`.
 pub fn shipped(file: &str) -> Vec<Value> {
-    let path = ichor_bed::assets::workspace_root()
-        .join("deploy")
-        .join(file);
+    let path = format!("{}/../../../deploy/{file}", env!("CARGO_MANIFEST_DIR"));
     serde_saphyr::from_multiple(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
@@ -120,7 +118,7 @@ impl User {
         all.into_iter().find(|user| user.name() == name)
     }
 
-    pub fn may(self, access: Access<'_>) -> bool {
+    pub(crate) fn may(self, access: Access<'_>) -> bool {
         self == Self::Admin
             || RULES
                 .iter()

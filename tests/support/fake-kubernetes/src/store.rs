@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use json_patch::merge;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::resources::{BUDGET, POD, Resource};
-use super::select::{Selector, items, merge, selects, text};
-use crate::clock;
+use super::select::{Selector, items, selects, text};
 
 /// How many changes of each resource a watch can start behind.
 const HISTORY: usize = 200;
@@ -76,7 +76,7 @@ impl Object {
 }
 
 /// An error response, as a `Status` object.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Failure(pub Value);
 
 impl Failure {
@@ -85,6 +85,13 @@ impl Failure {
             "kind": "Status", "apiVersion": "v1", "status": "Failure",
             "code": code, "reason": reason, "message": message.into(),
         }))
+    }
+
+    /// Adds the cause that the details of the `Status` name.
+    #[must_use]
+    pub fn caused_by(mut self, reason: &str, message: &str) -> Self {
+        self.0["details"]["causes"] = json!([{"reason": reason, "message": message}]);
+        self
     }
 
     pub fn not_found(name: &str) -> Self {
@@ -195,7 +202,7 @@ impl Store {
             "metadata": {
                 "name": name, "namespace": resource.is_namespaced.then_some(namespace),
                 "uid": format!("00000000-0000-4000-8000-{serial:012x}"),
-                "creationTimestamp": clock::stamp(), "generation": 1, "deletionTimestamp": null,
+                "creationTimestamp": stamp(), "generation": 1, "deletionTimestamp": null,
             },
         });
         merge(&mut object, &defaults);
@@ -219,6 +226,12 @@ impl Store {
             ));
         }
         Ok(self.commit(resource, None, Some(object)))
+    }
+
+    /// Stores or deletes an object without any check, and changes only its version.
+    pub fn replace(&mut self, resource: Resource, key: [&str; 2], new: Option<Value>) -> Stored {
+        let old = self.get(resource, key[0], key[1]).ok();
+        self.commit(resource, old, new)
     }
 
     /// Replaces either the status of an object, or everything else.
@@ -291,8 +304,7 @@ impl Store {
         // Of the managed fields, the agent reads only the time of a cordon.
         if new["spec"]["unschedulable"] == true && old["spec"]["unschedulable"] != true {
             let fields = json!({"f:spec": {"f:unschedulable": {}}});
-            new["metadata"]["managedFields"] =
-                json!([{"time": clock::stamp(), "fieldsV1": fields}]);
+            new["metadata"]["managedFields"] = json!([{"time": stamp(), "fieldsV1": fields}]);
         }
         Ok(self.commit(resource, Some(old), Some(new)))
     }
@@ -325,7 +337,7 @@ impl Store {
             return Ok(old);
         }
         let mut new = old.value.clone();
-        let at = clock::now() + std::time::Duration::from_secs(grace);
+        let at = ichor_clock::now() + std::time::Duration::from_secs(grace);
         new["metadata"]["deletionTimestamp"] = format!("{at:.0}").into();
         new["metadata"]["deletionGracePeriodSeconds"] = grace.into();
         next_generation(&mut new);
@@ -348,16 +360,14 @@ impl Store {
                     && budget["spec"]["unhealthyPodEvictionPolicy"] != "AlwaysAllow")
             {
                 let message = "Cannot evict pod as it would violate the pod's disruption budget.";
-                let mut failure = Failure::new(429, "TooManyRequests", message);
                 let cause = format!(
                     "The disruption budget {} needs {} healthy pods and has {} currently",
                     budget.name(),
                     count("desiredHealthy"),
                     count("currentHealthy")
                 );
-                failure.0["details"] =
-                    json!({"causes": [{"reason": "DisruptionBudget", "message": cause}]});
-                return Err(failure);
+                let failure = Failure::new(429, "TooManyRequests", message);
+                return Err(failure.caused_by("DisruptionBudget", &cause));
             }
         }
         self.delete(POD, pod, options).map(drop)
@@ -449,6 +459,11 @@ impl Store {
         self.unobserved.push(change);
         last
     }
+}
+
+/// The wall-clock time as Kubernetes stores it, in whole seconds.
+fn stamp() -> String {
+    format!("{:.0}", ichor_clock::now())
 }
 
 fn next_generation(object: &mut Value) {

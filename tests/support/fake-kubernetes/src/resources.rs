@@ -11,18 +11,20 @@ pub struct Resource {
 }
 
 macro_rules! resources {
-    ($($name:ident = $api_version:literal $kind:literal $plural:literal $is_namespaced:literal;)+) => {
+    ($list:ident: $($name:ident = $api_version:literal $kind:literal $plural:literal $is_namespaced:literal;)+) => {
         $(pub const $name: Resource = Resource {
             plural: $plural,
             kind: $kind,
             api_version: $api_version,
             is_namespaced: $is_namespaced,
         };)+
-        pub const ALL: &[Resource] = &[$($name),+];
+        pub const $list: &[Resource] = &[$($name),+];
     };
 }
 
+// Every server begins with these kinds.
 resources! {
+    ALL:
     CLUSTER = "ichor.maesh.dev/v1alpha1" "TalosCluster" "talosclusters" true;
     MACHINE = "ichor.maesh.dev/v1alpha1" "TalosMachine" "talosmachines" true;
     OPERATION = "ichor.maesh.dev/v1alpha1" "TalosOperation" "talosoperations" true;
@@ -57,12 +59,24 @@ resources! {
     LONGHORN_SHARD = "longhorn.io/v1beta2" "Shard" "shards" true;
 }
 
+// A server has one of these kinds only after `Api::put` or `Api::serve`.
+resources! {
+    OPTIONAL:
+    APPLICATION = "argoproj.io/v1alpha1" "Application" "applications" true;
+    HELM_RELEASE = "helm.toolkit.fluxcd.io/v2" "HelmRelease" "helmreleases" true;
+    GIT_REPOSITORY = "source.toolkit.fluxcd.io/v1" "GitRepository" "gitrepositories" true;
+    RESOURCE_SET = "fluxcd.controlplane.io/v1" "ResourceSet" "resourcesets" true;
+    TALOS_ACCOUNT = "talos.dev/v1alpha1" "ServiceAccount" "serviceaccounts" true;
+    ROLE = "rbac.authorization.k8s.io/v1" "Role" "roles" true;
+    ROLE_BINDING = "rbac.authorization.k8s.io/v1" "RoleBinding" "rolebindings" true;
+    WEBHOOKS = "admissionregistration.k8s.io/v1" "ValidatingWebhookConfiguration" "validatingwebhookconfigurations" false;
+    POLICY_BINDING = "admissionregistration.k8s.io/v1" "ValidatingAdmissionPolicyBinding" "validatingadmissionpolicybindings" false;
+}
+
 impl Resource {
-    pub fn find(api_version: &str, plural: &str) -> Option<Self> {
-        let found = ALL
-            .iter()
-            .find(|r| r.api_version == api_version && r.plural == plural);
-        found.copied()
+    /// The API group, which is empty for the core kinds.
+    pub fn group(self) -> &'static str {
+        self.api_version.split_once('/').unwrap_or_default().0
     }
 
     /// The URL path of the collection.
@@ -97,8 +111,8 @@ impl Resource {
 }
 
 /// The list of the resources in one API version.
-pub fn discovery(api_version: &str) -> Option<Value> {
-    let served = ALL.iter().filter(|r| r.api_version == api_version);
+pub(crate) fn discovery(served: &[Resource], api_version: &str) -> Option<Value> {
+    let served = served.iter().filter(|r| r.api_version == api_version);
     let resources: Vec<Value> = served
         .map(|r| {
             json!({

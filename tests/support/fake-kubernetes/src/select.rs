@@ -1,5 +1,6 @@
-//! Label and field selectors, and JSON merge patches.
+//! Label and field selectors, and strategic merge patches.
 
+use json_patch::merge;
 use serde_json::Value;
 
 /// The namespace and the selectors of a list or a watch. Empty parts select everything.
@@ -47,25 +48,7 @@ pub fn selects(owner: &Value, object: &Value) -> bool {
         && wanted.is_some_and(|wanted| wanted.iter().all(|(key, value)| labels[key] == *value))
 }
 
-/// RFC 7386.
-pub fn merge(target: &mut Value, patch: &Value) {
-    let Some(patch) = patch.as_object() else {
-        return target.clone_from(patch);
-    };
-    if !target.is_object() {
-        *target = Value::Object(serde_json::Map::new());
-    }
-    let target = target.as_object_mut().unwrap();
-    for (key, value) in patch {
-        if value.is_null() {
-            target.remove(key);
-        } else {
-            merge(target.entry(key).or_insert(Value::Null), value);
-        }
-    }
-}
-
-/// Like [`merge`], but merges `status.conditions` by type.
+/// Like a JSON merge patch, but merges `status.conditions` by type.
 pub fn merge_strategically(target: &mut Value, patch: &Value) {
     let mut conditions = items(&target["status"]["conditions"]).to_vec();
     let changed = items(&patch["status"]["conditions"]);
