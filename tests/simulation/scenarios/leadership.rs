@@ -114,7 +114,7 @@ fn a_failed_handover_of_the_lock_is_retried() {
         cordoned(world, "worker-1", true).await;
         let (election, down) = (format!("/leases/{LEASE}"), RequestFault::Status(503));
         let is_handed_over = || holder(world).ends_with(ichor_lock::HANDED_OVER);
-        let _ = fail_requests(world, &["/leases/"], down, usize::MAX);
+        let _ = fail_requests(world, &["/leases/"], down.clone(), usize::MAX);
         clock::seconds(25).await;
         assert!(!is_handed_over());
         let _ = fail_requests(world, &[&election], down, usize::MAX);

@@ -124,10 +124,7 @@ impl History {
         let (group, version) = resource.api_version.split_once('/').unwrap();
         let kind = GroupVersionKind::gvk(group, version, resource.kind);
         let kind = ApiResource::from_gvk_with_plural(&kind, resource.plural);
-        let api = kube::Api::<DynamicObject>::all_with(
-            world.api.client(crate::api::User::Admin, || true),
-            &kind,
-        );
+        let api = kube::Api::<DynamicObject>::all_with(world.api.client(), &kind);
         let versions = Rc::new(RefCell::new(Vec::new()));
         let recorded = Rc::clone(&versions);
         let objects = watcher(api, watcher::Config::default()).touched_objects();

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::fixture::{crash_agents, on_cluster, until_unlocked};
 use super::{CONTROL_PLANES, delete, document, entries};
 use crate::api::resources::PATCH;
-use crate::api::{User, text};
+use crate::api::text;
 use crate::cases::in_parallel;
 use crate::clock;
 use crate::scenarios::steps::voters;
@@ -218,7 +218,7 @@ async fn play(world: &World, seed: u64, size: Size) -> usize {
     let before: Vec<_> = all.map(|name| (name, configuration(world, name))).collect();
     let run = Run {
         world,
-        patches: Api::namespaced(world.api.client(User::Admin, || true), "default"),
+        patches: Api::namespaced(world.api.client(), "default"),
         size,
         changes: Cell::default(),
         applied: Cell::default(),
