@@ -3,9 +3,52 @@
 use serde_json::json;
 
 use super::scenario;
-use super::steps::{blocked, healthy, voters, with_workers, without_workers};
+use super::steps::{
+    assert_mentions, assert_unchanged, blocked, delete, fail_requests, healthy, voters,
+    with_workers, without_workers,
+};
+use crate::api::RequestFault;
 use crate::api::resources::MACHINE;
-use crate::world::Topology::Dedicated;
+use crate::world::Topology::{Dedicated, Single};
+
+#[test]
+fn add_joins_a_machine_only_with_a_confirmed_fingerprint_and_survives_a_lost_response() {
+    scenario(Single, async |world| {
+        let address = world.machine("worker-4").address();
+        let add = format!("add worker-4 --address {address} --role worker --label rack=a");
+        let words: Vec<_> = add.split(' ').collect();
+        assert_eq!(world.run_on_terminal(&words, "n\n").await.code, 1);
+        let unconfirmed = world.run_unconfirmed(&words).await;
+        assert_eq!(unconfirmed.code, 2);
+        assert_mentions(&unconfirmed.stderr, &["add --yes"]);
+        for version in world
+            .versions(MACHINE)
+            .iter()
+            .filter(|m| m.name() == "worker-4")
+        {
+            assert!(version["spec"]["approved"] != true && version["spec"]["join"].is_null());
+        }
+        assert_unchanged(world);
+        delete(world, MACHINE, "worker-4");
+        world.gone(MACHINE, "worker-4").await;
+
+        let creation = ["POST .*/talosmachines"];
+        let lost = fail_requests(world, &creation, RequestFault::StatusAfterEffect(504), 2);
+        let line = format!("kubectl ichor {add}");
+        assert_mentions(
+            &world.types(&line).await,
+            &["worker-4 has joined the cluster.\n"],
+        );
+        let machine = world.object(MACHINE, "worker-4").unwrap();
+        assert_eq!(machine["spec"]["nodeName"], "worker-4");
+        assert_eq!(machine["metadata"]["labels"]["rack"], "a");
+        assert_mentions(
+            &world.types(&line).await,
+            &["already exists", "already approved"],
+        );
+        assert_eq!(lost(), 1);
+    });
+}
 
 #[test]
 fn advice_to_add_a_control_plane_unblocks_a_reset() {
@@ -39,7 +82,9 @@ fn rollback_returns_the_selected_machines_once() {
     scenario(Dedicated, async |world| {
         world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
         world.settle().await;
-        world.types("kubectl ichor rollback worker-2 -w").await;
+        world.types("kubectl ichor rollback worker-2").await;
+        let attached = world.types("kubectl ichor rollback worker-2 -w").await;
+        assert_mentions(&attached, &["already exists"]);
         let again = world.run_command("kubectl ichor rollback worker-2").await;
         assert_eq!(again.code, 3);
         let preview = world.types("kubectl ichor rollback --role worker -w").await;

@@ -6,6 +6,8 @@ mod patches;
 
 use std::time::Duration;
 
+use ichor_api::names::CHECK_REJOIN;
+use ichor_bed::sim::{Role, configuration};
 use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 
@@ -29,9 +31,28 @@ fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
     without_workers(async |world| {
         discover_spare(world).await;
         world.cut_power("cp-2").await;
-        let output = world
-            .run_command("kubectl ichor replace cp-2 --with=cp-4")
+        world.machine_with("cp-2", "Ready", "NodeUnreachable").await;
+        fit::provide(world, "cp-4", Some(&configuration(Role::Worker)));
+        let line = "kubectl ichor replace cp-2 --with=cp-4";
+        prints(world, line, 3, &["cp-2 was not removed", "machine.type"]).await;
+        fit::provide(world, "cp-4", None);
+        let declined = world
+            .run_on_terminal(&["replace", "cp-2", "--with=cp-4"], "no\n")
             .await;
+        assert_mentions(
+            &declined.stderr,
+            &[
+                "Checking the join configuration for cp-4.",
+                "cp-2 is therefore removed first, once it has been unhealthy for 5 minutes.",
+                "cp-4 replaces cp-2. cp-2 will be REMOVED and WIPED.\nType cp-2 to continue: error: not confirmed",
+            ],
+        );
+        assert!(!world.object(MACHINE, "cp-2").unwrap().is_deleted());
+        assert!(
+            world.object(MACHINE, "cp-4").unwrap()["metadata"]["annotations"][CHECK_REJOIN]
+                .is_null()
+        );
+        let output = world.run_command(line).await;
         assert_eq!(output.code, 0);
         assert!(output.stdout.contains("cp-2") && output.stdout.contains("cp-4"));
         assert_eq!(voters(world), ["cp-1", "cp-3", "cp-4"]);

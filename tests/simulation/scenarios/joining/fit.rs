@@ -3,6 +3,7 @@
 use super::discover_spare;
 use crate::api::resources::{MACHINE, SECRET};
 use crate::cases::procedures::remove;
+use crate::scenarios::configuration::fixture::status;
 use crate::scenarios::operations::most_cordoned;
 use crate::scenarios::steps::{
     assert_mentions, assert_unchanged, blocked, changes, cordoned, free, joined, managed_again,
@@ -20,7 +21,7 @@ use serde_json::json;
 const ETCD_CA: &str = "c2ltdWxhdGVkLXB1YmxpYy12YWx1ZQ==";
 
 /// Sets or removes the key `NAME.yaml` of the configuration Secret.
-fn provide(world: &World, name: &str, config: Option<&str>) {
+pub fn provide(world: &World, name: &str, config: Option<&str>) {
     let data = json!({format!("{name}.yaml"): config.map(|config| BASE64_STANDARD.encode(config))});
     world.api.patch(
         SECRET,
@@ -99,7 +100,10 @@ fn replace_deletes_nothing_until_the_machine_can_rejoin() {
             (with("clusterID: ", "clusterID: YW5v"), "cluster ID"),
         ] {
             provide(world, "worker", config.as_deref());
-            prints(world, "kubectl ichor replace worker-2", 3, &[cause]).await;
+            for flag in ["", "--queue"] {
+                let line = format!("kubectl ichor replace worker-2 {flag}");
+                prints(world, &line, 3, &[cause]).await;
+            }
             assert_unchanged(world);
             let machine = world.object(MACHINE, "worker-2").unwrap();
             assert!(
@@ -121,6 +125,38 @@ fn replace_deletes_nothing_until_the_machine_can_rejoin() {
             changes(world),
             ["Reset of worker-2", "ApplyConfiguration of worker-2"]
         );
+    });
+}
+
+#[test]
+fn reinstalling_a_cloud_machine_says_to_power_it_on() {
+    on_workers(2, async |world| {
+        let machine = world.machine("worker-2");
+        machine.set_platform_config(true);
+        let is_known = || status(world, "worker-2")["powersOffAfterReset"] == true;
+        world.until(5, "the platform is known", is_known).await;
+        let replace = world.run_on_terminal(&["replace", "worker-2"], "worker-2\ny\n");
+        let (output, ()) = tokio::join!(replace, async {
+            let is_recreated = || {
+                world
+                    .object(MACHINE, "worker-2")
+                    .is_some_and(|m| m["spec"]["approved"] != true)
+            };
+            world.until(30, "the machine is wiped", is_recreated).await;
+            machine.set_platform_config(false);
+            world.restore_power("worker-2").await;
+        });
+        assert_eq!(output.code, 0, "{output:?}");
+        assert_mentions(
+            &output.stderr,
+            &[
+                "You will need to power worker-2 on after the wipe. Ichor cannot do that.",
+                "Ichor then reinstalls the machine into the same cluster.\nType worker-2 to continue:",
+                "worker-2 is powered off. Power it on to continue.",
+                "Is this the fingerprint on the machine's console? [y/N]",
+            ],
+        );
+        joined(world, "worker-2").await;
     });
 }
 
