@@ -2,12 +2,14 @@
 
 use ichor_api::cluster::{EtcdMemberStatus, EtcdStatus, RoleCounts};
 use ichor_api::common::set_condition;
-use ichor_api::conditions::{READY, REMOVAL, SCHEDULABLE};
-use ichor_api::machine::MachineIdentity;
-use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, names};
+use ichor_api::conditions::REMOVAL;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_diagnosis::age::Clock;
+use ichor_fake_kubernetes::Api;
+use ichor_fake_kubernetes::objects::{self, patched};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
 
 use crate::client::flags::ConnectionFlags;
 use crate::ui::format::Format;
@@ -34,34 +36,13 @@ pub(crate) fn format() -> Format {
     )
 }
 
-fn machine(name: &str, role: MachineRole, node: &str) -> TalosMachine {
-    let mut machine = TalosMachine::new(
-        name,
-        serde_json::from_value(serde_json::json!({
-            "clusterRef": {"name": "demo"}, "role": role, "approved": true, "address": "192.0.2.1",
-        }))
-        .unwrap(),
-    );
-    machine.metadata.namespace = Some("default".into());
-    machine.metadata.uid = Some(format!("uid-{name}"));
-    machine.metadata.resource_version = Some("1".into());
+/// A machine that was created a day ago, and whose conditions last changed an hour ago.
+fn machine(object: Value) -> TalosMachine {
+    let mut machine: TalosMachine = serde_json::from_value(object).unwrap();
     machine.metadata.creation_timestamp = Some(ago(86_400));
-    machine.metadata.finalizers = Some(vec![names::MACHINE_FINALIZER.into()]);
-    let status = machine.status.get_or_insert_default();
-    status.identity = Some(MachineIdentity {
-        node_name: Some(node.into()),
-        cluster_uid: Some("uid-demo".into()),
-        ..MachineIdentity::default()
-    });
-    set_condition(
-        &mut status.conditions,
-        READY,
-        ConditionStatus::True,
-        "Healthy",
-        "",
-        None,
-        ago(3600).0,
-    );
+    for condition in &mut machine.status.get_or_insert_default().conditions {
+        condition.last_transition_time = ago(3600);
+    }
     machine
 }
 
@@ -73,29 +54,13 @@ pub(crate) fn member_id(name: &str) -> String {
 
 /// A healthy control plane with an etcd member ID.
 pub(crate) fn control_plane(name: &str) -> TalosMachine {
-    let mut machine = machine(name, MachineRole::ControlPlane, name);
-    let identity = machine
-        .status
-        .get_or_insert_default()
-        .identity
-        .get_or_insert_default();
-    identity.etcd_member_id = Some(member_id(name));
-    machine
+    let status = json!({"status": {"identity": {"etcdMemberID": member_id(name)}}});
+    machine(patched(objects::control_plane(name, 1), status))
 }
 
 /// A healthy worker.
 pub(crate) fn worker(name: &str) -> TalosMachine {
-    let mut worker = machine(name, MachineRole::Worker, name);
-    set_condition(
-        &mut worker.status.get_or_insert_default().conditions,
-        SCHEDULABLE,
-        ConditionStatus::True,
-        "AcceptsPods",
-        "",
-        None,
-        ago(3600).0,
-    );
-    worker
+    machine(objects::worker(name, 1))
 }
 
 /// Sets the deletion timestamp on `machine`.
@@ -125,15 +90,7 @@ pub(crate) fn removal_condition(
 /// A cluster that declares three control planes. Its etcd status is 12 seconds old and has these
 /// healthy voters, with the first as the leader.
 pub(crate) fn cluster(voters: &[&str]) -> TalosCluster {
-    let mut cluster = TalosCluster::new(
-        "demo",
-        serde_json::from_value(serde_json::json!({
-            "controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "talos"}},
-        }))
-        .unwrap(),
-    );
-    cluster.metadata.namespace = Some("default".into());
-    cluster.metadata.uid = Some("uid-demo".into());
+    let mut cluster: TalosCluster = serde_json::from_value(objects::cluster("demo")).unwrap();
     cluster.metadata.creation_timestamp = Some(ago(86_400));
     let count = i32::try_from(voters.len()).unwrap();
     let status = cluster.status.get_or_insert_default();
@@ -166,26 +123,18 @@ pub(crate) fn member(name: &str) -> EtcdMemberStatus {
     }
 }
 
-/// Counts the control planes for the removal of `target`, using a mocked direct read of `machines`.
+/// Counts the control planes for the removal of `target`, using a direct read of `machines`.
 pub(crate) fn counted(
     machines: &[TalosMachine],
     target: &str,
 ) -> ichor_rules::ApprovedControlPlanes {
-    let list = serde_json::json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachineList",
-        "metadata": {"resourceVersion": "1"}, "items": machines,
-    });
-    let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
-        let body = kube::client::Body::from(list.to_string().into_bytes());
-        async move { Ok::<_, std::convert::Infallible>(http::Response::new(body)) }
-    });
+    let api = Api::with_objects(machines.iter().map(|machine| json!(machine)));
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap()
         .block_on(async {
-            let client = kube::Client::new(service, "default");
-            let reader = ichor_k8s::DirectReader::new(client);
+            let reader = ichor_k8s::DirectReader::new(api.client());
             let machines = reader.machines_of("default", "demo").await.unwrap();
             ichor_rules::count::count(&machines, target, ichor_rules::count::Basis::Admission)
         })

@@ -141,18 +141,16 @@ fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use ichor_fake_kubernetes::{Api, Failure, RequestFault};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_restarting_api_server_is_reported_only_if_it_lasts_and_without_a_dump() {
-        let service = tower::service_fn(async |_: http::Request<kube::client::Body>| {
-            let body = br#"{"status": "Failure", "reason": "ServiceUnavailable", "message": "shutting down", "code": 503}"#;
-            http::Response::builder()
-                .status(503)
-                .body(kube::client::Body::from(body.to_vec()))
-        });
-        let (client, started) = (kube::Client::new(service, "default"), Instant::now());
-        let watch = changes::<ichor_api::TalosOperation>(client, None, "", None);
+        let (api, started) = (Api::default(), Instant::now());
+        let failure = Failure::new(503, "ServiceUnavailable", "shutting down");
+        api.intercept(move |_| Some(RequestFault::Fail(failure.clone())));
+        let watch = changes::<ichor_api::TalosOperation>(api.client(), None, "", None);
         let Some(Ok(Change::Interrupted(cause))) = Box::pin(watch).next().await else {
             panic!("the watch has ended");
         };
@@ -167,17 +165,13 @@ mod tests {
     async fn an_expired_watch_is_listed_again_promptly_and_without_a_warning() {
         assert_eq!(Reconnect::default().take(100).max(), Some(RECONNECT));
 
-        let service = tower::service_fn(async |request: http::Request<kube::client::Body>| {
-            let body = if request.uri().to_string().contains("watch=true") {
-                r#"{"type": "ERROR", "object": {"status": "Failure", "reason": "Expired", "message": "too old", "code": 410}}"#
-            } else {
-                r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#
-            };
-            let body = kube::client::Body::from(format!("{body}\n").into_bytes());
-            Ok::<_, std::convert::Infallible>(http::Response::new(body))
+        let (api, expired) = (Api::default(), Failure::new(410, "Expired", "too old"));
+        let event = serde_json::json!({"type": "ERROR", "object": expired.0});
+        api.intercept(move |request| {
+            let is_watch = request.uri().to_string().contains("watch=true");
+            is_watch.then(|| RequestFault::Respond(200, format!("{event}\n")))
         });
-        let api: Api<ichor_api::TalosOperation> = Api::all(kube::Client::new(service, "default"));
-        let watch = changes::<ichor_api::TalosOperation>(api.into_client(), None, "", None);
+        let watch = changes::<ichor_api::TalosOperation>(api.client(), None, "", None);
         let seen: Vec<_> = watch.take(2).map(Result::unwrap).collect().await;
         assert!(
             matches!(seen[..], [Change::All(_), Change::All(_)]),

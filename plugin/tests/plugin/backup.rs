@@ -1,9 +1,9 @@
 //! The `backup` commands, and backups in `status`, `why` and `doctor`.
 
+use ichor_fake_kubernetes::objects::condition;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{Cluster, OPERATION, condition};
-use crate::support::ichor;
+use crate::support::{Cluster, ichor};
 
 const KEY: &str = "demo/demo-2026-01-01T03:00:00Z.snap.zst.age";
 
@@ -19,7 +19,7 @@ pub fn configure(cluster: &Cluster) {
 }
 
 fn report(cluster: &Cluster, words: &str) -> Value {
-    serde_json::from_str(&ichor(&cluster.server, &format!("{words} -o json")).out).unwrap()
+    serde_json::from_str(&ichor(cluster, &format!("{words} -o json")).out).unwrap()
 }
 
 #[test]
@@ -29,13 +29,13 @@ fn history_lists_a_scheduled_backup_as_automatic() {
     let entry = &report(&cluster, "history")[0];
     assert_eq!(entry["key"], KEY);
     assert_eq!(entry["requestedBy"], "system:ichor:automatic");
-    let table = ichor(&cluster.server, "history -o wide").out;
+    let table = ichor(&cluster, "history -o wide").out;
     assert!(table.contains(KEY), "{table}");
-    assert!(!ichor(&cluster.server, "history").out.contains("backup"));
+    assert!(!ichor(&cluster, "history").out.contains("backup"));
 }
 
 fn doctor(cluster: &Cluster) -> String {
-    let out = ichor(&cluster.server, "doctor --timeout=0").out;
+    let out = ichor(cluster, "doctor --timeout=0").out;
     let line = out.lines().find(|line| line.contains("backups of demo"));
     line.unwrap().split(' ').next().unwrap().to_owned()
 }
@@ -51,11 +51,8 @@ fn create_requires_settings_and_names_no_destination() {
     );
     assert_eq!(cluster.writes(), [""; 0]);
     configure(&cluster);
-    assert_eq!(
-        cluster.json(0, "backup create tcl/demo -w")["operation"]["phase"],
-        "Complete"
-    );
-    assert_eq!(cluster.get(OPERATION)["spec"]["etcdSnapshot"], json!({}));
+    cluster.exits(0, "backup create tcl/demo");
+    assert_eq!(cluster.created()["spec"]["etcdSnapshot"], json!({}));
 }
 
 #[test]

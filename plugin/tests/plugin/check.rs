@@ -287,9 +287,9 @@ fn no_format_has_a_value_of_a_patch_or_active_markup() {
 
 #[test]
 fn config_plan_reads_a_directory_and_names_the_other_objects() {
-    let (repository, cluster) = (Repository::new(), crate::support::cluster::Cluster::start());
+    let (repository, cluster) = (Repository::new(), crate::support::Cluster::start());
     let ran = crate::support::ichor(
-        &cluster.server,
+        &cluster,
         &format!("config plan -f {}", repository.path("").display()),
     );
     assert_prints(

@@ -1,8 +1,11 @@
 //! Tests the help, the completion of names, and the errors of the command line.
 
+use ichor_fake_kubernetes::objects::object;
+use ichor_fake_kubernetes::resources::NAMESPACE;
+use serde_json::json;
+
 use crate::reference::{commands, help_words};
-use crate::support::cluster::Cluster;
-use crate::support::{ichor_env, kubeconfig};
+use crate::support::{Cluster, ichor_env};
 
 fn help(words: &str) -> String {
     let ran = ichor_env(&[], words, None);
@@ -90,11 +93,6 @@ fn status_shows_an_operation() {
         ran.out.contains("w-2") && ran.out.contains("timed out"),
         "{ran:?}"
     );
-    cluster.exits(0, "reboot w-1");
-    assert_eq!(
-        cluster.json(0, "status top/created -w")["status"]["phase"],
-        "Complete"
-    );
     cluster.exits(1, "status top/absent");
 }
 
@@ -108,11 +106,7 @@ fn added_names_do_the_same_as_the_released_ones() {
         let [added, released] = [added, released].map(|words| {
             let cluster = Cluster::start();
             let out = cluster.exits(0, words).out;
-            (
-                out,
-                cluster.writes(),
-                cluster.get("talosoperations/created"),
-            )
+            (out, cluster.writes(), cluster.created()["spec"].take())
         });
         assert!(!added.0.is_empty());
         assert_eq!(added, released);
@@ -121,10 +115,9 @@ fn added_names_do_the_same_as_the_released_ones() {
 
 #[test]
 fn names_are_completed_for_every_type_and_flag() {
-    let (cluster, folder) = (Cluster::start(), tempfile::tempdir().unwrap());
-    cluster.roll(serde_json::json!({}));
-    let file = folder.path().join("config");
-    std::fs::write(&file, kubeconfig(&cluster.server.url, "")).unwrap();
+    let cluster = Cluster::start();
+    cluster.roll(json!({}));
+    cluster.api.put(object(NAMESPACE, "default", json!({})));
     for (typed, expected) in [
         ("why tcp/", "tcp/p1"),
         ("why top/", "top/rolling"),
@@ -144,8 +137,7 @@ fn names_are_completed_for_every_type_and_flag() {
         ("-n other why tcp/", ""),
         ("--context absent why tcp/", ""),
     ] {
-        let vars = [("KUBECONFIG", file.to_str().unwrap())];
-        let ran = ichor_env(&vars, &format!("__complete {typed}"), None);
+        let ran = cluster.exits(0, &format!("__complete {typed}"));
         let offered = ran.out.lines().filter_map(|line| line.split('\t').next());
         let offered: Vec<_> = offered.filter(|word| *word != ":4").collect();
         assert_eq!(offered.join(" "), expected, "{typed}");

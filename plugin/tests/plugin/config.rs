@@ -1,10 +1,10 @@
 //! Tests `config plan`, and how `config diff`, `status`, `why` and `replace` treat patches.
 
+use ichor_fake_kubernetes::objects::condition;
 use ichor_machine_config::{Context, ParsedPatch, merge_all, wanted};
 use serde_json::{Value, json};
 
-use crate::support::cluster::{Cluster, condition};
-use crate::support::{Ran, ichor_asked};
+use crate::support::{Cluster, Ran, ichor_asked};
 
 const P1: &str = "talosconfigpatches/p1";
 
@@ -16,18 +16,13 @@ fn manifest(name: &str, mut spec: Value) -> Value {
 #[track_caller]
 fn plan(cluster: &Cluster, code: u8, input: impl ToString, flags: &str) -> Ran {
     let ran = ichor_asked(
-        &cluster.server,
+        cluster,
         &format!("config plan -f - {flags}"),
         Some(&input.to_string()),
     );
     assert_eq!(ran.code, code, "{ran:?}");
-    assert!(
-        cluster
-            .server
-            .asked()
-            .iter()
-            .all(|asked| asked.method == "GET" && !asked.uri.contains("secrets"))
-    );
+    assert_eq!(cluster.sent("^GET").len(), cluster.sent("").len());
+    assert!(cluster.sent("secrets").is_empty());
     ran
 }
 
@@ -60,10 +55,7 @@ fn record(cluster: &Cluster) {
         text,
     )
     .unwrap();
-    cluster.patch(
-        "talosmachines/w-1",
-        json!({"status": {"configuration": plan.entries}}),
-    );
+    cluster.patch_status("talosmachines/w-1", json!({"configuration": plan.entries}));
 }
 
 #[test]
@@ -211,7 +203,7 @@ fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
         (true, json!({"target": {"machines": ["w-2"]}}), "Release"),
     ] {
         let cluster = Cluster::start();
-        cluster.patch(P1, json!({"spec": {"adopt": adopt}}));
+        cluster.patch_spec(P1, json!({"adopt": adopt}));
         record(&cluster);
         let mut edited = cluster.get(P1);
         edited["spec"]
@@ -229,7 +221,7 @@ fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
 fn the_plan_of_an_unchanged_patch_keeps_its_meaning_from_an_earlier_release() {
     let cluster = Cluster::start();
     let text = "machine: {sysctls: {a: b}}\n---\n{apiVersion: v1alpha1, kind: SysfsConfig}";
-    cluster.patch(P1, json!({"spec": {"patch": text}}));
+    cluster.patch_spec(P1, json!({"patch": text}));
     let ready = || {
         json!({"status": {"conditions": [{
             "type": "Ready", "status": "True", "reason": "Applied", "message": "1 machines run with it",
@@ -244,7 +236,7 @@ fn the_plan_of_an_unchanged_patch_keeps_its_meaning_from_an_earlier_release() {
     assert!(plan(&cluster, 0, patch, "").out.contains("SysfsConfig"));
 
     let source = json!({"secretKeyRef": {"name": "s", "key": "k"}});
-    cluster.patch(P1, json!({"spec": {"patch": null, "patchFrom": source}}));
+    cluster.patch_spec(P1, json!({"patch": null, "patchFrom": source}));
     cluster.patch(P1, ready());
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"k": text}});
     let mut patch = cluster.get(P1);
@@ -283,7 +275,7 @@ fn plans_and_diffs_show_no_secret() {
         json!([["w-1", "w-2"], []])
     );
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"k": text}});
-    cluster.patch(P1, json!({"spec": {"patch": text}}));
+    cluster.patch_spec(P1, json!({"patch": text}));
     for flags in ["", "-o json"] {
         for ran in [
             plan(&cluster, 0, format!("{secret}\n---\n{patch}"), flags),
@@ -347,7 +339,7 @@ fn why_names_an_unusable_patch() {
     cluster.exits(0, "why");
     let mut ready = condition("Ready", "False", "Unusable");
     ready["message"] = json!("unknown field");
-    cluster.patch(P1, json!({"status": {"conditions": [ready]}}));
+    cluster.patch_status(P1, json!({"conditions": [ready]}));
     let out = cluster.exits(4, "why").out;
     assert!(out.contains("p1 is not applied: unknown field"), "{out}");
     cluster.exits(0, "why w-1");
@@ -358,7 +350,7 @@ fn why_names_an_unusable_patch() {
     let command = item["advice"]["command"].as_str().unwrap();
     let words = format!("{} -f -", command.trim_start_matches("kubectl ichor "));
     let corrected = "machine: {sysctls: {vm.swappiness: \"20\"}}";
-    let ran = ichor_asked(&cluster.server, &words, Some(corrected));
+    let ran = ichor_asked(&cluster, &words, Some(corrected));
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(cluster.writes().last().unwrap(), &format!("PATCH {P1}"));
 }
@@ -366,46 +358,29 @@ fn why_names_an_unusable_patch() {
 #[test]
 fn replace_keeps_the_old_machine_until_the_new_one_has_its_patches() {
     let cluster = Cluster::start();
-    cluster.exits(0, "approve w-new --yes");
-    let report = |kind, status, reason| {
-        let conditions = [
-            condition("Ready", "True", "Healthy"),
-            condition(kind, status, reason),
-        ];
-        cluster.patch(
-            "talosmachines/w-new",
-            json!({"status": {"conditions": conditions}}),
-        );
-    };
-    let is_removed = || {
-        cluster
-            .writes()
-            .iter()
-            .any(|write| write == "DELETE talosmachines/w-1")
-    };
-    let reads = || {
-        cluster
-            .server
-            .asked()
-            .iter()
-            .filter(|asked| asked.uri.contains("talosconfigpatches"))
-            .count()
-    };
+    cluster.add_worker("w-new");
+    let report = |other| cluster.set_conditions("tm/w-new", &[["Ready", "True", "Healthy"], other]);
     let words = "replace w-1 --with w-new --yes";
-    report("ConfigApplied", "False", "Refused");
+    report(["ConfigApplied", "False", "Refused"]);
     cluster.exits(4, words);
-    report("Schedulable", "True", "AcceptsPods");
-    let before = reads();
+    report(["Schedulable", "True", "AcceptsPods"]);
+    cluster.api.requests().clear();
     std::thread::scope(|scope| {
         let replacing = scope.spawn(|| cluster.exits(0, words));
-        while reads() < before + 2 && !replacing.is_finished() {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        let was_removed = is_removed();
-        report("ConfigApplied", "True", "Applied");
-        assert!(!was_removed);
+        let wait_for = |count, pattern| {
+            while cluster.sent(pattern).len() < count && !replacing.is_finished() {
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        };
+        wait_for(2, "talosconfigpatches");
+        let early = cluster.sent("DELETE");
+        report(["ConfigApplied", "True", "Applied"]);
+        wait_for(1, "talosmachines.*watch=true.*w-1");
+        cluster.remove("tm/w-1");
+        assert!(early.is_empty());
     });
-    assert!(is_removed());
+    assert_eq!(cluster.sent("DELETE").len(), 1);
+    assert_eq!(cluster.sent("DELETE .*/talosmachines/w-1").len(), 1);
 }
 
 #[test]

@@ -2,7 +2,10 @@
 
 use std::io::{Read as _, Write as _};
 
-use crate::support::{Server, ichor_env, kubeconfig};
+use ichor_fake_kubernetes::objects::{cluster, patched};
+use serde_json::json;
+
+use crate::support::{Cluster, ichor_env, kubeconfig};
 
 struct Files {
     folder: tempfile::TempDir,
@@ -22,61 +25,59 @@ impl Files {
     }
 }
 
-fn two(one: &Server, other: &Server) -> String {
+fn two(one: &Cluster, other: &Cluster) -> String {
     format!(
         "{}- name: two\n  context:\n    cluster: c-two\n    user: u-one\n    namespace: elsewhere\n",
-        kubeconfig(&one.url, "").replace(
+        kubeconfig(&one.listener.url, "").replace(
             "users:",
             &format!(
                 "- name: c-two\n  cluster:\n    server: {}\nusers:",
-                other.url
+                other.listener.url
             )
         )
     )
 }
 
-fn header(server: &Server, name: &str) -> Vec<String> {
-    server
-        .asked()
-        .first()
-        .and_then(|a| a.headers.get(name).cloned())
-        .unwrap_or_default()
+/// The values of a header, which every request must have alike.
+fn header(server: &Cluster, name: &str) -> Vec<String> {
+    let values = |request: &http::Request<_>| {
+        let values = request.headers().get_all(name).iter();
+        values
+            .map(|value| value.to_str().unwrap().to_owned())
+            .collect()
+    };
+    let mut all: Vec<Vec<String>> = server.sent("").iter().map(values).collect();
+    all.dedup();
+    assert_eq!(all.len(), 1, "{all:?}");
+    all.remove(0)
 }
 
 #[test]
 fn requests_use_the_selected_context_and_its_namespace() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Cluster::empty(), Cluster::empty());
     let files = Files::new();
     let file = files.write("config", &two(&one, &other));
+    for namespace in ["elsewhere", "third"] {
+        let fields = json!({"metadata": {"namespace": namespace}});
+        other.api.put(patched(cluster("demo"), fields));
+    }
     let ran = ichor_env(&[("KUBECONFIG", &file)], "status --context two", None);
-    assert_eq!(
-        ran.code, 1,
-        "nothing of Ichor's is in that namespace there: {ran:?}"
-    );
-    assert!(one.asked().is_empty());
-    let election = "/namespaces/ichor-system/leases/ichor-agent";
-    assert!(
-        other
-            .asked()
-            .iter()
-            .all(|a| a.uri.contains("/namespaces/elsewhere/") || a.uri.ends_with(election)),
-        "{:?}",
-        other.asked()
-    );
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(one.sent("").is_empty());
+    let stays_in = |namespace| {
+        let expected = other.sent(&format!(
+            "/namespaces/({namespace}/|ichor-system/leases/ichor-agent$)"
+        ));
+        let all = std::mem::take(&mut *other.api.requests());
+        assert!(all.len() > 1 && all.len() == expected.len(), "{all:?}");
+    };
+    stays_in("elsewhere");
     ichor_env(
         &[("KUBECONFIG", &file)],
         "status --context two -n third",
         None,
     );
-    assert!(
-        other
-            .asked()
-            .iter()
-            .rfind(|a| !a.uri.ends_with(election))
-            .unwrap()
-            .uri
-            .contains("/namespaces/third/")
-    );
+    stays_in("third");
     let ran = ichor_env(&[("KUBECONFIG", &file)], "status --context three", None);
     assert_eq!(ran.code, 1);
     assert!(
@@ -88,26 +89,26 @@ fn requests_use_the_selected_context_and_its_namespace() {
 
 #[test]
 fn kubeconfig_files_are_merged_and_the_first_wins() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Cluster::empty(), Cluster::empty());
     let files = Files::new();
     let first = files.write(
         "first",
         "apiVersion: v1\nkind: Config\ncurrent-context: one\n",
     );
-    let second = files.write("second", &kubeconfig(&one.url, ""));
-    let third = files.write("third", &kubeconfig(&other.url, ""));
+    let second = files.write("second", &kubeconfig(&one.listener.url, ""));
+    let third = files.write("third", &kubeconfig(&other.listener.url, ""));
     let missing = format!("{first}.missing");
     let list = std::env::join_paths([&first, &missing, &second, &third]).unwrap();
     let ran = ichor_env(&[("KUBECONFIG", list.to_str().unwrap())], "version", None);
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(!one.asked().is_empty() && other.asked().is_empty());
+    assert!(!one.sent("").is_empty() && other.sent("").is_empty());
     // The flag overrides the variable, and its file must exist.
     let ran = ichor_env(
         &[("KUBECONFIG", &second)],
         &format!("version --kubeconfig {third}"),
         None,
     );
-    assert_eq!((ran.code, other.asked().is_empty()), (0, false));
+    assert_eq!((ran.code, other.sent("").is_empty()), (0, false));
     assert_eq!(
         ichor_env(
             &[("KUBECONFIG", &second)],
@@ -121,10 +122,10 @@ fn kubeconfig_files_are_merged_and_the_first_wins() {
 
 #[test]
 fn home_kubeconfig_is_the_last_fallback() {
-    let server = Server::start();
+    let server = Cluster::empty();
     let files = Files::new();
     std::fs::create_dir(files.folder.path().join(".kube")).unwrap();
-    files.write(".kube/config", &kubeconfig(&server.url, ""));
+    files.write(".kube/config", &kubeconfig(&server.listener.url, ""));
     let home = files.folder.path().to_str().unwrap();
     assert_eq!(ichor_env(&[("HOME", home)], "version", None).code, 0);
     let ran = ichor_env(
@@ -142,32 +143,30 @@ fn home_kubeconfig_is_the_last_fallback() {
 
 #[test]
 fn impersonation_is_sent_with_every_request() {
-    let server = Server::start();
+    let server = Cluster::empty();
     let files = Files::new();
-    let file = files.write("config", &kubeconfig(&server.url, ""));
+    let file = files.write("config", &kubeconfig(&server.listener.url, ""));
     ichor_env(
         &[("KUBECONFIG", &file)],
         "version --as alice --as-group g1 --as-group g2 --as-uid 7 --as-user-extra reason=x",
         None,
     );
-    assert_eq!(server.asked().len(), 2);
-    for asked in server.asked() {
-        assert_eq!(asked.headers["impersonate-user"], ["alice"]);
-        assert_eq!(asked.headers["impersonate-group"], ["g1", "g2"]);
-        assert_eq!(asked.headers["impersonate-uid"], ["7"]);
-        assert_eq!(asked.headers["impersonate-extra-reason"], ["x"]);
-        assert_eq!(asked.headers["authorization"], ["Bearer token-one"]);
-    }
+    assert_eq!(server.sent("").len(), 2);
+    assert_eq!(header(&server, "impersonate-user"), ["alice"]);
+    assert_eq!(header(&server, "impersonate-group"), ["g1", "g2"]);
+    assert_eq!(header(&server, "impersonate-uid"), ["7"]);
+    assert_eq!(header(&server, "impersonate-extra-reason"), ["x"]);
+    assert_eq!(header(&server, "authorization"), ["Bearer token-one"]);
 }
 
 #[test]
 fn flags_override_the_kubeconfig_and_work_without_one() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Cluster::empty(), Cluster::empty());
     let files = Files::new();
-    let file = files.write("config", &kubeconfig(&one.url, ""));
-    let words = format!("version --server {} --token t2", other.url);
+    let file = files.write("config", &kubeconfig(&one.listener.url, ""));
+    let words = format!("version --server {} --token t2", other.listener.url);
     assert_eq!(ichor_env(&[("KUBECONFIG", &file)], &words, None).code, 0);
-    assert!(one.asked().is_empty());
+    assert!(one.sent("").is_empty());
     assert_eq!(header(&other, "authorization"), ["Bearer t2"]);
     assert_eq!(ichor_env(&[], &words, None).code, 0);
 }
@@ -223,7 +222,7 @@ fn kubeconfig_proxy_overrides_the_environment() {
 }
 
 #[cfg(unix)]
-fn exec_config(files: &Files, server: &Server, script: &str, more: &str) -> String {
+fn exec_config(files: &Files, server: &Cluster, script: &str, more: &str) -> String {
     use std::os::unix::fs::PermissionsExt as _;
     let plugin = files.write("plugin.sh", &format!("#!/bin/sh\n{script}\n"));
     std::fs::set_permissions(&plugin, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -232,14 +231,14 @@ fn exec_config(files: &Files, server: &Server, script: &str, more: &str) -> Stri
     );
     files.write(
         "config",
-        &kubeconfig(&server.url, "").replace("    token: token-one\n", &user),
+        &kubeconfig(&server.listener.url, "").replace("    token: token-one\n", &user),
     )
 }
 
 #[cfg(unix)]
 #[test]
 fn credential_plugins_receive_cluster_info() {
-    let server = Server::start();
+    let server = Cluster::empty();
     let files = Files::new();
     let script = r#"case "$KUBERNETES_EXEC_INFO" in *'"server"'*) token=knows-the-cluster;; *) token=does-not;; esac
 echo "{\"apiVersion\":\"client.authentication.k8s.io/v1\",\"kind\":\"ExecCredential\",\"status\":{\"token\":\"$token\"}}""#;
@@ -255,7 +254,7 @@ echo "{\"apiVersion\":\"client.authentication.k8s.io/v1\",\"kind\":\"ExecCredent
 #[cfg(unix)]
 #[test]
 fn static_token_skips_the_credential_plugin() {
-    let server = Server::start();
+    let server = Cluster::empty();
     let files = Files::new();
     let file = exec_config(&files, &server, "exit 1", "    token: static\n");
     let ran = ichor_env(&[("KUBECONFIG", &file)], "version", None);
@@ -266,7 +265,7 @@ fn static_token_skips_the_credential_plugin() {
 #[cfg(unix)]
 #[test]
 fn interactive_credential_plugin_requires_a_terminal() {
-    let server = Server::start();
+    let server = Cluster::empty();
     let files = Files::new();
     let file = exec_config(&files, &server, "read answer; exit 1", "");
     let text = std::fs::read_to_string(&file)

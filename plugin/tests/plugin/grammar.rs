@@ -1,12 +1,14 @@
 //! Walks every command, and checks that all share one grammar.
 
 use clap::{Arg, Command};
+use ichor_fake_kubernetes::objects::object;
+use ichor_fake_kubernetes::resources::HISTORY;
 use kubectl_ichor::cli::{help, parsed};
+use serde_json::json;
 
 use crate::output_formats::CASES;
 use crate::reference::commands;
-use crate::support::cluster::Cluster;
-use crate::support::ichor_env;
+use crate::support::{Cluster, ichor_env};
 
 /// Commands that write, but have no `--dry-run`.
 const NO_DRY_RUN: [(&str, &str); 6] = [
@@ -210,18 +212,13 @@ fn a_request_that_the_agent_would_ignore_is_refused() {
         ("v0.2.0", "start tcp/p1 -y"),
     ] {
         let cluster = Cluster::start();
-        cluster.patch(
-            "talosclusters/demo",
-            serde_json::json!({"status": {"agentVersion": version}}),
-        );
+        cluster.patch_status("talosclusters/demo", json!({"agentVersion": version}));
         assert!(cluster.exits(3, line).err.contains("too old"));
         assert_eq!(cluster.writes(), [""; 0]);
         if version == "v0.2.0" {
-            let history = serde_json::json!({"metadata": {"name": "demo"}, "spec": {}});
             cluster
-                .world()
-                .objects
-                .insert("taloshistories/demo".into(), history);
+                .api
+                .put(object(HISTORY, "demo", json!({"spec": {}})));
             cluster.exits(0, line);
         }
     }

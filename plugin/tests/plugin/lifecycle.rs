@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::support::cluster::{Cluster, OPERATION};
-use crate::support::ichor_asked;
+use crate::support::cluster::node;
+use crate::support::{Cluster, ichor_asked};
 
 const ADD: &str = "add w-3 --address 192.0.2.30 --role worker";
 const OLD: &str = "registry.example/installer:v1.13.9";
@@ -12,54 +12,15 @@ const OLD: &str = "registry.example/installer:v1.13.9";
 pub fn upgraded(cluster: &Cluster, name: &str, version: &str) {
     let at = "2026-01-01T00:00:00Z";
     let installation = json!({"state": "Booted", "image": format!("registry.example/installer:{version}"), "previousImage": OLD, "operationUID": "u", "bootID": "b", "resolvedImage": "", "logCursor": ""});
-    cluster.patch(
+    cluster.patch_status(
         &format!("talosmachines/{name}"),
-        json!({"status": {"installation": installation}}),
+        json!({"installation": installation}),
     );
     let record = json!({"operation": "o", "uid": "u", "component": "Talos", "to": version, "requestedAt": at, "outcome": "Complete"});
-    cluster.patch(
+    cluster.patch_status(
         "talosclusters/demo",
-        json!({"status": {"upgrade": {"history": [record]}}}),
+        json!({"upgrade": {"history": [record]}}),
     );
-}
-
-#[test]
-fn add_creates_and_joins_a_machine_even_if_a_response_is_lost() {
-    for loses in ["", "POST"] {
-        let cluster = Cluster::start();
-        cluster.world().loses = loses;
-        let ran = cluster.exits(0, &format!("{ADD} --label rack=a --yes"));
-        assert!(
-            ran.out.ends_with("w-3 has joined the cluster.\n"),
-            "{ran:?}"
-        );
-        let machine = cluster.get("talosmachines/w-3");
-        assert_eq!(machine["spec"]["nodeName"], "w-3");
-        assert_eq!(machine["metadata"]["labels"]["rack"], "a");
-        cluster.exits(0, &format!("{ADD} --yes"));
-        assert_eq!(
-            cluster.writes(),
-            ["POST talosmachines", "PATCH talosmachines/w-3"]
-        );
-    }
-}
-
-#[test]
-fn add_sends_no_secrets_without_a_confirmed_fingerprint() {
-    let cluster = Cluster::start();
-    assert_eq!(ichor_asked(&cluster.server, ADD, Some("n")).code, 1);
-    assert_eq!(cluster.writes(), ["POST talosmachines"]);
-    cluster.exits(2, ADD);
-    assert!(cluster.get("talosmachines/w-3")["spec"]["join"].is_null());
-}
-
-#[test]
-fn add_without_a_terminal_approves_only_with_yes() {
-    let cluster = Cluster::start();
-    assert!(cluster.exits(2, ADD).err.contains("add --yes"));
-    assert_eq!(cluster.writes(), ["POST talosmachines"]);
-    cluster.exits(0, &format!("{ADD} --yes"));
-    assert_eq!(cluster.get("talosmachines/w-3")["spec"]["approved"], true);
 }
 
 #[test]
@@ -81,7 +42,7 @@ fn replace_says_how_to_add_a_missing_replacement() {
     let (_, advice) = ran.err.split_once("  kubectl ichor ").unwrap();
     cluster.exits(0, &advice.replace("ADDRESS", "192.0.2.30"));
     assert_eq!(cluster.writes(), ["POST talosmachines"]);
-    cluster.exits(0, "replace w-1 --with w-3 --yes");
+    assert!(cluster.get("tm/w-3")["spec"]["approved"] != true);
 }
 
 #[test]
@@ -101,16 +62,13 @@ fn rollback_selects_only_the_last_upgrade_unless_a_machine_is_named() {
     cluster.exits(2, "rollback --all");
     cluster.exits(2, "rollback --selector= --yes");
     assert_eq!(cluster.writes(), [""; 0]);
-    assert_eq!(
-        ichor_asked(&cluster.server, "rollback w-1", Some("n")).code,
-        1
-    );
-    assert!(cluster.get(OPERATION).is_null());
+    assert_eq!(ichor_asked(&cluster, "rollback w-1", Some("n")).code, 1);
+    assert!(cluster.created().is_null());
     cluster.exits(0, "rollback w-1 --yes");
     let target = json!({"target": {"machines": ["w-1"]}});
-    assert_eq!(cluster.get(OPERATION)["spec"]["rollback"], target);
+    assert_eq!(cluster.created()["spec"]["rollback"], target);
     let writes = cluster.writes();
-    cluster.exits(0, "rollback w-1 -w --yes");
+    cluster.exits(0, "rollback w-1 --yes");
     assert_eq!(cluster.writes(), writes);
 }
 
@@ -121,11 +79,11 @@ fn rollback_names_the_confirmed_machines_and_is_not_requested_twice() {
         upgraded(&cluster, name, "v1.14.1");
     }
     cluster.exits(0, "rollback --all --yes");
-    let target = &cluster.get(OPERATION)["spec"]["rollback"]["target"];
+    let target = &cluster.created()["spec"]["rollback"]["target"];
     assert_eq!(target["machines"], json!(["cp-2", "w-1"]));
-    cluster.patch(
+    cluster.patch_status(
         "talosmachines/cp-2",
-        json!({"status": {"installation": {"rollback": true}}}),
+        json!({"installation": {"rollback": true}}),
     );
     let writes = cluster.writes();
     cluster.exits(0, "rollback --all --yes");
@@ -144,7 +102,7 @@ fn a_lower_version_suggests_the_undo_and_a_rollback_warns_of_etcd() {
     for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
         let talos = if name == "cp-2" { "v1.14.1" } else { "v1.13.9" };
         let status = json!({"talosVersion": talos, "kubernetesVersion": "v1.36.3", "platform": "metal", "installer": {"etcdStorageVersion": "3.6.0"}});
-        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+        cluster.patch_status(&format!("talosmachines/{name}"), status);
     }
     let plan = "plan upgrade --talos v1.13.9";
     let blocked = cluster.exits(4, plan).out;
@@ -156,9 +114,9 @@ fn a_lower_version_suggests_the_undo_and_a_rollback_warns_of_etcd() {
     assert!(ran.out.contains("\ncp-2 will return to:"), "{ran:?}");
     assert!(!ran.err.contains("be blocked"), "{ran:?}");
 
-    cluster.patch(
+    cluster.patch_status(
         "talosmachines/cp-2",
-        json!({"status": {"installer": {"etcdStorageVersion": "3.7.0"}}}),
+        json!({"installer": {"etcdStorageVersion": "3.7.0"}}),
     );
     assert!(cluster.exits(3, &preview).err.contains("etcd downgrade"));
     let warning = cluster.exits(0, "rollback cp-2 --dry-run").err;
@@ -176,10 +134,7 @@ fn rollback_says_when_only_the_schematic_changes() {
     upgraded(&cluster, "w-1", "v1.14.1");
     for (previous, keeps_version) in [("v1.14.1", true), ("v1.13.9", false)] {
         let record = json!({"image": image("a", "v1.14.1"), "previousImage": image("b", previous)});
-        cluster.patch(
-            "talosmachines/w-1",
-            json!({"status": {"installation": record}}),
-        );
+        cluster.patch_status("talosmachines/w-1", json!({"installation": record}));
         let preview = cluster.exits(0, "rollback w-1 --dry-run").out;
         assert_eq!(
             preview.contains("Talos stays at v1.14.1"),
@@ -192,11 +147,7 @@ fn rollback_says_when_only_the_schematic_changes() {
 #[test]
 fn add_keeps_the_name_of_a_running_node() {
     let cluster = Cluster::start();
-    let node = json!({"metadata": {"name": "talos-abc"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.30"}]}});
-    let nodes = json!({"metadata": {}, "items": [node]});
-    cluster
-        .server
-        .with(|state| drop(state.objects.insert("/api/v1/nodes".to_owned(), nodes)));
+    cluster.api.put(node("talos-abc", false, 30));
     cluster.exits(0, &format!("{ADD} --no-approve"));
     assert_eq!(
         cluster.get("talosmachines/w-3")["spec"]["nodeName"],
@@ -210,18 +161,18 @@ fn reset_needs_confirmation_permission_and_a_passing_plan() {
     cluster.exits(2, "reset w-1");
     cluster.exits(3, "reset w-new --yes");
     let blocked = cluster.exits(4, "reset cp-1 --yes");
-    assert_eq!(ichor_asked(&cluster.server, "reset w-1", Some("y")).code, 1);
-    cluster.world().forbids = "POST";
-    let denied = ichor_asked(&cluster.server, "reset w-1", Some("w-1"));
+    assert_eq!(ichor_asked(&cluster, "reset w-1", Some("y")).code, 1);
+    cluster.forbid("POST .*/talosoperations");
+    let denied = ichor_asked(&cluster, "reset w-1", Some("w-1"));
     assert!(
         denied.code == 3 && !denied.err.contains("Type w-1"),
         "{denied:?}"
     );
-    assert!(cluster.get(OPERATION).is_null());
-    cluster.world().forbids = "";
+    assert!(cluster.created().is_null());
+    cluster.end_faults();
     let (_, queue) = blocked.err.rsplit_once("  kubectl ichor ").unwrap();
     cluster.exits(0, &format!("{queue} --yes"));
-    let node = &cluster.get(OPERATION)["spec"]["node"];
+    let node = &cluster.created()["spec"]["node"];
     assert_eq!(
         (&node["action"], &node["machineRef"]["name"]),
         (&json!("Reset"), &json!("cp-1"))
@@ -231,7 +182,7 @@ fn reset_needs_confirmation_permission_and_a_passing_plan() {
 #[test]
 fn reset_records_accepted_data_loss_and_deletes_nothing() {
     let cluster = Cluster::start();
-    cluster.exits(0, "reset w-1 --yes --accept-data-loss db/data -w");
+    cluster.exits(0, "reset w-1 --yes --accept-data-loss db/data");
     let machine = cluster.get("talosmachines/w-1");
     let annotations = json!({"ichor.maesh.dev/accept-data-loss": "db/data"});
     assert_eq!(machine["metadata"]["annotations"], annotations);

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::reference::commands;
-use crate::support::cluster::Cluster;
-use crate::support::{Ran, ichor};
+use crate::support::{Cluster, Ran, ichor};
 
 /// Commands whose output is help, shell code, completion candidates or that of another program.
 const NOT_REPORTS: [&str; 6] = [
@@ -151,6 +150,12 @@ pub const CASES: &[(&str, &[&str], bool)] = &[
     ("version", &["", "--client"], false),
 ];
 
+/// Whether the command waits for the agent. The scenario `output_formats` runs those cases.
+fn needs_agent(command: &str, arguments: &str) -> bool {
+    let follows = ["add", "replace"].contains(&command) || arguments.split(' ').any(|a| a == "-w");
+    follows && !arguments.contains("--dry-run")
+}
+
 /// Runs each case on a new cluster, and reports all that `is_right` rejects.
 fn check_all(flags: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
     let folder = tempfile::tempdir().unwrap();
@@ -164,7 +169,13 @@ fn check_all(flags: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
         .unwrap();
     for (command, variants, changes) in CASES {
         let is_dry = flags.contains("--dry-run");
-        let applies = |arguments: &&&str| !is_dry || (*changes && !arguments.contains("--dry-run"));
+        let applies = |arguments: &&&str| {
+            if is_dry {
+                *changes && !arguments.contains("--dry-run")
+            } else {
+                !needs_agent(command, arguments)
+            }
+        };
         for arguments in variants.iter().filter(applies) {
             let cluster = Cluster::start();
             cluster.pause_a_reboot();
@@ -177,26 +188,26 @@ fn check_all(flags: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
                     format!("factory.test/installer/{}", ichor_upgrade::EMPTY_SCHEMATIC);
                 let installers = ["controlplane", "worker"]
                     .map(|role| json!({"target": {"role": role}, "repository": repository}));
-                cluster.patch("talosclusters/demo", json!({"spec": {"talos": {"version": "v1.14.1"}, "upgrades": {"installers": installers}}}));
+                cluster.patch_spec("talosclusters/demo", json!({"talos": {"version": "v1.14.1"}, "upgrades": {"installers": installers}}));
             }
             if matches!(*command, "rollback" | "undo") {
                 crate::lifecycle::upgraded(&cluster, "w-1", "v1.14.1");
             }
             cluster.patch(
                 "talosmachines/cp-new",
-                json!({"metadata": {"deletionTimestamp": at}}),
+                json!({"metadata": {"deletionTimestamp": at, "finalizers": ["example.com/keep"]}}),
             );
             let removal = json!({"machine": "gone", "uid": "u", "requestedAt": at, "finishedAt": at, "outcome": "Wiped"});
             let hold = (*command == "resume").then(|| json!({"hold": "t2"}));
-            cluster.patch(
+            cluster.patch_status(
                 "talosclusters/demo",
-                json!({"status": {"removals": [removal], "restoreDetection": hold}}),
+                json!({"removals": [removal], "restoreDetection": hold}),
             );
             let arguments = arguments
                 .replace("URL", &factory.url)
                 .replace("FILE", file.to_str().unwrap());
             let words = format!("{command} {arguments} {flags}");
-            let ran = ichor(&cluster.server, &words);
+            let ran = ichor(&cluster, &words);
             if !is_right(&ran, *changes, &cluster) {
                 failures.push(format!("{words}: {ran:?}"));
             }
@@ -271,11 +282,12 @@ fn no_dry_run_writes_and_only_a_server_dry_run_sends_the_change() {
         ran.code == 0 && cluster.writes().is_empty()
     });
     check_all("-o json --dry-run=server", |ran, _, cluster| {
-        let mut writes = cluster.server.asked();
-        writes.retain(|asked| asked.method != "GET" && !asked.uri.contains("reviews"));
+        let mut writes = cluster.sent("^(POST|PUT|PATCH|DELETE) ");
+        writes.retain(|write| !write.uri().path().ends_with("reviews"));
         ran.code == 0
-            && writes
-                .iter()
-                .all(|w| w.uri.contains("dryRun=All") || w.body["dryRun"] == json!(["All"]))
+            && writes.iter().all(|write| {
+                write.uri().to_string().contains("dryRun=All")
+                    || write.body()["dryRun"] == json!(["All"])
+            })
     });
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use base64::Engine as _;
+use ichor_fake_kubernetes::RequestFault;
+use ichor_fake_kubernetes::objects::object;
+use ichor_fake_kubernetes::resources::{CORE_EVENT, LEASE, POD, SECRET};
 use proptest::prelude::*;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::cluster::Cluster;
-use crate::support::{Ran, ichor, status};
+use crate::diagnosis::ago;
+use crate::support::{Cluster, Ran};
 
-const PODS: &str = "/api/v1/namespaces/ichor-system/pods";
 const MESSAGE: &str = "failed to drain w-1 after 2m30s: 3 pods remain on Talos v1.14.1";
 
 /// Runs the command, and unpacks its archive.
@@ -29,49 +31,33 @@ fn report(cluster: &Cluster) -> (Ran, BTreeMap<String, String>) {
     (ran, files)
 }
 
-fn serve(cluster: &Cluster, path: &str, object: Value) {
-    cluster
-        .server
-        .with(|state| drop(state.objects.insert(path.to_owned(), object)));
-}
-
-fn serve_list(cluster: &Cluster, path: &str, item: Value) {
-    serve(cluster, path, json!({"metadata": {}, "items": [item]}));
-}
-
 /// Puts `message` wherever the agent, Talos or Kubernetes write free text.
 fn quote_everywhere(cluster: &Cluster, message: &str) {
     let conditions = json!([{"type": "Ready", "status": "False", "reason": "NodeNotReady", "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
-    cluster.patch(
+    cluster.patch_status(
         "talosmachines/w-1",
-        json!({"status": {"conditions": conditions, "fieldOfALaterRelease": message}}),
+        json!({"conditions": conditions, "fieldOfALaterRelease": message}),
     );
-    cluster.patch(
-        "talosconfigpatches/p1",
-        json!({"status": {"conditions": conditions}}),
-    );
+    cluster.patch_status("talosconfigpatches/p1", json!({"conditions": conditions}));
     cluster.roll(json!({"phase": "Paused", "message": message}));
-    let event = json!({"involvedObject": {"kind": "TalosMachine", "name": "w-1"}, "type": "Warning", "reason": "DrainFailed", "message": message});
+    let recent = json!({"metadata": {"creationTimestamp": ago(0)}});
+    cluster.patch("top/rolling", recent);
     for namespace in ["default", "ichor-system"] {
-        serve_list(
-            cluster,
-            &format!("/api/v1/namespaces/{namespace}/events"),
-            event.clone(),
-        );
+        let involved = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "name": "w-1"});
+        let event = json!({"metadata": {"namespace": namespace}, "involvedObject": involved, "type": "Warning", "reason": "DrainFailed", "message": message});
+        cluster.api.put(object(CORE_EVENT, "drain", event));
     }
-    let lease = json!({"metadata": {"name": "ichor-demo", "annotations": {"ichor.maesh.dev/note": message}}});
-    serve_list(
-        cluster,
-        "/apis/coordination.k8s.io/v1/namespaces/default/leases",
-        lease,
-    );
+    let lease = json!({"metadata": {"annotations": {"ichor.maesh.dev/note": message}}});
+    cluster.api.put(object(LEASE, "ichor-demo", lease));
     let container = json!({"name": "agent", "args": ["run", message], "env": [{"name": "A", "value": message}]});
     let state = json!({"name": "agent", "restartCount": 1, "lastState": {"terminated": {"message": message}}});
-    let pod = json!({"metadata": {"name": "agent-1"}, "spec": {"containers": [container]}, "status": {"containerStatuses": [state]}});
-    serve_list(cluster, PODS, pod);
+    let metadata =
+        json!({"namespace": "ichor-system", "labels": {"app.kubernetes.io/name": "ichor-agent"}});
+    let pod = json!({"metadata": metadata, "spec": {"containers": [container]}, "status": {"containerStatuses": [state]}});
+    cluster.api.put(object(POD, "agent-1", pod));
     let record = json!({"timestamp": "2026-01-01T00:00:00.123456Z", "level": "WARN", "target": "ichor_agent::drain", "fields": {"message": message, "name": message, "error": format!("{message:?}")}});
     let log = format!("{record}\nthread panicked: {message}\n");
-    serve(cluster, &format!("{PODS}/agent-1/log"), log.into());
+    cluster.always("/pods/agent-1/log", RequestFault::Respond(200, log));
 }
 
 /// Puts `value` in a patch, and wherever a patch is copied or recorded.
@@ -94,7 +80,7 @@ fn record(cluster: &Cluster, value: &str) {
     let change = json!({"map": "machine.certSANs", "key": value, "value": value});
     let entry = json!({"map": "machine.env", "key": value, "value": value, "before": value, "found": value, "replaces": [value], "saved": [value], "previous": {"value": value}, "state": "Applied"});
     let status = json!({"configuration": [entry], "pendingBootChanges": [change], "installer": {"endangeredKernelArgs": [value]}});
-    cluster.patch("talosmachines/w-2", json!({"status": status}));
+    cluster.patch_status("talosmachines/w-2", status);
 }
 
 fn secret() -> impl Strategy<Value = String> {
@@ -128,11 +114,9 @@ proptest! {
         let cluster = Cluster::start();
         patch_with(&cluster, in_patch);
         record(&cluster, in_record);
-        let stored = json!({"metadata": {"name": "c"}, "stringData": {"patch": in_secret}});
-        serve(&cluster, "/api/v1/namespaces/default/secrets/c", stored.clone());
-        serve_list(&cluster, "/api/v1/namespaces/default/secrets", stored);
+        cluster.api.put(object(SECRET, "c", json!({"stringData": {"patch": in_secret}})));
         let gitops = json!({"repository": format!("https://git:{in_url}@git.example/infra.git")});
-        cluster.patch("talosclusters/demo", json!({"spec": {"gitops": gitops}}));
+        cluster.patch_spec("talosclusters/demo", json!({"gitops": gitops}));
         quote_everywhere(&cluster, &secrets.each_ref().map(|secret| quoted(secret)).join(" "));
 
         let (ran, files) = report(&cluster);
@@ -149,7 +133,7 @@ proptest! {
             }
         }
         // The result cannot depend on whether the user may read Secrets.
-        prop_assert!(cluster.server.asked().iter().all(|asked| !asked.uri.contains("secrets")));
+        prop_assert!(cluster.sent("secrets").is_empty());
     }
 }
 
@@ -177,10 +161,7 @@ fn a_schematic_cannot_be_downloaded_with_what_a_report_keeps() {
     let (cluster, id) = (Cluster::start(), "0123456789abcdef".repeat(4));
     let image = format!("factory.talos.dev/installer/{id}:v1.14.1");
     let installer = json!({"schematic": id, "installedImage": image});
-    cluster.patch(
-        "talosmachines/w-2",
-        json!({"status": {"installer": installer}}),
-    );
+    cluster.patch_status("talosmachines/w-2", json!({"installer": installer}));
     quote_everywhere(&cluster, &format!("failed to pull {image}"));
     let (_, files) = report(&cluster);
     assert!(
@@ -213,24 +194,14 @@ fn a_report_keeps_what_a_maintainer_needs() {
     ] {
         assert!(files[name].contains(expected), "{name}: {}", files[name]);
     }
-    assert_eq!(cluster.server.writes(), [""; 0]);
+    assert_eq!(cluster.writes(), [""; 0]);
 }
 
 #[test]
 fn forbidden_logs_are_reported_as_missing() {
     let cluster = Cluster::start();
+    cluster.forbid("/log");
     quote_everywhere(&cluster, MESSAGE);
-    cluster.server.with(|state| {
-        let mut respond = state.fault.take().unwrap();
-        state.fault = Some(Box::new(move |asked| {
-            let denied = (403, status(403, "Forbidden", "forbidden"));
-            asked
-                .uri
-                .contains("/log?")
-                .then_some(denied)
-                .or_else(|| respond(asked))
-        }));
-    });
     let (ran, files) = report(&cluster);
     assert!(ran.err.contains("agent/agent-1.log is missing"), "{ran:?}");
     assert!(files["missing.txt"].contains("pods/log"), "{files:?}");
@@ -242,11 +213,7 @@ fn no_file_is_overwritten() {
     let (cluster, folder) = (Cluster::start(), tempfile::tempdir().unwrap());
     let path = folder.path().join("mine");
     std::fs::write(&path, "mine").unwrap();
-    let ran = ichor(
-        &cluster.server,
-        &format!("report --file {}", path.display()),
-    );
-    assert_eq!(ran.code, 1, "{ran:?}");
+    cluster.exits(1, &format!("report --file {}", path.display()));
     assert_eq!(std::fs::read_to_string(path).unwrap(), "mine");
     assert_eq!(folder.path().read_dir().unwrap().count(), 1);
 }

@@ -4,13 +4,13 @@ mod reports;
 
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosMachine, names};
+use ichor_fake_kubernetes::objects::{condition, object, patched};
+use ichor_fake_kubernetes::resources::NODE;
 use serde_json::{Value, json};
 
-use crate::diagnosis::{list, put};
-use crate::support::cluster::{Cluster, OPERATION, condition};
-use crate::support::{ichor, ichor_asked};
+use crate::support::cluster::DEMO;
+use crate::support::{Cluster, ichor, ichor_asked};
 
-const DEMO: &str = "talosclusters/demo";
 const ROLLING: &str = "talosoperations/rolling";
 
 /// The workers `w-1`, `w-2`, `w-3` and `w-10`, of which two may be unavailable.
@@ -18,19 +18,16 @@ fn cluster() -> Cluster {
     let cluster = Cluster::start();
     cluster.add_worker("w-3");
     cluster.add_worker("w-10");
-    cluster.patch(
-        DEMO,
-        json!({"spec": {"workers": {"maxUnavailable": "50%"}}}),
-    );
+    cluster.patch_spec(DEMO, json!({"workers": {"maxUnavailable": "50%"}}));
     cluster
 }
 
 fn power_off(cluster: &Cluster, name: &str) {
     let mut ready = condition("Ready", "False", "NodeUnreachable");
     ready["message"] = json!("the Talos API is unreachable");
-    cluster.patch(
+    cluster.patch_status(
         &format!("talosmachines/{name}"),
-        json!({"status": {"conditions": [ready, condition("NodeReady", "False", "KubeletNotReady")]}}),
+        json!({"conditions": [ready, condition("NodeReady", "False", "KubeletNotReady")]}),
     );
 }
 
@@ -40,7 +37,7 @@ fn annotations(cluster: &Cluster, key: &str) -> Value {
 
 #[test]
 fn only_a_terminal_without_yes_is_asked() {
-    for command in ["reboot w-1", "reboot --all -w", "shutdown w-1"] {
+    for command in ["reboot w-1", "reboot --all", "shutdown w-1"] {
         for (flag, answer, starts) in [
             ("", Some(""), false),
             ("", Some("n"), false),
@@ -49,7 +46,7 @@ fn only_a_terminal_without_yes_is_asked() {
             ("", None, true),
         ] {
             let cluster = cluster();
-            let ran = ichor_asked(&cluster.server, &format!("{command} {flag}"), answer);
+            let ran = ichor_asked(&cluster, &format!("{command} {flag}"), answer);
             assert_eq!(ran.code, u8::from(!starts), "{ran:?}");
             assert_eq!(cluster.writes().len(), usize::from(starts), "{ran:?}");
         }
@@ -60,8 +57,8 @@ fn only_a_terminal_without_yes_is_asked() {
 fn the_prompt_names_the_machines_and_the_context() {
     let cluster = cluster();
     power_off(&cluster, "w-2");
-    cluster.patch(DEMO, json!({"spec": {"rollout": {"paused": true}}}));
-    insta::assert_snapshot!(ichor_asked(&cluster.server, "reboot --all", Some("n")).err);
+    cluster.patch_spec(DEMO, json!({"rollout": {"paused": true}}));
+    insta::assert_snapshot!(ichor_asked(&cluster, "reboot --all", Some("n")).err);
 }
 
 #[test]
@@ -83,7 +80,7 @@ fn all_selects_every_machine_unless_it_is_false() {
         json!(["w-1", "w-2", "w-3", "w-10", "cp-1", "cp-2", "cp-3"])
     );
     let target: MachineTarget =
-        serde_json::from_value(cluster.get(OPERATION)["spec"]["reboot"]["target"].take()).unwrap();
+        serde_json::from_value(cluster.created()["spec"]["reboot"]["target"].take()).unwrap();
     for name in ["w-1", "cp-1"] {
         let machine: TalosMachine =
             serde_json::from_value(cluster.get(&format!("talosmachines/{name}"))).unwrap();
@@ -94,23 +91,19 @@ fn all_selects_every_machine_unless_it_is_false() {
 #[test]
 fn selected_workers_are_grouped_by_zone_and_named_ones_keep_their_order() {
     let cluster = cluster();
-    let nodes = [("w-1", "b"), ("w-2", "a"), ("w-3", "b"), ("w-10", "a")].map(|(name, zone)| {
-        cluster.patch(
-            &format!("talosmachines/{name}"),
-            json!({"metadata": {"labels": {"rack": "1"}}}),
-        );
-        json!({"metadata": {"name": name, "labels": {"topology.kubernetes.io/zone": zone}}})
-    });
-    cluster
-        .server
-        .with(|state| put(state, "/api/v1/nodes", list(&nodes)));
+    for (name, zone) in [("w-1", "b"), ("w-2", "a"), ("w-3", "b"), ("w-10", "a")] {
+        let labeled = |labels| json!({"metadata": {"labels": labels}});
+        cluster.patch(&format!("tm/{name}"), labeled(json!({"rack": "1"})));
+        let zone = json!({"topology.kubernetes.io/zone": zone});
+        cluster.api.put(object(NODE, name, labeled(zone)));
+    }
     for (words, order) in [
         ("-l rack", json!(["w-1", "w-3", "w-2", "w-10"])),
         ("w-10 w-1 w-2", json!(["w-10", "w-1", "w-2"])),
     ] {
         cluster.exits(0, &format!("reboot {words}"));
         assert_eq!(
-            cluster.get(OPERATION)["spec"]["reboot"]["target"]["machines"],
+            cluster.created()["spec"]["reboot"]["target"]["machines"],
             order
         );
     }
@@ -122,8 +115,8 @@ fn a_dry_run_stores_nothing_and_has_the_exit_code_of_the_command() {
     assert_eq!(cluster.json(0, "reboot --all --dry-run -w")["dryRun"], true);
     assert!(cluster.writes().is_empty());
     cluster.exits(0, "shutdown w-1 --dry-run=server");
-    assert!(cluster.get(OPERATION).is_null());
-    cluster.world().forbids = "POST";
+    assert!(cluster.created().is_null());
+    cluster.forbid("POST .*/talosoperations");
     cluster.exits(3, "reboot w-1 --dry-run=server");
     cluster.power_off_cp_3();
     cluster.exits(4, "reboot cp-1 --dry-run");
@@ -135,15 +128,13 @@ fn a_pending_reboot_does_not_stand_in_for_a_power_cycle() {
         let cluster = cluster();
         let power_cycle = format!("{words} --mode powercycle");
         cluster.exits(0, words);
-        assert!(cluster.get(OPERATION)["spec"][field]["mode"].is_null());
+        assert!(cluster.created()["spec"][field]["mode"].is_null());
         cluster.exits(1, &power_cycle);
         // An automatic reboot may be waiting for its window.
-        cluster.patch(
-            OPERATION,
-            json!({"metadata": {"annotations": {names::AUTOMATIC: "configuration"}}}),
-        );
+        let automatic = json!({"metadata": {"annotations": {names::AUTOMATIC: "configuration"}}});
+        cluster.api.put(patched(cluster.created(), automatic));
         cluster.exits(0, &power_cycle);
-        assert_eq!(cluster.get(OPERATION)["spec"][field]["mode"], "PowerCycle");
+        assert_eq!(cluster.created()["spec"][field]["mode"], "PowerCycle");
     }
 }
 
@@ -151,14 +142,17 @@ fn a_pending_reboot_does_not_stand_in_for_a_power_cycle() {
 fn a_plan_checks_every_machine_and_the_worker_limit() {
     let cluster = cluster();
     let set_nodes = |down: &[&str]| {
-        let nodes = ["cp-1", "cp-2", "cp-3", "w-1", "w-2", "w-3", "w-10"].map(|name| {
-let ready = if down.contains(&name) { "Unknown" } else { "True" };
-json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}})
-});
-        let list = json!({"metadata": {}, "items": nodes});
-        cluster
-            .server
-            .with(|state| drop(state.objects.insert("/api/v1/nodes".to_owned(), list)));
+        for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2", "w-3", "w-10"] {
+            let ready = if down.contains(&name) {
+                "Unknown"
+            } else {
+                "True"
+            };
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            cluster
+                .api
+                .put(object(NODE, name, json!({"status": status})));
+        }
     };
     set_nodes(&[]);
     let plan = cluster.json(0, "plan reboot --all");
@@ -200,16 +194,16 @@ fn only_an_unfinished_rollout_can_be_paused() {
         json!({names::PAUSE: "true"})
     );
     cluster.exits(0, "resume rolling");
-    assert_eq!(annotations(&cluster, ROLLING), json!({}));
+    assert!(annotations(&cluster, ROLLING).is_null());
 }
 
 #[test]
 fn a_skip_keeps_concurrent_skips_and_does_not_release_a_later_failure() {
     let cluster = cluster();
     cluster.roll(json!({"phase": "Paused", "hold": "first"}));
-    cluster.world().concurrent_patch = Some(
-        json!({"metadata": {"annotations": {names::SKIP: "w-1"}}, "status": {"hold": "second"}}),
-    );
+    let concurrent =
+        json!({"metadata": {"annotations": {names::SKIP: "w-1"}}, "status": {"hold": "second"}});
+    cluster.race("PATCH", 1, ROLLING, concurrent);
     cluster.exits(0, "resume --skip w-2,w-3");
     assert_eq!(
         annotations(&cluster, ROLLING),
@@ -226,9 +220,10 @@ fn a_skip_needs_a_known_machine_and_one_rollout() {
     cluster.exits(2, "resume tcl/demo --skip w-1");
     cluster.exits(0, "reboot w-1 w-2");
     cluster.exits(2, "resume --skip w-3");
-    cluster.exits(0, "resume created --skip w-3");
+    let name = cluster.created()["metadata"]["name"].take();
+    cluster.exits(0, &format!("resume {} --skip w-3", name.as_str().unwrap()));
     assert_eq!(
-        annotations(&cluster, OPERATION),
+        cluster.created()["metadata"]["annotations"],
         json!({names::SKIP: "w-3"})
     );
     assert!(annotations(&cluster, ROLLING).is_null());
@@ -247,16 +242,13 @@ fn acknowledging_a_restore_does_not_resume_stopped_rollouts() {
             .contains("kubectl ichor pause rolling")
     );
     let hold = json!({"operation": "configuration-a", "cause": "c", "token": "canceled"});
-    cluster.patch(
+    cluster.patch_status(
         DEMO,
-        json!({"status": {"rolloutHold": hold, "restoreDetection": {"hold": "restored"}}}),
+        json!({"rolloutHold": hold, "restoreDetection": {"hold": "restored"}}),
     );
     cluster.exits(0, "resume tcl/demo --yes");
-    cluster.patch(DEMO, json!({"status": {"restoreDetection": null}}));
-    assert_eq!(
-        ichor_asked(&cluster.server, "resume tcl/demo", Some("n")).code,
-        1
-    );
+    cluster.patch_status(DEMO, json!({"restoreDetection": null}));
+    assert_eq!(ichor_asked(&cluster, "resume tcl/demo", Some("n")).code, 1);
     assert!(paused());
     assert_eq!(
         annotations(&cluster, DEMO),
@@ -288,8 +280,8 @@ fn an_older_plugin_warns_once_about_a_newer_agent() {
             "pause tcl/demo",
         ] {
             let cluster = cluster();
-            cluster.patch(DEMO, json!({"status": {"agentVersion": agent}}));
-            let ran = ichor(&cluster.server, words);
+            cluster.patch_status(DEMO, json!({"agentVersion": agent}));
+            let ran = ichor(&cluster, words);
             assert_eq!(
                 ran.err.matches("is newer than this plugin").count(),
                 warnings,

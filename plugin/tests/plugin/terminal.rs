@@ -1,55 +1,25 @@
 //! Tests prompts, results for scripts, and output on a terminal of 80 columns.
 
-use kubectl_ichor::internal::{Env, Io, Size};
+use ichor_fake_kubernetes::objects::condition;
+use kubectl_ichor::internal::Size;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{Cluster, condition};
-use crate::support::{ichor_asked, kubeconfig};
-
-const DEMO: &str = "talosclusters/demo";
+use crate::support::cluster::DEMO;
+use crate::support::{Cluster, env, ichor_asked, run};
 
 /// Everything that the command writes to a terminal of 80 columns.
 fn on_terminal(cluster: &Cluster, words: &str) -> String {
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, kubeconfig(&cluster.server.url, "")).unwrap();
-    let vars = [
-        ("KUBECONFIG", file.path().to_str().unwrap()),
-        ("NO_COLOR", "1"),
-    ];
-    let env = Env {
-        vars: vars.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
-    };
-    let args = std::iter::once("kubectl-ichor").chain(words.split(' '));
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut io = Io::new(&mut out, &mut err, std::io::empty());
-    (io.out_is_terminal, io.err_is_terminal) = (true, true);
-    io.size = || {
-        Some(Size {
-            height: 24,
-            width: 80,
-        })
-    };
-    kubectl_ichor::run(args.map(Into::into).collect(), &env, &mut io);
-    drop(io);
-    String::from_utf8([out, err].concat()).unwrap()
-}
-
-/// Puts a pod that the PodDisruptionBudget `web` protects on every Node.
-fn protect_a_pod(cluster: &Cluster) {
-    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "r", "controller": true});
-    cluster.server.with(|state| {
-        state.pods = vec![json!({
-            "metadata": {"namespace": "default", "name": "web-1", "labels": {"app": "web"}, "ownerReferences": [owner]},
-            "spec": {"containers": []},
-            "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-        })];
-        state.budgets = vec![json!({
-            "metadata": {"namespace": "default", "name": "web", "generation": 1},
-            "spec": {"selector": {"matchLabels": {"app": "web"}}},
-            "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 3, "desiredHealthy": 3, "expectedPods": 3},
-        })];
+    let env = env(&[("KUBECONFIG", cluster.kubeconfig()), ("NO_COLOR", "1")]);
+    let ran = run(&env, words, "", |io| {
+        (io.out_is_terminal, io.err_is_terminal) = (true, true);
+        io.size = || {
+            Some(Size {
+                height: 24,
+                width: 80,
+            })
+        };
     });
+    ran.out + &ran.err
 }
 
 #[test]
@@ -62,11 +32,11 @@ fn a_prompt_names_the_budget_that_blocks_the_drain() {
     ] {
         let cluster = Cluster::start();
         let asked = |cluster: &Cluster| {
-            let ran = ichor_asked(&cluster.server, words, Some("n"));
+            let ran = ichor_asked(cluster, words, Some("n"));
             ran.err.split_once(question).unwrap().0.to_owned()
         };
         assert!(!asked(&cluster).contains("blocked"), "{words}");
-        protect_a_pod(&cluster);
+        cluster.protect_a_pod("web-1", "w-1");
         let prompt = asked(&cluster);
         for part in ["is blocked", "default/web-1", "PodDisruptionBudget"] {
             assert!(prompt.contains(part), "{words}: {prompt}");
@@ -81,12 +51,9 @@ fn the_prompts_to_join_and_to_resume_name_an_unhealthy_etcd() {
     let mut healthy = condition("Healthy", "False", "EtcdUnhealthy");
     healthy["message"] = json!("cp-3 is down");
     let hold = json!({"operation": "configuration-a", "cause": "c", "token": "t"});
-    cluster.patch(
-        DEMO,
-        json!({"status": {"conditions": [healthy], "rolloutHold": hold}}),
-    );
+    cluster.patch_status(DEMO, json!({"conditions": [healthy], "rolloutHold": hold}));
     for words in ["approve cp-new", "resume tcl/demo"] {
-        let ran = ichor_asked(&cluster.server, words, Some("n"));
+        let ran = ichor_asked(&cluster, words, Some("n"));
         let prompt = ran.err.split_once("[y/N]").unwrap().0;
         assert!(prompt.contains("cp-3 is down"), "{ran:?}");
     }
@@ -96,7 +63,7 @@ fn the_prompts_to_join_and_to_resume_name_an_unhealthy_etcd() {
 fn a_blocked_command_prints_its_result_as_a_document() {
     let cluster = Cluster::start();
     cluster.power_off_cp_3();
-    cluster.world().objects.remove("talosmachines/w-2");
+    cluster.remove("talosmachines/w-2");
     for (words, code, verdict, reason) in [
         ("reboot cp-1", 4, "Wait", Some("EtcdUnhealthy")),
         ("remove cp-1 -y", 4, "Wait", Some("EtcdUnhealthy")),
@@ -123,20 +90,20 @@ fn a_blocked_command_prints_its_result_as_a_document() {
 #[test]
 fn a_missing_permission_prints_no_document() {
     let cluster = Cluster::start();
-    cluster.world().forbids = "GET";
+    cluster.forbid("GET");
     assert_eq!(cluster.exits(3, "history -o json").out, "");
 }
 
 #[test]
 fn the_prompt_for_the_last_worker_names_the_override() {
     let cluster = Cluster::start();
-    cluster.world().objects.remove("talosmachines/w-2");
-    let ran = ichor_asked(&cluster.server, "reboot w-1 -w", Some("n"));
+    cluster.remove("talosmachines/w-2");
+    let ran = ichor_asked(&cluster, "reboot w-1 -w", Some("n"));
     let command = ran
         .err
         .lines()
         .find_map(|l| l.strip_prefix("  kubectl ichor "));
-    let ran = ichor_asked(&cluster.server, command.unwrap(), Some("y"));
+    let ran = ichor_asked(&cluster, command.unwrap(), Some("y"));
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(!ran.err.contains("blocked"), "{ran:?}");
 }
@@ -144,13 +111,12 @@ fn the_prompt_for_the_last_worker_names_the_override() {
 #[test]
 fn a_cordoned_machine_is_shown_as_cordoned() {
     let cluster = Cluster::start();
-    let conditions = [
-        condition("Ready", "True", "Healthy"),
-        condition("Schedulable", "False", "Cordoned"),
-    ];
-    cluster.patch(
-        "talosmachines/w-1",
-        json!({"status": {"conditions": conditions}}),
+    cluster.set_conditions(
+        "tm/w-1",
+        &[
+            ["Ready", "True", "Healthy"],
+            ["Schedulable", "False", "Cordoned"],
+        ],
     );
     let status = cluster.exits(0, "status").out;
     let row = status.lines().find(|line| line.starts_with("w-1 "));
@@ -168,21 +134,18 @@ fn reports_fit_80_columns_and_keep_the_whole_cause() {
     let cluster = Cluster::start();
     let mut ready = condition("Ready", "False", "NodeUnreachable");
     ready["message"] = json!(cause);
-    cluster.patch(
-        "talosmachines/w-1",
-        json!({"status": {"conditions": [ready]}}),
-    );
+    cluster.patch_status("talosmachines/w-1", json!({"conditions": [ready]}));
     let machine = json!({"name": "w-1", "state": "Pending", "reason": "Waiting", "message": cause});
     let conditions = [condition("Ready", "False", "Pending")];
-    cluster.patch(
+    cluster.patch_status(
         "talosconfigpatches/p1",
-        json!({"status": {"conditions": conditions, "machines": [machine]}}),
+        json!({"conditions": conditions, "machines": [machine]}),
     );
     cluster.roll(json!({"phase": "Failed", "message": cause}));
     let user = "system:serviceaccount:flux-system:kustomize-controller";
-    cluster.patch(
+    cluster.patch_status(
         "talosoperations/rolling",
-        json!({"status": {"admission": {"machineUID": "", "requestedBy": user}}}),
+        json!({"admission": {"machineUID": "", "requestedBy": user}}),
     );
     for words in [
         "status",

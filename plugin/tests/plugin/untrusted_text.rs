@@ -2,15 +2,17 @@
 
 use std::path::Path;
 
+use ichor_fake_kubernetes::objects::{self, object, patched};
+use ichor_fake_kubernetes::resources::{BUDGET, POD};
 use ichor_text::is_unprintable;
-use kubectl_ichor::internal::percent::encode;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-use crate::diagnosis::{ago, cluster_status, condition, installed, list, machine_status, put};
-use crate::support::{Server, ichor, status};
+use crate::diagnosis::{ago, condition, installed};
+use crate::support::cluster::DEMO;
+use crate::support::{Cluster, ichor, status};
 
 /// Names that combine shell, terminal and URL syntax.
 fn hostile_names() -> impl Iterator<Item = String> {
@@ -49,74 +51,64 @@ fn hostile_names() -> impl Iterator<Item = String> {
 }
 
 /// A cluster with `text` in a PodDisruptionBudget, a Secret reference, a patch key and messages.
-fn cluster(text: &str, budget_spec: Value) -> Server {
-    installed(|state| {
-        let failing = |type_, reason| {
-            let mut condition = condition(type_, "False", reason);
-            condition["message"] = json!(format!("{reason} {text}"));
-            condition
-        };
-        let ready = condition("Ready", "True", "Healthy");
-        let pod = json!({
-            "metadata": {"namespace": "shop", "name": "web-1", "labels": {"app": "web"}, "ownerReferences": [
-                {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": text, "uid": "r", "controller": true},
-            ]},
-            "spec": {
-                "containers": [{"name": "web", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
-                "volumes": [{"name": "data", "hostPath": {"path": format!("/var/{text}")}}],
-            },
-            "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-        });
-        let mut budget = json!({
-            "metadata": {"namespace": "shop", "name": text, "generation": 1},
-            "spec": budget_spec,
-            "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
-        });
-        budget["spec"]["selector"] = json!({"matchLabels": {"app": "web"}});
-        put(state, "/api/v1/namespaces/shop/pods/web-1", pod.clone());
-        let budgets = "/apis/policy/v1/namespaces/shop/poddisruptionbudgets";
-        put(
-            state,
-            &format!("{budgets}/{}", encode(text)),
-            budget.clone(),
-        );
-        (state.pods, state.budgets) = (vec![pod], vec![budget]);
+fn cluster(text: &str, budget_spec: Value) -> Cluster {
+    let server = installed();
+    let failing = |type_, reason| {
+        let message = json!({"message": format!("{reason} {text}")});
+        patched(condition(type_, "False", reason), message)
+    };
+    let ready = condition("Ready", "True", "Healthy");
+    let pod = json!({
+        "metadata": {"namespace": "shop", "labels": {"app": "web"}, "ownerReferences": [
+            {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": text, "uid": "r", "controller": true},
+        ]},
+        "spec": {
+            "nodeName": "node-cp-1",
+            "containers": [{"name": "web", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
+            "volumes": [{"name": "data", "hostPath": {"path": format!("/var/{text}")}}],
+        },
+        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
+    });
+    let budget = json!({
+        "metadata": {"namespace": "shop", "generation": 1},
+        "spec": patched(budget_spec, json!({"selector": {"matchLabels": {"app": "web"}}})),
+        "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
+    });
+    server.api.put(object(POD, "web-1", pod));
+    server.api.put(object(BUDGET, text, budget));
 
-        let mut worker = state.machines["cp-4"].clone();
-        worker["metadata"]["name"] = json!("worker-1");
-        worker["metadata"]["uid"] = json!("uid-worker-1");
-        worker["metadata"]["deletionTimestamp"] = json!(ago(60));
-        worker["spec"]["role"] = json!("worker");
-        worker["status"] = json!({
-            "conditions": [ready, failing("Removal", "DrainFailed")],
-            "talosVersion": text,
-            "drain": {"total": 1, "evicted": 0, "remaining": 1, "pods": [{
-                "namespace": "shop", "name": "web-1", "reason": "Budget", "message": text,
-                "budget": {"name": text, "allowed": 0, "current": 1, "desired": 1},
-            }]},
-        });
-        state.machines.insert("worker-1".into(), worker);
+    let status = json!({
+        "identity": null,
+        "conditions": [ready, failing("Removal", "DrainFailed")],
+        "talosVersion": text,
+        "drain": {"total": 1, "evicted": 0, "remaining": 1, "pods": [{
+            "namespace": "shop", "name": "web-1", "reason": "Budget", "message": text,
+            "budget": {"name": text, "allowed": 0, "current": 1, "desired": 1},
+        }]},
+    });
+    let removed = json!({"metadata": {"deletionTimestamp": ago(60)}, "status": status});
+    server
+        .api
+        .put(patched(objects::worker("worker-1", 1), removed));
 
-        let drifted = machine_status(state, "cp-2");
-        drifted["conditions"] = json!([ready, failing("ConfigApplied", "Conflict")]);
-        drifted["configuration"] = json!([{"map": "machine.sysctls", "key": text, "value": text, "found": format!("{{{text}"), "state": "Conflict"}]);
-        put(
-            state,
-            "/apis/ichor.maesh.dev/v1alpha1/namespaces/default/talosconfigpatches",
-            list(&[]),
-        );
+    let drifted = json!({
+        "conditions": [ready, failing("ConfigApplied", "Conflict")],
+        "configuration": [{"map": "machine.sysctls", "key": text, "value": text, "found": format!("{{{text}"), "state": "Conflict"}],
+    });
+    server.patch_status("tm/cp-2", drifted);
 
-        state.cluster.as_mut().unwrap()["spec"]["talos"]["credentialsSecretRef"]["name"] =
-            json!(text);
-        let status = cluster_status(state);
-        status["conditions"] = json!([failing("Ready", "CredentialsInvalid")]);
-        status["etcd"]["message"] = json!(text);
-        status["removals"] = json!([{"machine": "old", "uid": "old", "requestedBy": text, "requestedAt": ago(9), "finishedAt": ago(1), "outcome": "Wiped"}]);
-    })
+    let status = json!({
+        "conditions": [failing("Ready", "CredentialsInvalid")],
+        "etcd": {"message": text},
+        "removals": [{"machine": "old", "uid": "old", "requestedBy": text, "requestedAt": ago(9), "finishedAt": ago(1), "outcome": "Wiped"}],
+    });
+    let spec = json!({"talos": {"credentialsSecretRef": {"name": text}}});
+    server.patch(DEMO, json!({"spec": spec, "status": status}));
+    server
 }
 
 #[track_caller]
-fn assert_inert(server: &Server, command: &str) {
+fn assert_inert(server: &Cluster, command: &str) {
     let ran = ichor(server, command);
     let text = ran.out + &ran.err;
     assert!(text.contains("hostile"), "{command}: {text:?}");
@@ -159,11 +151,7 @@ fn objects_and_errors_add_no_control_characters_or_lines() {
             "{yaml:?}"
         );
 
-        server.with(|state| {
-            state.fault = Some(Box::new(move |_| {
-                Some((400, status(400, "BadRequest", &name)))
-            }));
-        });
+        server.always("", status(400, "BadRequest", &name));
         for command in ["plan cp-1", "why", "status", "drain cp-1", "config diff"] {
             assert_inert(&server, command);
         }
@@ -171,7 +159,7 @@ fn objects_and_errors_add_no_control_characters_or_lines() {
 }
 
 /// The arguments that bash passes to kubectl for the suggested line that starts with `start`.
-fn pasted(server: &Server, command: &str, start: &str) -> Vec<String> {
+fn pasted(server: &Cluster, command: &str, start: &str) -> Vec<String> {
     let out = ichor(server, command).out;
     let line = out
         .lines()

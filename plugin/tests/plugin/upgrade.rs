@@ -2,13 +2,14 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::names;
+use ichor_fake_kubernetes::objects::{condition, object};
+use ichor_fake_kubernetes::resources::Resource;
 use serde_json::{Value, json};
 
-use crate::diagnosis::{installed, list, put};
-use crate::support::cluster::{Cluster, condition};
-use crate::support::{ichor, ichor_asked};
+use crate::diagnosis::{installed, item};
+use crate::support::cluster::DEMO;
+use crate::support::{Cluster, ichor, ichor_asked};
 
-const DEMO: &str = "talosclusters/demo";
 const BOTH: &str = "--talos 1.14.1 --kubernetes v1.37.0";
 
 fn cluster() -> Cluster {
@@ -16,7 +17,7 @@ fn cluster() -> Cluster {
     for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
         let schematic = (name == "w-2").then(|| "a".repeat(64));
         let status = json!({"talosVersion": "v1.13.9", "kubernetesVersion": "v1.36.3", "platform": "metal", "installer": {"bootID": "1", "schematic": schematic}});
-        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+        cluster.patch_status(&format!("talosmachines/{name}"), status);
     }
     cluster
 }
@@ -37,7 +38,7 @@ fn report(cluster: &Cluster, reason: UpgradeReason, upgrade: &Value) {
 fn the_plan_shows_hops_images_blockers_and_the_point_of_no_return() {
     let cluster = cluster();
     insta::assert_snapshot!(cluster.exits(4, &format!("plan upgrade {BOTH}")).out);
-    cluster.patch(DEMO, json!({"spec": {"upgrades": {"backup": "Skip"}}}));
+    cluster.patch_spec(DEMO, json!({"upgrades": {"backup": "Skip"}}));
     let plan = cluster.json(0, &format!("plan upgrade {BOTH}"));
     assert_eq!(
         json!([
@@ -48,6 +49,7 @@ fn the_plan_shows_hops_images_blockers_and_the_point_of_no_return() {
         json!([5, "v1.14.1", "v1.37.0"])
     );
     cluster.keep_control_planes(1);
+    cluster.patch_spec(DEMO, json!({"controlPlane": {"count": 1}}));
     assert!(
         cluster.json(4, &format!("plan upgrade {BOTH}"))["holds"]
             .to_string()
@@ -61,15 +63,12 @@ fn the_plan_warns_if_a_machine_would_ignore_its_schematics_kernel_arguments() {
     let cluster = cluster();
     let repository = format!("factory.talos.dev/metal-installer/{}", "b".repeat(64));
     let installers = json!([{"target": {"role": "worker"}, "repository": repository}]);
-    cluster.patch(
-        DEMO,
-        json!({"spec": {"upgrades": {"installers": installers}}}),
-    );
+    cluster.patch_spec(DEMO, json!({"upgrades": {"installers": installers}}));
     let plan = || cluster.exits(0, "plan upgrade").out;
     assert!(!plan().contains("grubUseUKICmdline"));
     for name in ["cp-1", "w-1"] {
         let status = json!({"installer": {"ignoresSchematicKernelArgs": true}});
-        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+        cluster.patch_status(&format!("talosmachines/{name}"), status);
     }
     assert!(plan().contains("no effect on w-1. "), "{}", plan());
 }
@@ -89,7 +88,7 @@ fn an_invalid_blocked_or_declined_request_writes_nothing() {
     let blocked = cluster.json(4, &format!("upgrade {BOTH}"));
     assert_eq!(blocked["reasons"], json!(["BackupRequired"]));
     assert_eq!(
-        ichor_asked(&cluster.server, "upgrade --talos v1.13.10", Some("n")).code,
+        ichor_asked(&cluster, "upgrade --talos v1.13.10", Some("n")).code,
         1
     );
     assert_eq!(cluster.writes(), [""; 0]);
@@ -114,7 +113,7 @@ fn why_and_the_watch_report_every_reason_that_needs_action() {
         assert!(item["advice"]["command"].is_string(), "{item}");
         cluster.exits(4, "upgrade -w");
     }
-    let status = ichor(&cluster.server, "status").out;
+    let status = ichor(&cluster, "status").out;
     let lines: Vec<_> = status.lines().collect();
     assert!(
         lines[1].contains("Talos v1.13.9") && lines[2].contains("Talos v1.13.9 to v1.14.1"),
@@ -136,7 +135,7 @@ fn a_canceled_upgrade_is_listed_once_and_can_be_resumed() {
             "history": [{"operation": "o", "uid": "1", "component": "Talos", "to": "v1.14.1", "requestedAt": at, "finishedAt": at, "outcome": "Canceled"}],
         }),
     );
-    cluster.patch(DEMO, json!({"status": {"canceledRollouts": [{"operation": "o", "uid": "1", "canceledAt": at, "done": ["cp-1"]}]}}));
+    cluster.patch_status(DEMO, json!({"canceledRollouts": [{"operation": "o", "uid": "1", "canceledAt": at, "done": ["cp-1"]}]}));
     let history = cluster.json(0, "history");
     assert_eq!(
         json!([
@@ -170,22 +169,16 @@ fn a_failed_backup_attempt_of_an_upgrade_needs_no_cleanup() {
 
 #[test]
 fn doctor_warns_only_if_tuppr_has_an_upgrade_object() {
-    for objects in [vec![], vec![json!({"metadata": {"name": "cluster"}})]] {
-        let server = installed(|state| {
-            put(
-                state,
-                "/apis/tuppr.home-operations.com/v1alpha1/talosupgrades",
-                list(&objects),
-            );
-        });
-        let checks: Vec<Value> =
-            serde_json::from_str(&ichor(&server, "doctor --timeout=0 -o json").out).unwrap();
-        assert_eq!(
-            checks
-                .iter()
-                .filter(|c| c["check"] == "tuppr" && c["state"] == "Wrong")
-                .count(),
-            objects.len()
-        );
-    }
+    let upgrades = Resource {
+        plural: "talosupgrades",
+        kind: "TalosUpgrade",
+        api_version: "tuppr.home-operations.com/v1alpha1",
+        is_namespaced: false,
+    };
+    let cluster = installed();
+    cluster.api.serve(upgrades);
+    assert!(!cluster.exits(0, "doctor --timeout=0").out.contains("tuppr"));
+    cluster.api.put(object(upgrades, "cluster", json!({})));
+    let checks = cluster.json(4, "doctor --timeout=0");
+    assert_eq!(item(&checks, "check", "tuppr")["state"], "Wrong");
 }

@@ -1,56 +1,50 @@
 //! Plans and explanations of removals, reboots, drift and restore holds.
 
+use ichor_fake_kubernetes::objects::{self, patched};
 use serde_json::{Value, json};
 
-use super::{
-    ago, cluster_status, condition, document, expect, installed, item, list, machine_status, put,
-    shrink,
-};
-use crate::support::{Server, State, ichor};
-
-const OWN: &str = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default";
+use super::{READY, ago, condition, expect, installed, item, report};
+use crate::support::cluster::DEMO;
+use crate::support::{Cluster, ichor, status};
 
 /// Three control planes that run no workloads, and one worker.
-fn cluster(change: impl FnOnce(&mut State)) -> Server {
-    installed(|state| {
-        let mut worker = state.machines["cp-4"].clone();
-        shrink(state, 3);
-        worker["metadata"]["name"] = json!("worker-1");
-        worker["spec"]["role"] = json!("worker");
-        worker["status"]["identity"]["etcdMemberID"] = Value::Null;
-        state.machines.insert("worker-1".into(), worker);
-        for resource in ["talosconfigpatches", "talosoperations"] {
-            put(state, &format!("{OWN}/{resource}"), list(&[]));
-        }
-        change(state);
-    })
+fn cluster() -> Cluster {
+    let server = installed();
+    server.keep_control_planes(3);
+    server.api.put(objects::worker("worker-1", 1));
+    server.patch_status("tm/worker-1", json!({"identity": {"nodeID": "worker-1"}}));
+    server.set_conditions("tm/worker-1", &[READY]);
+    server
 }
 
-fn spec(state: &mut State) -> &mut Value {
-    &mut state.cluster.as_mut().unwrap()["spec"]
+fn unapprove(server: &Cluster, key: &str) {
+    server.patch(
+        key,
+        json!({"spec": {"approved": false}, "metadata": {"finalizers": null}}),
+    );
 }
 
-/// A rolling reboot that has finished cp-1 and is working on cp-2.
-fn rebooting(state: &mut State, name: &str, reason: &str) {
-    let operation = json!({
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "controlplane"}}},
-        "status": {
-            "phase": "Running",
-            "conditions": [condition("Progressing", "True", reason)],
-            "machines": [{"name": "cp-1", "phase": "Complete"}, {"name": "cp-2", "phase": "Running"}],
-        },
+fn reboot_control_planes(server: &Cluster, name: &str, status: Value) {
+    let spec = json!({"reboot": {"target": {"role": "controlplane"}}});
+    server.put_operation(name, spec, status);
+}
+
+/// The rolling reboot `reboot-1`, which has finished cp-1 and is working on cp-2.
+fn rebooting(server: &Cluster, reason: &str) {
+    let status = json!({
+        "phase": "Running",
+        "conditions": [condition("Progressing", "True", reason)],
+        "machines": [{"name": "cp-1", "phase": "Complete"}, {"name": "cp-2", "phase": "Running"}],
     });
-    put(state, &format!("{OWN}/talosoperations"), list(&[operation]));
+    reboot_control_planes(server, "reboot-1", status);
 }
 
 #[test]
 fn a_removal_plan_states_what_is_wiped_and_whether_the_machine_powers_off() {
     let texts = [Some(true), Some(false), None].map(|powers_off| {
-        let server = installed(|state| {
-            machine_status(state, "cp-4")["powersOffAfterReset"] = json!(powers_off);
-        });
-        let reset = &document(&server, "plan remove cp-4", 0)["reset"];
+        let server = installed();
+        server.patch_status("tm/cp-4", json!({"powersOffAfterReset": powers_off}));
+        let reset = &server.json(0, "plan remove cp-4")["reset"];
         assert_eq!(reset["partitions"], json!(["STATE", "EPHEMERAL"]));
         assert_eq!(reset["powersOff"], json!(powers_off));
         expect(
@@ -66,17 +60,14 @@ fn a_removal_plan_states_what_is_wiped_and_whether_the_machine_powers_off() {
 
 #[test]
 fn plans_that_wipe_nothing_describe_no_reset() {
-    let server = cluster(|state| {
-        let worker = state.machines.get_mut("worker-1").unwrap();
-        worker["spec"]["approved"] = json!(false);
-        worker["metadata"]["finalizers"] = Value::Null;
-    });
+    let server = cluster();
+    unapprove(&server, "tm/worker-1");
     for (action, flag) in [
         ("reboot cp-1", " -w"),
         ("shutdown cp-1", " -w"),
         ("remove worker-1", ""),
     ] {
-        let plan = document(&server, &format!("plan {action}"), 0);
+        let plan = server.json(0, &format!("plan {action}"));
         assert_eq!(plan["reset"], Value::Null);
         assert_eq!(
             plan["next"]["command"],
@@ -87,58 +78,33 @@ fn plans_that_wipe_nothing_describe_no_reset() {
 
 #[test]
 fn a_machine_that_its_reset_powered_off_must_be_powered_on_before_approval() {
-    let server = cluster(|state| {
-        let worker = state.machines.get_mut("worker-1").unwrap();
-        worker["spec"]["approved"] = json!(false);
-        worker["status"] = json!({"conditions": [condition("Ready", "False", "NotApproved")]});
-        cluster_status(state)["removals"] = json!([{
-            "machine": "worker-1", "uid": "old", "outcome": "NotSeenAgain",
-            "requestedAt": ago(900), "finishedAt": ago(600),
-        }]);
-    });
-    let why = || document(&server, "why worker-1", 4)["items"][0].clone();
+    let server = cluster();
+    server.patch(
+        "tm/worker-1",
+        json!({"spec": {"approved": false}, "status": null}),
+    );
+    report(&server, "tm/worker-1", &[["Ready", "False", "NotApproved"]]);
+    let removal = json!({"machine": "worker-1", "uid": "old", "outcome": "NotSeenAgain", "requestedAt": ago(900), "finishedAt": ago(600)});
+    server.patch_status(DEMO, json!({"removals": [removal]}));
+    let why = || server.json(4, "why worker-1")["items"][0].clone();
     assert_eq!(why()["reason"], "AwaitingPowerOn");
     insta::assert_snapshot!(why()["advice"]["text"].as_str().unwrap());
     for command in ["status", "status worker-1"] {
         expect(ichor(&server, command), 0, &["AwaitingPowerOn"], &[]);
     }
-    server.with(|state| {
-        machine_status(state, "worker-1")["maintenance"] = json!({"fingerprint": "f"});
-    });
+    server.patch_status("tm/worker-1", json!({"maintenance": {"fingerprint": "f"}}));
     assert_eq!(why()["reason"], "NotApproved");
-    server.with(|state| drop(state.machines.remove("worker-1")));
-    assert_eq!(
-        document(&server, "status worker-1", 0)["outcome"],
-        "NotSeenAgain"
-    );
+    server.remove("tm/worker-1");
+    assert_eq!(server.json(0, "status worker-1")["outcome"], "NotSeenAgain");
 }
 
 #[test]
 fn the_plan_for_the_last_worker_agrees_with_the_command() {
     for schedulable in ["auto", "false"] {
-        let server = cluster(|state| {
-            spec(state)["schedulable"] = json!(schedulable);
-            // The agent starts each operation that the plugin creates.
-            let mut created = Value::Null;
-            state.fault = Some(Box::new(move |asked| {
-                let creates = asked.method == "POST" && asked.uri.contains("/talosoperations");
-                if creates {
-                    created = asked.body.clone();
-                    created["metadata"]["name"] = json!("op");
-                    created["status"] = json!({"phase": "Running", "message": "draining"});
-                }
-                (creates || asked.uri.contains("/talosoperations/op"))
-                    .then(|| (200, created.clone()))
-            }));
-            let allowed = json!({"spec": {}, "status": {"allowed": true}});
-            put(
-                state,
-                "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
-                allowed,
-            );
-        });
+        let server = cluster();
+        server.patch_spec(DEMO, json!({"schedulable": schedulable}));
         for action in ["reboot", "shutdown"] {
-            let plan = document(&server, &format!("plan {action} worker-1"), 3);
+            let plan = server.json(3, &format!("plan {action} worker-1"));
             assert_eq!(
                 item(&plan["checks"], "rule", "last-worker")["reason"],
                 "LastWorker"
@@ -150,9 +116,13 @@ fn the_plan_for_the_last_worker_agrees_with_the_command() {
             );
             let run = |flags| ichor(&server, &format!("{command} {flags}")).code;
             assert_eq!((run(""), run("--override")), (3, 0));
+            server.remove(&format!(
+                "top/{}",
+                server.created()["metadata"]["name"].as_str().unwrap()
+            ));
         }
         // Admission waives the rule when a user with the verb deletes the machine.
-        let plan = document(&server, "plan remove worker-1", 0);
+        let plan = server.json(0, "plan remove worker-1");
         assert_eq!(plan["next"]["command"], "kubectl ichor remove worker-1");
     }
 }
@@ -169,19 +139,26 @@ fn every_view_explains_a_restore_hold() {
         {"kind": "Configuration", "name": "cp-1"},
         {"kind": "Configuration", "name": "cp-3"},
     ]);
-    let server = cluster(|state| {
-        let status = cluster_status(state);
-        status["conditions"] = json!([condition("Restored", "True", "RaftIndexDecreased")]);
-        status["conditions"][0]["message"] = json!(CAUSE);
-        status["restoreDetection"] = json!({"hold": "token", "held": held});
-        let worker = state.machines.get_mut("worker-1").unwrap();
-        worker["metadata"]["deletionTimestamp"] = json!(ago(600));
-        worker["status"]["conditions"] = json!([
-            condition("Ready", "True", "Healthy"),
-            condition("Removal", "False", "Restored")
-        ]);
-        rebooting(state, "reboot-1", "Restored");
-    });
+    let server = cluster();
+    let restored = patched(
+        condition("Restored", "True", "RaftIndexDecreased"),
+        json!({"message": CAUSE}),
+    );
+    let detection = json!({"hold": "token", "held": held});
+    server.patch_status(
+        DEMO,
+        json!({"conditions": [restored], "restoreDetection": detection}),
+    );
+    server.patch(
+        "tm/worker-1",
+        json!({"metadata": {"deletionTimestamp": ago(600)}}),
+    );
+    report(
+        &server,
+        "tm/worker-1",
+        &[READY, ["Removal", "False", "Restored"]],
+    );
+    rebooting(&server, "Restored");
     for command in [
         "why",
         "why worker-1",
@@ -201,11 +178,7 @@ fn every_view_explains_a_restore_hold() {
     expect(ichor(&server, "status worker-1"), 0, &[CANCEL, RESUME], &[]);
     assert_eq!(ichor(&server, "why").out.matches(RESUME).count(), 1);
     assert_eq!(
-        item(
-            &document(&server, "why", 4)["items"],
-            "kind",
-            "TalosCluster"
-        )["held"],
+        item(&server.json(4, "why")["items"], "kind", "TalosCluster")["held"],
         held
     );
     insta::assert_snapshot!(ichor(&server, "plan reboot cp-3").out);
@@ -214,12 +187,11 @@ fn every_view_explains_a_restore_hold() {
 #[test]
 fn a_planned_reboot_is_no_incident_unless_another_member_fails() {
     let unhealthy = |member: usize| {
-        cluster(|state| {
-            rebooting(state, "reboot-1", "Reboot");
-            let status = cluster_status(state);
-            status["etcd"]["members"][member]["healthy"] = json!(false);
-            status["conditions"] = json!([condition("Healthy", "False", "EtcdUnhealthy")]);
-        })
+        let server = cluster();
+        rebooting(&server, "Reboot");
+        server.fail_member(member);
+        report(&server, DEMO, &[["Healthy", "False", "EtcdUnhealthy"]]);
+        server
     };
     expect(
         ichor(&unhealthy(1), "status"),
@@ -227,17 +199,18 @@ fn a_planned_reboot_is_no_incident_unless_another_member_fails() {
         &["Rebooting", "1 of 2"],
         &["EtcdUnhealthy"],
     );
-    assert_eq!(document(&unhealthy(1), "why", 0)["needsAttention"], false);
+    assert_eq!(unhealthy(1).json(0, "why")["needsAttention"], false);
     assert_eq!(
-        document(&unhealthy(2), "why", 4)["items"][0]["reason"],
+        unhealthy(2).json(4, "why")["items"][0]["reason"],
         "EtcdUnhealthy"
     );
 }
 
 #[test]
 fn drain_reports_the_drain_of_a_reboot() {
-    let server = cluster(|state| rebooting(state, "reboot-1", "DrainFailed"));
-    let drain = document(&server, "drain cp-2", 0);
+    let server = cluster();
+    rebooting(&server, "DrainFailed");
+    let drain = server.json(0, "drain cp-2");
     assert_eq!(drain["draining"], true);
     assert_eq!(drain["operation"], "reboot-1");
     expect(
@@ -246,58 +219,42 @@ fn drain_reports_the_drain_of_a_reboot() {
         &["DrainFailed", "kubectl ichor plan reboot cp-2"],
         &[],
     );
-    assert_eq!(document(&server, "drain cp-1", 0)["draining"], false);
+    assert_eq!(server.json(0, "drain cp-1")["draining"], false);
 }
 
 #[test]
 fn drift_is_reported_for_every_machine() {
-    let server = cluster(|state| {
-        let patch = json!({
-            "metadata": {"name": "sysctls", "namespace": "default"},
-            "spec": {
-                "clusterRef": {"name": "demo"},
-                "target": {"machines": ["cp-1", "cp-2"]},
-                "patch": "machine: {sysctls: {a.b: '1'}}",
-            },
-        });
-        put(state, &format!("{OWN}/talosconfigpatches"), list(&[patch]));
-        for (name, found) in [("cp-1", Some("2")), ("cp-2", None)] {
-            let status = machine_status(state, name);
-            status["conditions"] = json!([
-                condition("Ready", "True", "Healthy"),
-                condition("ConfigApplied", "False", "Conflict")
-            ]);
-            status["configuration"] = json!([{"map": "machine.sysctls", "key": "a.b", "value": "1", "found": found, "patch": "sysctls", "state": "Conflict"}]);
-        }
-    });
+    let server = cluster();
+    let target = json!({"role": null, "machines": ["cp-1", "cp-2"]});
+    put_patch(&server, "sysctls", target, "machine: {sysctls: {a.b: '1'}}");
+    for (key, found) in [("tm/cp-1", Some("2")), ("tm/cp-2", None)] {
+        report(
+            &server,
+            key,
+            &[READY, ["ConfigApplied", "False", "Conflict"]],
+        );
+        let entry = json!({"map": "machine.sysctls", "key": "a.b", "value": "1", "found": found, "patch": "sysctls", "state": "Conflict"});
+        server.patch_status(key, json!({"configuration": [entry]}));
+    }
     expect(ichor(&server, "why"), 4, &["cp-1", "cp-2"], &[]);
-    let diff = document(&server, "config diff", 4);
+    let diff = server.json(4, "config diff");
     assert_eq!(
         item(&diff["machines"][0]["differences"], "state", "Conflict")["found"],
         "2"
     );
     assert_eq!(diff["stale"], false);
     insta::assert_snapshot!(ichor(&server, "config diff").out);
-    server.with(|state| cluster_status(state)["etcd"]["observedAt"] = json!(ago(600)));
-    assert_eq!(document(&server, "config diff cp-3", 0)["stale"], true);
+    server.patch_status(DEMO, json!({"etcd": {"observedAt": ago(600)}}));
+    assert_eq!(server.json(0, "config diff cp-3")["stale"], true);
     assert_eq!(
-        document(&server, "why cp-3", 4)["items"][0]["reason"],
+        server.json(4, "why cp-3")["items"][0]["reason"],
         "AgentNotReporting"
     );
 }
 
 #[test]
 fn a_reverted_boot_change_is_retried_only_on_the_machine_where_it_failed() {
-    let server = cluster(|state| {
-        for name in ["cp-1", "cp-2"] {
-            machine_status(state, name)["conditions"] = json!([
-                condition("Ready", "True", "Healthy"),
-                condition("ConfigApplied", "False", "Reverted")
-            ]);
-        }
-        machine_status(state, "cp-2")["bootFailure"] =
-            json!({"changes": [], "bootID": "b", "cause": "etcd", "reverted": true});
-    });
+    let server = reverted(&["tm/cp-1", "tm/cp-2"]);
     expect(
         ichor(&server, "why cp-2"),
         4,
@@ -312,31 +269,41 @@ fn a_reverted_boot_change_is_retried_only_on_the_machine_where_it_failed() {
     );
 }
 
-fn put_etcd_patch(state: &mut State, status: &Value) {
-    let patch = json!({
-        "metadata": {"name": "etcd-tuning", "namespace": "default"},
-        "spec": {
-            "clusterRef": {"name": "demo"},
-            "target": {"role": "controlplane"},
-            "patch": "cluster: {etcd: {extraArgs: {snapshot-count: '20000'}}}",
-        },
-        "status": status,
-    });
-    put(state, &format!("{OWN}/talosconfigpatches"), list(&[patch]));
+/// A cluster in which `machines` have reverted a change after cp-2 failed to boot with it.
+fn reverted(machines: &[&str]) -> Cluster {
+    let server = cluster();
+    for key in machines {
+        report(
+            &server,
+            key,
+            &[READY, ["ConfigApplied", "False", "Reverted"]],
+        );
+    }
+    let failure = json!({"bootID": "b", "cause": "etcd", "reverted": true});
+    server.patch_status("tm/cp-2", json!({"bootFailure": failure}));
+    server
+}
+
+fn put_patch(server: &Cluster, name: &str, target: Value, text: &str) {
+    let fields = json!({"spec": {"target": target, "patch": text}});
+    server.api.put(patched(objects::config_patch(name), fields));
+}
+
+fn put_etcd_patch(server: &Cluster) {
+    let text = "cluster: {etcd: {extraArgs: {snapshot-count: '20000'}}}";
+    put_patch(server, "etcd-tuning", json!({"role": "controlplane"}), text);
 }
 
 #[test]
 fn only_the_canary_is_reported_as_staged() {
-    let server = cluster(|state| {
-        put_etcd_patch(state, &Value::Null);
-        let mut change =
-            json!({"map": "cluster.etcd.extraArgs", "key": "snapshot-count", "value": "20000"});
-        machine_status(state, "cp-2")["pendingBootChanges"] = json!([change]);
-        change["patch"] = json!("etcd-tuning");
-        change["state"] = json!("Staged");
-        machine_status(state, "cp-1")["configuration"] = json!([change]);
-    });
-    let diff = document(&server, "config diff", 4);
+    let server = cluster();
+    put_etcd_patch(&server);
+    let change =
+        json!({"map": "cluster.etcd.extraArgs", "key": "snapshot-count", "value": "20000"});
+    server.patch_status("tm/cp-2", json!({"pendingBootChanges": [change]}));
+    let staged = patched(change, json!({"patch": "etcd-tuning", "state": "Staged"}));
+    server.patch_status("tm/cp-1", json!({"configuration": [staged]}));
+    let diff = server.json(4, "config diff");
     for (name, state) in [("cp-1", "Staged"), ("cp-2", "Pending")] {
         assert_eq!(
             item(&diff["machines"], "name", name)["differences"][0]["state"],
@@ -348,30 +315,16 @@ fn only_the_canary_is_reported_as_staged() {
 
 #[test]
 fn a_failed_boot_is_attributed_to_its_machine_and_patch() {
-    let server = cluster(|state| {
-        for name in ["cp-1", "cp-2", "cp-3"] {
-            machine_status(state, name)["conditions"] = json!([
-                condition("Ready", "True", "Healthy"),
-                condition("ConfigApplied", "False", "Reverted")
-            ]);
-        }
-        machine_status(state, "cp-2")["bootFailure"] =
-            json!({"bootID": "b", "cause": "etcd", "reverted": true});
-        put_etcd_patch(
-            state,
-            &json!({"machines": [{"name": "cp-2", "state": "Refused", "reason": "Reverted"}]}),
-        );
-        let operation = json!({
-            "metadata": {"name": "rolling", "namespace": "default"},
-            "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "controlplane"}}},
-            "status": {
-                "phase": "Paused",
-                "conditions": [condition("Progressing", "False", "Failed")],
-                "machines": [{"name": "cp-2", "phase": "Failed"}, {"name": "cp-3", "phase": "Pending"}],
-            },
-        });
-        put(state, &format!("{OWN}/talosoperations"), list(&[operation]));
+    let server = reverted(&["tm/cp-1", "tm/cp-2", "tm/cp-3"]);
+    put_etcd_patch(&server);
+    let refused = json!({"name": "cp-2", "state": "Refused", "reason": "Reverted"});
+    server.patch_status("tcp/etcd-tuning", json!({"machines": [refused]}));
+    let status = json!({
+        "phase": "Paused",
+        "conditions": [condition("Progressing", "False", "Failed")],
+        "machines": [{"name": "cp-2", "phase": "Failed"}, {"name": "cp-3", "phase": "Pending"}],
     });
+    reboot_control_planes(&server, "rolling", status);
     let machines = ["cp-2: Failed", "cp-2: Reverted", "cp-1, cp-3: "];
     let wrong = ["cp-3: Failed", "cp-3: Reverted", "cp-2, cp-2"];
     expect(ichor(&server, "why"), 4, &machines, &wrong);
@@ -387,20 +340,17 @@ fn a_failed_boot_is_attributed_to_its_machine_and_patch() {
 
 #[test]
 fn no_pending_reboot_points_to_the_settle_time() {
-    let ran = ichor(&cluster(|_| {}), "reboot --pending");
+    let ran = ichor(&cluster(), "reboot --pending");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("spec.configuration.settle"), "{ran:?}");
 }
 
 #[test]
 fn a_second_control_plane_requires_a_higher_count_first() {
-    let server = installed(|state| {
-        shrink(state, 2);
-        spec(state)["controlPlane"]["count"] = json!(1);
-        let second = state.machines.get_mut("cp-2").unwrap();
-        second["spec"]["approved"] = json!(false);
-        second["metadata"]["finalizers"] = Value::Null;
-    });
+    let server = installed();
+    server.keep_control_planes(2);
+    server.patch_spec(DEMO, json!({"controlPlane": {"count": 1}}));
+    unapprove(&server, "tm/cp-2");
     expect(
         ichor(&server, "status"),
         0,
@@ -412,16 +362,15 @@ fn a_second_control_plane_requires_a_higher_count_first() {
 #[test]
 fn why_prints_the_restore_command_when_quorum_is_lost() {
     const RESTORE: &str = "kubectl ichor restore --nodes ";
-    let server = cluster(|state| {
-        let s3 = json!({"bucket": "b", "region": "auto", "credentialsSecretRef": {"name": "s3"}});
-        spec(state)["backup"] = json!({"s3": s3, "recipients": []});
-        let status = cluster_status(state);
-        status["conditions"] = json!([condition("Healthy", "False", "QuorumLost")]);
-        status["backup"] = json!({"verified": [{
-            "key": "demo/a.snap", "takenAt": ago(600), "trigger": "Manual",
-            "size": 1, "databaseSize": 1, "revision": 1, "machine": "cp-1",
-        }]});
+    let server = cluster();
+    let s3 = json!({"bucket": "b", "region": "auto", "credentialsSecretRef": {"name": "s3"}});
+    server.patch_spec(DEMO, json!({"backup": {"s3": s3, "recipients": []}}));
+    report(&server, DEMO, &[["Healthy", "False", "QuorumLost"]]);
+    let backup = json!({
+        "key": "demo/a.snap", "takenAt": ago(600), "trigger": "Manual",
+        "size": 1, "databaseSize": 1, "revision": 1, "machine": "cp-1",
     });
+    server.patch_status(DEMO, json!({"backup": {"verified": [backup]}}));
     let source = "--from s3://b/demo/a.snap --s3-region auto --identity KEY-FILE --dry-run";
     expect(
         ichor(&server, "why"),
@@ -430,7 +379,6 @@ fn why_prints_the_restore_command_when_quorum_is_lost() {
         &[],
     );
 
-    let timeout = crate::support::status(500, "", "etcdserver: request timed out");
-    let down = cluster(|state| state.fault = Some(Box::new(move |_| Some((500, timeout.clone())))));
-    expect(ichor(&down, "why"), 1, &[RESTORE, "etcdserver"], &[]);
+    server.always("", status(500, "", "etcdserver: request timed out"));
+    expect(ichor(&server, "why"), 1, &[RESTORE, "etcdserver"], &[]);
 }

@@ -3,30 +3,19 @@
 use serde_json::json;
 
 use super::setup::{Setup, json_of, machine};
-use crate::support::status;
+use crate::support::response;
 
 const ADD: &str = "add m3 --address 192.0.2.3 --role worker";
 const CREATED: &str = "api POST /talosmachines";
 
 fn managed(setup: Setup) -> Setup {
     let setup = setup.argocd();
-    let id = "infra:ichor.maesh.dev/TalosCluster:default/demo";
-    setup.cluster(|c| c["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": id}));
-    setup.stand(|asked| {
-        let is_creation = asked.method == "POST" && asked.body["kind"] == "TalosMachine";
-        is_creation.then(|| (201, asked.body.clone()))
-    });
+    setup.track("tcl/demo");
     setup
 }
 
 fn created(setup: &Setup) -> bool {
-    let dry_runs = setup
-        .api
-        .asked()
-        .iter()
-        .filter(|asked| asked.method == "POST" && asked.uri.contains("dryRun"))
-        .count();
-    setup.steps().iter().filter(|step| *step == CREATED).count() > dry_runs
+    setup.get("tm/m3").is_object()
 }
 
 #[test]
@@ -58,12 +47,12 @@ fn add_opens_one_pull_request_and_continues_after_the_sync() {
 
     let mut synced = machine("m3");
     synced["spec"]["address"] = json!("192.0.2.3");
-    let mut lists = 0;
-    setup.stand(move |asked| {
-        lists += usize::from(asked.uri.contains("/talosmachines?"));
-        let list = json!({"metadata": {}, "items": [synced]});
-        (lists > 1 && asked.uri.contains("/talosmachines?")).then_some((200, list))
-    });
+    // The machine appears after the command's first list.
+    setup.once(
+        "GET .*/talosmachines\\?",
+        response(json!({"metadata": {}, "items": []})),
+    );
+    setup.api.put(synced);
     let ran = setup.ichor(&format!("{ADD} --of demo -w --no-approve"));
     assert!(
         ran.code == 0 && ran.err.contains("To approve the machine"),
@@ -75,7 +64,7 @@ fn add_opens_one_pull_request_and_continues_after_the_sync() {
 #[test]
 fn add_does_not_change_a_machine_that_git_already_has() {
     let setup = managed(Setup::new().declares());
-    setup.with(|world| world.machines.remove("m2"));
+    setup.remove("tm/m2");
     let ran = setup.ichor("add m2 --address 192.0.2.99 --role worker --of demo");
     assert_eq!((ran.code, setup.requests()), (3, 0), "{ran:?}");
     let ran = setup.ichor("add m2 --address 192.0.2.2 --role worker --of demo --label a=b");
@@ -113,14 +102,8 @@ fn a_user_who_cannot_read_the_gitops_settings_does_not_bypass_git() {
         if !is_marked {
             setup.cluster(|cluster| cluster["metadata"]["annotations"] = json!({}));
         }
-        setup.with(|world| world.may = false);
-        setup.stand(|asked| {
-            if asked.uri.contains("argocd-cm") || asked.method == "PATCH" {
-                return Some((403, status(403, "Forbidden", "forbidden")));
-            }
-            let is_creation = asked.method == "POST" && asked.body["kind"] == "TalosMachine";
-            is_creation.then(|| (201, asked.body.clone()))
-        });
+        setup.deny("override");
+        setup.forbid("argocd-cm|PATCH");
         let ran = setup.ichor(&format!("{ADD} --of demo --no-approve"));
         let expected = if is_marked { (3, false) } else { (0, true) };
         assert_eq!((ran.code, created(&setup)), expected, "{ran:?}");
@@ -132,10 +115,10 @@ fn a_user_who_cannot_read_the_gitops_settings_does_not_bypass_git() {
 fn add_with_override_needs_the_verb_and_writes_before_it_proposes() {
     let setup = managed(Setup::new().declares());
     let words = format!("{ADD} --of demo --override --no-approve");
-    setup.with(|world| world.may = false);
+    setup.deny("override");
     assert_eq!(setup.ichor(&words).code, 3);
     assert!(!created(&setup) && !setup.asked_git());
-    setup.with(|world| world.may = true);
+    setup.end_faults();
     assert_eq!(setup.ichor(&words).code, 0);
     let steps = setup.steps();
     let mut before_git = steps.iter().take_while(|step| !step.starts_with("git "));

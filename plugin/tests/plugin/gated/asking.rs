@@ -36,7 +36,7 @@ fn only_yes_accepts_the_override() {
 #[test]
 fn override_is_not_offered_without_permission() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
+    setup.deny("override");
     let ran = setup.asked("approve m1", "y");
     assert_eq!((ran.code, setup.approved("m1")), (0, false), "{ran:?}");
     assert!(!ran.err.contains(QUESTION), "{}", ran.err);

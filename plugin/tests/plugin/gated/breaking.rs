@@ -7,23 +7,17 @@ use kubectl_ichor::internal::{
 use serde_json::{Value, json};
 
 use super::setup::{CONFLICT, FILE, MACHINES, PAUSE, Setup, json_of};
-use crate::support::status;
+use crate::support::{refusal, response, status};
 
 fn patches_sent(setup: &Setup) -> usize {
-    setup
-        .api
-        .asked()
-        .iter()
-        .filter(|a| a.method == "PATCH")
-        .count()
+    setup.sent("PATCH").len()
 }
 
 #[test]
 fn denied_override_writes_nothing_and_suggests_a_grant() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
-    let ran = setup.ichor("approve m1 --override");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.deny("override");
+    let ran = setup.exits(3, "approve m1 --override");
     assert!(patches_sent(&setup) == 0 && !setup.asked_git());
     for said in [
         "talosmachines",
@@ -36,22 +30,14 @@ fn denied_override_writes_nothing_and_suggests_a_grant() {
 
 #[test]
 fn failed_access_review_does_not_allow_an_override() {
-    for answer in [
-        (500, status(500, "InternalError", "etcd is away")),
-        (
-            201,
-            json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "metadata": {}, "spec": {}, "status": {"allowed": false, "evaluationError": "the authorizer is away"}}),
-        ),
+    let unknown = json!({"allowed": false, "evaluationError": "the authorizer is away"});
+    for fault in [
+        status(500, "InternalError", "etcd is away"),
+        response(json!({"spec": {}, "status": unknown})),
     ] {
         let setup = Setup::new().declares().argocd();
-        setup.stand(move |asked| {
-            asked
-                .uri
-                .contains("/selfsubjectaccessreviews")
-                .then(|| answer.clone())
-        });
-        let ran = setup.ichor("approve m1 --override");
-        assert_eq!(ran.code, 1, "{ran:?}");
+        setup.always("/selfsubjectaccessreviews", fault);
+        let ran = setup.exits(1, "approve m1 --override");
         assert!(ran.err.contains("away"), "{}", ran.err);
         assert!(patches_sent(&setup) == 0 && !setup.asked_git());
     }
@@ -84,51 +70,35 @@ fn failed_write_is_not_retried_or_proposed() {
         ),
     ] {
         let setup = Setup::new().declares().argocd();
-        setup.patches_answer(code, reason, message);
+        setup.always("PATCH", status(code, reason, message));
         // A missing permission is found before the write.
         let is_denied = code == 403;
-        setup.with(|world| world.lacks = if is_denied { "patch" } else { "" });
-        let ran = setup.ichor("approve m1 --override");
-        assert_eq!(ran.code, exit, "{ran:?}");
+        if is_denied {
+            setup.deny("patch");
+        }
+        let ran = setup.exits(exit, "approve m1 --override");
         assert!(ran.err.contains(said), "{}", ran.err);
         assert_eq!(patches_sent(&setup), usize::from(!is_denied));
         assert!(!setup.asked_git() && setup.patches().is_empty());
     }
 }
 
-fn status_changes(object: &mut Value) {
-    let version = object["metadata"]["resourceVersion"].as_str().unwrap();
-    object["metadata"]["resourceVersion"] = json!(format!("{version}1"));
-}
-
-fn spec_changes(object: &mut Value) {
-    status_changes(object);
-    let generation = object["metadata"]["generation"].as_i64().unwrap_or(0);
-    object["metadata"]["generation"] = json!(generation + 1);
-}
-
-fn is_replaced(object: &mut Value) {
-    status_changes(object);
-    object["metadata"]["uid"] = json!("another");
-}
-
 #[test]
 fn write_is_retried_after_a_status_only_conflict() {
     for command in ["approve m1", "approve m1 --override"] {
         let setup = Setup::new();
-        setup.with(|world| world.meanwhile = vec![status_changes; 4]);
-        let ran = setup.ichor(command);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        setup.race("PATCH", 4, "tm/m1", json!({"status": {}}));
+        let ran = setup.exits(0, command);
         assert_eq!(patches_sent(&setup), 5, "{}", ran.err);
-        setup.with(|world| assert_eq!(world.machines["m1"]["spec"]["approved"], json!(true)));
+        assert!(setup.approved("m1"));
     }
     // The pull request is opened once, after the write succeeds.
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.meanwhile = vec![status_changes]);
+    setup.race("PATCH", 1, "tm/m1", json!({"status": {}}));
     let ran = setup.ichor("approve m1 --override");
     assert_eq!((ran.code, setup.requests()), (0, 1), "{ran:?}");
     // Persistent conflicts end in an error.
-    setup.with(|world| world.meanwhile = vec![status_changes; 100]);
+    setup.race("PATCH", 100, "tm/m2", json!({"status": {}}));
     let ran = setup.ichor("approve m2 --override");
     assert_eq!((ran.code, setup.requests()), (1, 1), "{ran:?}");
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
@@ -136,14 +106,14 @@ fn write_is_retried_after_a_status_only_conflict() {
 
 #[test]
 fn write_is_aborted_if_the_spec_or_uid_changed() {
-    for change in [spec_changes, is_replaced] {
+    for change in [json!({"generation": 1}), json!({"uid": "another"})] {
         for command in ["approve m1", "approve m1 --override"] {
             let setup = Setup::new();
-            setup.with(|world| world.meanwhile = vec![change]);
+            setup.race("PATCH", 1, "tm/m1", json!({"metadata": change}));
             let ran = setup.ichor(command);
             assert_eq!((ran.code, patches_sent(&setup)), (1, 1), "{ran:?}");
             assert!(ran.err.contains(CONFLICT), "{}", ran.err);
-            setup.with(|world| assert_ne!(world.machines["m1"]["spec"]["approved"], json!(true)));
+            assert!(!setup.approved("m1"));
         }
     }
 }
@@ -151,17 +121,19 @@ fn write_is_aborted_if_the_spec_or_uid_changed() {
 #[test]
 fn grant_is_suggested_only_when_the_override_permission_is_missing() {
     let setup = Setup::new();
-    setup.patches_refused(403, "tracked", "m1 is managed by Argo CD");
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let refuse = |code, rule, message| {
+        setup.end_faults();
+        setup.always("PATCH", refusal(code, rule, message));
+    };
+    refuse(403, "tracked", "m1 is managed by Argo CD");
+    let ran = setup.exits(3, "approve m1");
     assert!(ran.err.contains("m1 is managed by Argo CD"), "{}", ran.err);
     assert!(
         ran.err
             .contains("--clusterrole=ichor-override-role --user=alice -n default")
     );
-    setup.patches_refused(503, "cannot-tell", "cannot tell who manages m1");
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 1, "{ran:?}");
+    refuse(503, "cannot-tell", "cannot tell who manages m1");
+    let ran = setup.exits(1, "approve m1");
     assert!(
         ran.err.contains("kubectl logs deployment/ichor-agent"),
         "{}",
@@ -169,9 +141,8 @@ fn grant_is_suggested_only_when_the_override_permission_is_missing() {
     );
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
     // A denial by another rule does not suggest a grant either.
-    setup.patches_refused(403, "single-control-plane", "a second control plane");
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    refuse(403, "single-control-plane", "a second control plane");
+    let ran = setup.exits(3, "approve m1");
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
 }
 
@@ -179,8 +150,7 @@ fn grant_is_suggested_only_when_the_override_permission_is_missing() {
 fn failed_pull_request_after_an_override_saves_a_patch_and_succeeds() {
     let setup = Setup::new().declares().argocd();
     setup.git_writes_answer(403, "no write access");
-    let ran = setup.ichor("approve m1 --override -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "approve m1 --override -o json");
     assert!(setup.approved("m1"));
     assert_eq!(setup.requests(), 0);
     let record: Value = serde_json::from_str(&ran.out).unwrap();
@@ -205,8 +175,7 @@ fn failed_pull_request_after_an_override_saves_a_patch_and_succeeds() {
 fn failed_pull_request_without_an_override_prints_the_patch_and_fails() {
     let setup = Setup::new().declares().argocd();
     setup.git_writes_answer(403, "no write access");
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 1, "{ran:?}");
+    let ran = setup.exits(1, "approve m1");
     assert_eq!(setup.requests(), 0);
     let applies = "+  approved: true # m1: wait for the rack";
     assert!(ran.out.contains(applies), "{}", ran.out);
@@ -216,20 +185,9 @@ fn failed_pull_request_without_an_override_prints_the_patch_and_fails() {
 #[test]
 fn unknown_user_identity_does_not_block_an_override() {
     let setup = Setup::new().declares().argocd();
-    setup.stand(|asked| {
-        asked.uri.contains("/selfsubjectreviews").then(|| {
-            (
-                404,
-                status(
-                    404,
-                    "NotFound",
-                    "the server could not find the requested resource",
-                ),
-            )
-        })
-    });
-    let ran = setup.ichor("approve m1 --override -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let message = "the server could not find the requested resource";
+    setup.always("/selfsubjectreviews", status(404, "NotFound", message));
+    let ran = setup.exits(0, "approve m1 --override -o json");
     let record: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!(record["actor"], "unknown");
     assert!(setup.approved("m1"));

@@ -2,15 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::setup::{PATCHES, PATCHES_FILE, PAUSE, Setup, assert_reverts, json_of};
+use super::setup::{
+    APPLICATION, PATCHES, PATCHES_FILE, PAUSE, REVIEW, Setup, assert_reverts, json_of,
+};
 use crate::support::status;
 
-const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const DELETE: &str = "api DELETE /talosconfigpatches/p1";
 const KUSTOMIZATION: &str = "clusters/demo/kustomization.yaml";
 
 fn there(setup: &Setup) -> bool {
-    setup.with(|world| world.patches.contains_key("p1"))
+    setup.get("tcp/p1").is_object()
 }
 
 /// The contents of the file in Git after `p1` is removed.
@@ -51,8 +52,7 @@ fn deleting_a_tracked_patch_only_opens_a_pull_request() {
         Setup::new().declares().argocd(),
         Setup::new().declares().flux(),
     ] {
-        let ran = setup.ichor("delete-patch p1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "delete-patch p1 -o json");
         assert!(there(&setup) && setup.steps().iter().all(|step| step.starts_with("git ")));
         assert_eq!(file(&setup, PATCHES_FILE).unwrap(), without_p1());
         let (_, title) = setup.request();
@@ -73,14 +73,12 @@ fn override_checks_access_then_deletes_then_proposes() {
         Setup::new().declares().argocd(),
         Setup::new().declares().flux(),
     ] {
-        let ran = setup.ichor("override delete-patch p1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "override delete-patch p1 -o json");
         let steps = setup.steps();
         assert_eq!(steps[..3], [REVIEW, REVIEW, DELETE]);
         assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
-        let asked = setup.api.asked();
-        let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
-        assert_eq!(sent.body["preconditions"]["uid"], "uid-p1");
+        let sent = &setup.sent("DELETE")[0];
+        assert_eq!(sent.body()["preconditions"]["uid"], "uid-p1");
         assert!(!there(&setup));
         assert_eq!(file(&setup, PATCHES_FILE).unwrap(), without_p1());
         assert_eq!(
@@ -100,9 +98,8 @@ fn untracked_patch_is_deleted_and_override_is_ignored() {
         "override delete-patch p1 p2 -o name",
     ] {
         let setup = Setup::new().declares();
-        setup.with(|world| world.may = false);
-        let ran = setup.ichor(words);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        setup.deny("override");
+        let ran = setup.exits(0, words);
         assert_eq!(
             setup.steps(),
             [REVIEW, REVIEW, DELETE, "api DELETE /talosconfigpatches/p2"]
@@ -118,8 +115,7 @@ fn deleting_the_only_document_removes_the_file_and_its_kustomization_entry() {
     let setup = Setup::new().declares().argocd();
     let before = "# kustomization of demo\nresources: # all of them\n  - machines.yaml   # by hand\n  - p1.yaml # the first\n  - \"p2.yaml\"\n";
     by_kustomization(&setup, before);
-    let ran = setup.ichor("delete-patch p1");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, "delete-patch p1");
     assert_eq!(file(&setup, "clusters/demo/p1.yaml"), None);
     assert!(file(&setup, "clusters/demo/p2.yaml").is_some());
     assert_eq!(
@@ -168,15 +164,13 @@ fn patch_already_removed_from_git_is_not_proposed_or_recreated() {
     setup
         .git
         .repository(|r| r.write("main", PATCHES_FILE, Some(without_p1().as_bytes())));
-    let ran = setup.ichor("delete-patch p1 -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "delete-patch p1 -o json");
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert!(
         ran.out.contains("spec.syncPolicy.automated.prune"),
         "{ran:?}"
     );
-    let ran = setup.ichor("delete-patch p1 --override -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "delete-patch p1 --override -o json");
     assert!(!there(&setup) && setup.requests() == 0);
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert_eq!(json_of(&ran)["revert"], Value::Null);
@@ -192,12 +186,8 @@ fn absence_from_the_declared_path_does_not_prove_absence_from_git() {
     setup
         .git
         .repository(|r| r.write("main", "elsewhere/p2.yaml", Some(other)));
-    setup.stand(|asked| {
-        let hidden = asked.uri.contains("/applications/infra");
-        hidden.then(|| (403, status(403, "Forbidden", "applications is forbidden")))
-    });
-    let ran = setup.ichor("delete-patch p1");
-    assert_eq!(ran.code, 1, "{ran:?}");
+    setup.forbid("/applications/infra");
+    setup.exits(1, "delete-patch p1");
     assert!(there(&setup) && setup.requests() == 0);
     assert_eq!(setup.patches().len(), 1);
 }
@@ -205,18 +195,12 @@ fn absence_from_the_declared_path_does_not_prove_absence_from_git() {
 #[test]
 fn prune_warning_appears_only_when_pruning_is_disabled() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| {
-        let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
-        let automated =
-            &mut world.objects.get_mut(path).unwrap()["spec"]["syncPolicy"]["automated"];
-        automated["prune"] = json!(true);
-    });
+    let policy = json!({"automated": {"prune": true}});
+    setup.patch_spec(APPLICATION, json!({"syncPolicy": policy}));
     let ran = setup.ichor("delete-patch p1");
     assert!(!ran.err.contains("prune"), "{}", ran.err);
-    setup.with(|world| {
-        let annotations = &mut world.patches.get_mut("p1").unwrap()["metadata"]["annotations"];
-        annotations["argocd.argoproj.io/sync-options"] = json!("Validate=false, Prune=false");
-    });
+    let options = json!({"argocd.argoproj.io/sync-options": "Validate=false, Prune=false"});
+    setup.patch("tcp/p1", json!({"metadata": {"annotations": options}}));
     let ran = setup.ichor("delete-patch p1");
     assert!(ran.err.contains("sync-options: Prune=false"), "{}", ran.err);
 }
@@ -228,11 +212,8 @@ fn failed_deletion_is_not_retried_or_proposed() {
         (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
     ] {
         let setup = Setup::new().declares().argocd();
-        setup.stand(move |asked| {
-            (asked.method == "DELETE").then(|| (code, status(code, reason, "etcd is away")))
-        });
-        let ran = setup.ichor("delete-patch p1 --override");
-        assert_eq!(ran.code, exit, "{ran:?}");
+        setup.always("DELETE", status(code, reason, "etcd is away"));
+        let ran = setup.exits(exit, "delete-patch p1 --override");
         assert!(ran.err.contains(said), "{}", ran.err);
         assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
@@ -242,10 +223,14 @@ fn failed_deletion_is_not_retried_or_proposed() {
 #[test]
 fn concurrently_replaced_patch_is_not_deleted() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.meanwhile = vec![|patch| patch["metadata"]["uid"] = json!("another")]);
-    let ran = setup.ichor("delete-patch p1 --override");
-    assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("uid mismatch"), "{}", ran.err);
+    let replaced = json!({"metadata": {"uid": "another"}});
+    setup.race("DELETE", 1, "tcp/p1", replaced);
+    let ran = setup.exits(1, "delete-patch p1 --override");
+    assert!(
+        ran.err.contains("the UID in the precondition"),
+        "{}",
+        ran.err
+    );
     assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
     assert!(there(&setup) && !setup.asked_git());
 }
@@ -253,12 +238,10 @@ fn concurrently_replaced_patch_is_not_deleted() {
 #[test]
 fn dry_run_calls_the_api_server_and_shows_the_diff() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.ichor("delete-patch p1 --override --dry-run=server");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "delete-patch p1 --override --dry-run=server");
     assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
-    let asked = setup.api.asked();
-    let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
-    assert_eq!(sent.body["dryRun"], json!(["All"]));
+    let sent = &setup.sent("DELETE")[0];
+    assert_eq!(sent.body()["dryRun"], json!(["All"]));
     assert!(there(&setup) && setup.requests() == 0);
     assert!(ran.out.contains("-  name: p1\n"), "{}", ran.out);
 }
@@ -278,11 +261,8 @@ fn interactive_deletion_offers_an_override() {
 fn a_deletion_that_fails_without_the_webhook_suggests_editing_the_patch() {
     let setup = Setup::new();
     let failure = "failed calling webhook \"gate.ichor.maesh.dev\": connection refused";
-    setup.stand(move |asked| {
-        (asked.method == "DELETE").then(|| (500, status(500, "InternalError", failure)))
-    });
-    let ran = setup.ichor("delete-patch p1 --override --yes");
-    assert_eq!(ran.code, 1, "{ran:?}");
+    setup.always("DELETE", status(500, "InternalError", failure));
+    let ran = setup.exits(1, "delete-patch p1 --override --yes");
     assert!(ran.err.contains("kubectl edit tcp"), "{ran:?}");
 }
 
@@ -291,7 +271,7 @@ fn a_deletion_that_no_agent_received_is_reported() {
     for running in [true, false] {
         let setup = Setup::new().declares().argocd();
         if !running {
-            setup.api.with(|state| state.warning = None);
+            setup.api.settings().warning = None;
         }
         let ran = setup.ichor("delete-patch p1 --override -o json");
         assert_eq!(json_of(&ran)["agentConfirmed"], running, "{ran:?}");

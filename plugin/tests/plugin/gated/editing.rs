@@ -1,7 +1,9 @@
 //! Tests `update-patch` with an editor, which behaves like `kubectl edit`.
 
+use serde_json::json;
+
 use super::setup::{PATCHES, PATCHES_FILE, Setup, TEXT};
-use crate::support::{refusal, status};
+use crate::support::{refusal, response, status};
 
 const BETTER: &str = r#"sed -i 's/1000/2000/' "$1""#;
 
@@ -163,11 +165,7 @@ fn edit_rejected_by_the_api_server_reopens_the_editor() {
         ("spec.patch: no", refusal(403, "patch", "spec.patch: no")),
     ] {
         let setup = Setup::new();
-        let mut refuse = true;
-        setup.stand(move |asked| {
-            let code = answer["code"].as_u64().unwrap().try_into().unwrap();
-            (asked.method == "PATCH" && std::mem::take(&mut refuse)).then(|| (code, answer.clone()))
-        });
+        setup.once("PATCH", answer);
         let better = r#"sed -i 's/2000/3000/' "$1""#;
         let ran = setup.edited("update-patch p1", &in_turn(&setup, BETTER, better), "");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -179,7 +177,7 @@ fn edit_rejected_by_the_api_server_reopens_the_editor() {
 #[test]
 fn denied_write_keeps_a_reusable_draft() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
+    setup.deny("override");
     let ran = setup.edited(
         "update-patch p1 --override",
         &in_turn(&setup, BETTER, "exit 1"),
@@ -188,7 +186,7 @@ fn denied_write_keeps_a_reusable_draft() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(kept(&setup, &ran.err).contains("2000"));
     assert_eq!(setup.text("p1"), TEXT);
-    setup.with(|world| world.may = true);
+    setup.end_faults();
     let again = format!(
         "update-patch p1 --override -f {}",
         setup.drafts()[0].display()
@@ -209,14 +207,9 @@ fn dry_run_keeps_the_draft() {
 #[test]
 fn edit_does_not_overwrite_a_concurrent_change() {
     let setup = Setup::new();
-    let mut reads = 0;
-    setup.stand(move |asked| {
-        let read = asked.method == "GET" && asked.uri.ends_with("/talosconfigpatches/p1");
-        reads += usize::from(read);
-        let mut object = super::setup::patch("p1");
-        object["spec"]["patch"] = "machine: {}\n".into();
-        (read && reads > 1).then_some((200, object))
-    });
+    let (read, first) = ("GET .*/talosconfigpatches/p1$", setup.get("tcp/p1"));
+    setup.once(read, response(first));
+    setup.patch_spec("tcp/p1", json!({"patch": "machine: {}\n"}));
     let ran = setup.edited("update-patch p1", BETTER, "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("spec.patch"), "{}", ran.err);

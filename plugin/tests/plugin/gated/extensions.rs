@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::setup::{Setup, json_of};
 use super::upgrading::{FILE, managed};
-use crate::support::Ran;
+use crate::support::{Ran, response};
 
 /// The schematic of m1. m2 has none.
 const BOARD: &str = "\
@@ -32,12 +32,11 @@ impl Fixture {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let server = runtime.block_on(factory.serve()).unwrap();
         let id = factory.register(BOARD).unwrap();
-        setup.with(|world| {
-            let m1 = json!({"schematic": id, "extensions": ["zfs", "modules.dep"], "signedImage": false});
-            for (name, facts) in [("m1", m1), ("m2", json!({"signedImage": false}))] {
-                world.machines.get_mut(name).unwrap()["status"]["installer"] = facts;
-            }
-        });
+        let m1 =
+            json!({"schematic": id, "extensions": ["zfs", "modules.dep"], "signedImage": false});
+        for (key, facts) in [("tm/m1", m1), ("tm/m2", json!({"signedImage": false}))] {
+            setup.edit(key, |machine| machine["status"]["installer"] = facts);
+        }
         Self {
             setup,
             factory,
@@ -81,17 +80,14 @@ impl Fixture {
         self.run(0, &format!("{command} --yes"));
     }
 
-    /// Stores and returns the installers of the last write.
+    /// The installers of the cluster.
     fn written(&self) -> Value {
-        let asked = self.setup.api.asked();
-        let write = asked.iter().rfind(|asked| asked.method == "PATCH").unwrap();
-        self.set(&write.body["spec"]["upgrades"]["installers"])
+        self.setup.get("tcl/demo")["spec"]["upgrades"]["installers"].take()
     }
 
-    fn set(&self, installers: &Value) -> Value {
-        self.setup
-            .cluster(|cluster| cluster["spec"]["upgrades"]["installers"] = installers.clone());
-        installers.clone()
+    fn set(&self, installers: &Value) {
+        let spec = json!({"upgrades": {"installers": installers}});
+        self.setup.patch_spec("tcl/demo", spec);
     }
 
     fn assert_nothing_written(&self) {
@@ -225,9 +221,8 @@ fn a_failing_factory_changes_nothing() {
 #[test]
 fn a_machine_without_a_schematic_to_edit_is_refused() {
     let fixture = Fixture::unmanaged();
-    fixture.setup.with(|world| {
-        world.machines.get_mut("m2").unwrap()["status"]["installer"]["extensions"] = json!(["own"]);
-    });
+    let status = json!({"installer": {"extensions": ["own"]}});
+    fixture.setup.patch_status("tm/m2", status);
     assert!(
         fixture
             .extensions(4, "add gvisor")
@@ -264,16 +259,14 @@ fn the_plan_reports_an_extension_that_a_step_lacks() {
             .contains("Talos v1.13.10 does not have siderolabs/zfs")
     );
     fixture.follow(&ran, "ExtensionMissing");
-    fixture.written();
     fixture.run(0, plan);
 }
 
 #[test]
 fn the_plan_asks_no_factory_about_machines_without_extensions() {
     let fixture = Fixture::unmanaged();
-    fixture.setup.with(|world| {
-        world.machines.get_mut("m1").unwrap()["status"]["installer"]["extensions"] = json!([]);
-    });
+    let status = json!({"installer": {"extensions": []}});
+    fixture.setup.patch_status("tm/m1", status);
     fixture.run(0, "plan upgrade demo --talos v1.14.1");
     assert_eq!(fixture.factory.contents().requests, [""; 0]);
 }
@@ -351,7 +344,6 @@ fn overrides_accumulate_in_one_pull_request() {
     let fixture = Fixture::managed();
     for name in ["gvisor", "i915"] {
         fixture.extensions(0, &format!("add {name} --machine m2 --override"));
-        fixture.written();
     }
     let diff = fixture.setup.request().0.concat();
     assert!(diff.contains("gvisor") && diff.contains("i915"), "{diff}");
@@ -360,14 +352,13 @@ fn overrides_accumulate_in_one_pull_request() {
 #[test]
 fn installers_that_change_while_the_command_runs_are_not_overwritten() {
     let fixture = Fixture::unmanaged();
-    let mut changed = Value::Null;
-    fixture.setup.cluster(|cluster| changed = cluster.clone());
+    let mut changed = fixture.setup.get("tcl/demo");
     changed["spec"]["upgrades"]["installers"] =
         json!([{"target": {"role": "worker"}, "repository": "registry.test/own"}]);
     let factory = fixture.factory.clone();
-    fixture.setup.stand(move |asked| {
+    fixture.setup.on("/talosclusters/demo", move |_| {
         let is_later = !factory.contents().requests.is_empty();
-        (is_later && asked.uri.contains("/talosclusters/demo")).then(|| (200, changed.clone()))
+        is_later.then(|| response(changed.clone()))
     });
     assert!(
         fixture
@@ -412,7 +403,7 @@ fn a_user_who_may_not_write_installers_uploads_nothing() {
     fixture
         .setup
         .cluster(|cluster| cluster["spec"]["gitops"] = Value::Null);
-    fixture.setup.with(|world| world.may = false);
+    fixture.setup.deny("override");
     fixture.extensions(3, "add gvisor");
     assert!(!fixture.has_uploaded());
 }
@@ -444,7 +435,6 @@ fn the_pull_request_of_an_override_never_deletes_an_entry_that_only_git_has() {
 fn an_installer_entry_with_an_unknown_field_is_not_rewritten() {
     let fixture = Fixture::unmanaged();
     fixture.extensions(0, "add iscsi-tools --machine m1");
-    fixture.written();
     let entry =
         |cluster: &mut Value| cluster["spec"]["upgrades"]["installers"][0]["futureKey"] = json!([]);
     fixture.setup.cluster(entry);

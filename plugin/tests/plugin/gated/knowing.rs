@@ -3,30 +3,17 @@
 use ichor_git_hosts::Reply;
 use serde_json::{Value, json};
 
-use super::setup::{PAUSE, Setup};
+use super::setup::{APPLICATION, PAUSE, Setup};
+use crate::support::response;
 
 fn json_of(out: &str) -> Value {
     serde_json::from_str(out).unwrap()
 }
 
-/// Responds to a SelfSubjectRulesReview with `rules`.
-fn rules(setup: &Setup, rules: Value) {
-    setup.stand(move |asked| {
-        asked.uri.contains("/selfsubjectrulesreviews").then(|| {
-            (
-                201,
-                json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview", "metadata": {}, "spec": {},
-                    "status": {"incomplete": false, "nonResourceRules": [], "resourceRules": rules}}),
-            )
-        })
-    });
-}
-
 #[test]
 fn where_names_repository_branch_file_and_line() {
     for setup in [Setup::new().argocd(), Setup::new().declares().flux()] {
-        let ran = setup.ichor("where tm/m1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "where tm/m1 -o json");
         let found = json_of(&ran.out);
         assert_eq!(found["object"], "TalosMachine/m1");
         assert_eq!(found["branch"], "main");
@@ -42,12 +29,8 @@ fn where_names_repository_branch_file_and_line() {
 fn where_hides_credentials_in_the_repository_url() {
     let setup = Setup::new().declares().argocd();
     let url = setup.url.replace("https://", "https://bob:hunter2@");
-    setup.with(|world| {
-        let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
-        world.objects.get_mut(path).unwrap()["spec"]["source"]["repoURL"] = json!(url);
-    });
-    let ran = setup.ichor("where m2");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.patch_spec(APPLICATION, json!({"source": {"repoURL": url}}));
+    let ran = setup.exits(0, "where m2");
     assert!(
         ran.out.contains("clusters/demo/machines.yaml:13"),
         "{}",
@@ -59,8 +42,7 @@ fn where_hides_credentials_in_the_repository_url() {
 #[test]
 fn where_distinguishes_untracked_from_unknown() {
     let setup = Setup::new().declares();
-    let ran = setup.ichor("where m1 -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "where m1 -o json");
     assert_eq!(json_of(&ran.out).get("manager"), Some(&Value::Null));
     assert!(!setup.asked_git());
     let ran = setup.cannot_tell().ichor("where m1");
@@ -106,9 +88,10 @@ fn check_names_the_granting_rule_including_wildcards() {
         ),
     ] {
         let setup = Setup::new().declares().argocd();
-        rules(&setup, json!([rule]));
-        let ran = setup.ichor("override check tm/m1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let status = json!({"incomplete": false, "nonResourceRules": [], "resourceRules": [rule]});
+        let review = json!({"spec": {}, "status": status});
+        setup.always("/selfsubjectrulesreviews", response(review));
+        let ran = setup.exits(0, "override check tm/m1 -o json");
         let checked = json_of(&ran.out);
         assert_eq!(
             checked["through"].as_array().unwrap().len(),
@@ -131,17 +114,15 @@ fn check_names_the_granting_rule_including_wildcards() {
 #[test]
 fn denied_check_exits_3_and_suggests_a_grant() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
-    let ran = setup.ichor("override check");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.deny("override");
+    let ran = setup.exits(3, "override check");
     assert!(
         ran.out
             .contains("--clusterrole=ichor-override-role --user=alice -n default"),
         "{}",
         ran.out
     );
-    let ran = setup.ichor("override check m1 -o json");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let ran = setup.exits(3, "override check m1 -o json");
     assert_eq!(json_of(&ran.out)["may"], json!(false));
     assert!(
         setup
@@ -159,7 +140,6 @@ fn recorded(setup: &Setup) {
             record("reject", "m2", "2026-01-02T00:00:00Z"),
         ]});
     });
-    listed_by(setup);
 }
 
 #[test]
@@ -167,8 +147,7 @@ fn list_shows_the_state_of_each_pull_request() {
     let setup = Setup::new().declares().argocd();
     assert_eq!(setup.ichor("approve m1 --override").code, 0);
     recorded(&setup);
-    let ran = setup.ichor("override list -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "override list -o json");
     let list = json_of(&ran.out);
     // Newest first.
     assert_eq!(list[0]["name"], "m2");
@@ -200,8 +179,7 @@ fn list_reports_unknown_after_one_failed_git_request() {
     let setup = Setup::new().declares();
     recorded(&setup);
     setup.git.fault(|_| true, Reply::message(401, "bad token"));
-    let ran = setup.ichor("override list");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "override list");
     assert_eq!(ran.out.matches("unknown").count(), 2, "{}", ran.out);
     assert_eq!(setup.git.asked().len(), 1);
 }
@@ -242,7 +220,6 @@ fn list_shows_operations_and_keeps_a_strict_approval_open_until_it_is_merged() {
         ]});
     });
     assert_eq!(setup.ichor("approve m1 --override").code, 0);
-    listed_by(&setup);
     let list = || json_of(&setup.ichor("override list -o json").out);
     let open = list();
     assert_eq!([&open[0]["name"], &open[0]["git"]], ["reboot-1", "none"]);
@@ -252,25 +229,10 @@ fn list_shows_operations_and_keeps_a_strict_approval_open_until_it_is_merged() {
     assert_eq!(list()[1]["settled"], true);
 }
 
-/// Makes the API server return the cluster in list requests.
-pub(super) fn listed_by(setup: &Setup) {
-    let mut cluster = Value::Null;
-    setup.cluster(|found| cluster = found.clone());
-    setup.stand(move |asked| {
-        let path = asked.uri.split('?').next().unwrap();
-        path.ends_with("/talosclusters").then(|| {
-            (
-                200,
-                json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": "1"}, "items": [cluster]}),
-            )
-        })
-    });
-}
-
 #[test]
 fn check_names_the_other_missing_permissions() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.lacks = "patch");
+    setup.deny("patch");
     let ran = setup.ichor("override check tcp/p1");
     assert!(
         ran.code == 0

@@ -6,6 +6,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
 use super::setup::{APPLICATION, PATCHES, PATCHES_FILE, Setup};
+use crate::support::server::identity;
 use crate::support::status;
 
 /// The title, the body and the commit message of the only pull request.
@@ -32,7 +33,7 @@ fn random_connection_flags_never_reach_git() {
         let user = format!("user{}", random.random::<u32>());
         let optional = [
             format!("--kubeconfig {home}/config"),
-            format!("--server {}", setup.api.url),
+            format!("--server {}", setup.listener.url),
             "--context one".to_owned(),
             "--cluster c-one".to_owned(),
             "--user u-one".to_owned(),
@@ -43,14 +44,15 @@ fn random_connection_flags_never_reach_git() {
         flags.extend(optional.into_iter().filter(|_| random.random_bool(0.7)));
 
         // API errors name the user and the server too.
-        let denied = status(403, "Forbidden", &format!("{user} at {}", setup.api.url));
-        let identity = json!({"metadata": {}, "status": {"userInfo": {"username": user}}});
-        setup.stand(move |asked| {
-            if asked.uri.contains("/selfsubjectreviews") {
-                return Some((201, identity.clone()));
-            }
-            (seed >= 4 && asked.uri == APPLICATION).then(|| (403, denied.clone()))
-        });
+        let denied = status(
+            403,
+            "Forbidden",
+            &format!("{user} at {}", setup.listener.url),
+        );
+        setup.always("/selfsubjectreviews", identity(&user));
+        if seed >= 4 {
+            setup.always(APPLICATION, denied);
+        }
         let command = ["approve m1", "delete-patch p1"]
             .choose(&mut random)
             .unwrap();
@@ -63,7 +65,7 @@ fn random_connection_flags_never_reach_git() {
             let (name, _) = flag.split_once(' ').unwrap();
             assert!(!text.contains(name), "seed {seed}: {name}: {text}");
         }
-        for value in [home.as_str(), &user, &setup.api.url, "c-one", "u-one"] {
+        for value in [home.as_str(), &user, &setup.listener.url, "c-one", "u-one"] {
             assert!(!text.contains(value), "seed {seed}: {value}: {text}");
         }
     }
@@ -87,20 +89,13 @@ fn random_markup_from_objects_and_paths_is_inert() {
         setup.commit(&file, PATCHES);
         let resources = json!({"resources": [format!("../../{file}")]});
         setup.commit("clusters/demo/kustomization.yaml", &resources.to_string());
-        setup.with(|world| {
-            let spec = &mut world.patches.get_mut("p1").unwrap()["spec"];
-            spec["target"] = json!({"machines": [markup(), format!("a\n/MARK {}", markup())]});
-            spec["patch"] = json!("machine: {env: {A: hunter2}}");
-            world.objects.get_mut(APPLICATION).unwrap()["spec"]["ignoreDifferences"] =
-                json!([{"group": "*", "kind": "*", "jqPathExpressions": [markup()]}]);
-        });
-        let identity = json!({"metadata": {}, "status": {"userInfo": {"username": markup()}}});
-        setup.stand(move |asked| {
-            asked
-                .uri
-                .contains("/selfsubjectreviews")
-                .then(|| (201, identity.clone()))
-        });
+        let target =
+            json!({"role": null, "machines": [markup(), format!("a\n/MARK {}", markup())]});
+        let spec = json!({"target": target, "patch": "machine: {env: {A: hunter2}}"});
+        setup.patch_spec("tcp/p1", spec);
+        let ignored = json!({"group": "*", "kind": "*", "jqPathExpressions": [markup()]});
+        setup.patch_spec(APPLICATION, json!({"ignoreDifferences": [ignored]}));
+        setup.always("/selfsubjectreviews", identity(&markup()));
         let content = setup.folder.path().join("content");
         std::fs::write(
             &content,

@@ -1,44 +1,22 @@
 //! Tests `remove` for a GitOps-managed machine: two pull requests, or an override.
 
+use ichor_api::names::MACHINE_FINALIZER;
 use serde_json::{Value, json};
 
-use super::setup::{ALLOW, FILE, MACHINES, Setup, assert_reverts, json_of};
+use super::setup::{ALLOW, FILE, MACHINES, REVIEW, Setup, assert_reverts, json_of};
 use crate::support::refusal;
 
-const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const PATCH: &str = "api PATCH /talosmachines/m1";
 const DELETE: &str = "api DELETE /talosmachines/m1";
 
 /// Marks the machines as adopted, in a cluster whose rules allow removing one of them.
 pub fn adopted(setup: Setup) -> Setup {
-    setup.with(|world| {
-        for (name, machine) in &mut world.machines {
-            machine["metadata"]["finalizers"] = json!(["ichor.maesh.dev/machine-removal"]);
-            machine["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
-            machine["spec"]["approved"] = json!(true);
-            machine["status"] = json!({"identity": {"nodeName": name, "clusterUID": "uid-demo"}});
-        }
-    });
-    let names = ["cp-1", "cp-2", "cp-3"];
-    let members: Vec<Value> = names
-        .iter()
-        .enumerate()
-        .map(|(n, name)| json!({"id": format!("{n:016x}"), "name": name, "machine": name, "started": true, "healthy": true}))
-        .collect();
-    setup.with(|world| {
-        for name in names {
-            let mut machine = super::setup::machine(name);
-            machine["spec"]["role"] = json!("controlplane");
-            machine["spec"]["approved"] = json!(true);
-            world.machines.insert(name.to_owned(), machine);
-        }
-    });
-    let now = k8s_openapi::jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ");
-    let etcd = json!({"members": members, "leader": "cp-1", "voters": 3, "healthy": 3, "observedAt": now.to_string()});
-    setup.cluster(|cluster| {
-        cluster["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
-        cluster["status"] = json!({"etcd": etcd});
-    });
+    for name in ["m1", "m2"] {
+        let status = json!({"identity": {"nodeName": name, "clusterUID": "uid-demo"}});
+        let fields = json!({"metadata": {"finalizers": [MACHINE_FINALIZER]}, "spec": {"approved": true}, "status": status});
+        setup.patch(&format!("tm/{name}"), fields);
+    }
+    setup.add_control_planes(3);
     setup
 }
 
@@ -47,17 +25,18 @@ fn tracked() -> Setup {
 }
 
 fn live(setup: &Setup, value: &Value) {
-    setup.with(|world| {
-        world.machines.get_mut("m1").unwrap()["metadata"]["annotations"][ALLOW] = value.clone();
-    });
+    setup.patch(
+        "tm/m1",
+        json!({"metadata": {"annotations": {ALLOW: value}}}),
+    );
 }
 
 fn allowed(setup: &Setup) -> bool {
-    setup.with(|world| world.machines["m1"]["metadata"]["annotations"][ALLOW] == json!("true"))
+    setup.get("tm/m1")["metadata"]["annotations"][ALLOW] == "true"
 }
 
 fn deleted(setup: &Setup) -> bool {
-    setup.with(|world| world.machines["m1"]["metadata"]["deletionTimestamp"].is_string())
+    setup.get("tm/m1")["metadata"]["deletionTimestamp"].is_string()
 }
 
 /// The file in Git after the first merge. `second` returns it after the second merge.
@@ -92,8 +71,7 @@ fn sent(setup: &Setup) -> Vec<String> {
 #[test]
 fn removal_opens_two_pull_requests_in_sequence() {
     for setup in [tracked(), adopted(Setup::new().declares().flux())] {
-        let ran = setup.ichor("remove m1 --yes");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "remove m1 --yes");
         assert!(
             sent(&setup)
                 .iter()
@@ -107,14 +85,12 @@ fn removal_opens_two_pull_requests_in_sequence() {
         assert!(ran.err.contains("1 of 2"), "{}", ran.err);
         // The first pull request is merged but not synced, so nothing is opened.
         setup.git.repository(|r| r.merge(1)).unwrap();
-        let ran = setup.ichor("remove m1 --yes -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "remove m1 --yes -o json");
         assert_eq!(json_of(&ran)["git"], "upToDate");
         assert_eq!(setup.requests(), 1);
         // After the sync, the second pull request is opened.
         live(&setup, &json!("true"));
-        let ran = setup.ichor("remove m1 --yes");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "remove m1 --yes");
         assert_eq!(proposed(&setup), second());
         assert_eq!(
             setup.request().1,
@@ -131,8 +107,7 @@ fn removal_opens_two_pull_requests_in_sequence() {
 fn live_only_annotation_does_not_skip_the_first_pull_request() {
     let setup = tracked();
     live(&setup, &json!("true"));
-    let ran = setup.ichor("remove m1 --yes");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, "remove m1 --yes");
     assert_eq!(proposed(&setup), first());
 }
 
@@ -143,8 +118,7 @@ fn override_annotates_and_deletes_then_proposes() {
         "override remove m1 --yes -o json",
     ] {
         let setup = tracked();
-        let ran = setup.ichor(words);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, words);
         let steps = setup.steps();
         assert_eq!(steps[..5], [REVIEW, REVIEW, REVIEW, PATCH, DELETE]);
         assert!(steps.len() > 5 && steps[5..].iter().all(|step| step.starts_with("git ")));
@@ -165,9 +139,8 @@ fn override_annotates_and_deletes_then_proposes() {
 #[test]
 fn denied_override_neither_annotates_nor_deletes() {
     let setup = tracked();
-    setup.with(|world| world.may = false);
-    let ran = setup.ichor("remove m1 --yes --override");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.deny("override");
+    let ran = setup.exits(3, "remove m1 --yes --override");
     assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW]);
     assert!(!allowed(&setup) && !deleted(&setup) && !setup.asked_git());
     assert!(
@@ -181,12 +154,11 @@ fn denied_override_neither_annotates_nor_deletes() {
 #[test]
 fn denied_deletion_reverts_the_annotation_and_proposes_nothing() {
     let setup = tracked();
-    setup.stand(|asked| {
-        let said = "the last one [rule: quorum]";
-        (asked.method == "DELETE").then(|| (403, refusal(403, "quorum", said)))
-    });
-    let ran = setup.ichor("remove m1 --yes --override");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.always(
+        "DELETE",
+        refusal(403, "quorum", "the last one [rule: quorum]"),
+    );
+    let ran = setup.exits(3, "remove m1 --yes --override");
     assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW, PATCH, DELETE, PATCH]);
     assert!(!allowed(&setup) && !deleted(&setup) && !setup.asked_git());
     assert!(ran.err.contains("[rule: quorum]"), "{}", ran.err);
@@ -196,9 +168,8 @@ fn denied_deletion_reverts_the_annotation_and_proposes_nothing() {
 fn untracked_machine_is_removed_and_override_is_ignored() {
     for words in ["remove m1 --yes", "remove m1 --yes --override"] {
         let setup = adopted(Setup::new().declares());
-        setup.with(|world| world.may = false);
-        let ran = setup.ichor(words);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        setup.deny("override");
+        let ran = setup.exits(0, words);
         assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH, DELETE], "{words}");
         assert!(ran.out.contains("\"m1\""), "{}", ran.out);
         assert!(!setup.asked_git());
@@ -215,23 +186,19 @@ fn untracked_machine_is_removed_and_override_is_ignored() {
 #[test]
 fn override_skips_neither_removal_rules_nor_confirmation() {
     let setup = tracked();
-    let ran = setup.ichor("remove m1 --override");
-    assert_eq!(ran.code, 2, "{ran:?}");
-    assert!(setup.api.asked().is_empty());
+    setup.exits(2, "remove m1 --override");
+    assert!(setup.sent("").is_empty());
     // Removing the last worker is refused if the control planes are unschedulable.
     let refused = tracked();
     refused.cluster(|cluster| cluster["spec"]["schedulable"] = json!("false"));
-    refused.with(|world| {
-        world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(false);
-        world.may = false;
-    });
+    refused.patch_spec("tm/m2", json!({"approved": false}));
+    refused.deny("override");
     // With no etcd status, the removal would be blocked.
     let waits = tracked();
     waits.cluster(|cluster| cluster["status"] = json!({}));
     for (setup, code) in [(refused, 3), (waits, 4)] {
         for words in ["remove m1 --yes", "remove m1 --yes --override"] {
-            let ran = setup.ichor(words);
-            assert_eq!(ran.code, code, "{ran:?}");
+            let ran = setup.exits(code, words);
             let asked_only = sent(&setup).iter().all(|step| step == REVIEW);
             assert!(asked_only && !setup.asked_git(), "{ran:?}");
         }
@@ -242,16 +209,14 @@ fn override_skips_neither_removal_rules_nor_confirmation() {
 #[test]
 fn unknown_ownership_requires_an_override_which_saves_a_patch() {
     let setup = tracked().cannot_tell();
-    let ran = setup.ichor("remove m1 --yes");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let ran = setup.exits(3, "remove m1 --yes");
     assert!(
         ran.err.contains("argocd-cm") && !deleted(&setup),
         "{}",
         ran.err
     );
     assert!(ran.out.contains(": delete"), "{}", ran.out);
-    let ran = setup.ichor("remove m1 --yes --override");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, "remove m1 --yes --override");
     assert!(allowed(&setup) && deleted(&setup) && !setup.asked_git());
     assert_eq!(setup.patches().len(), 1);
 }
@@ -260,8 +225,7 @@ fn unknown_ownership_requires_an_override_which_saves_a_patch() {
 fn rerun_opens_a_pull_request_that_failed_earlier() {
     let setup = tracked();
     setup.git_writes_answer(403, "no write access");
-    let ran = setup.ichor("remove m1 --yes --override");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "remove m1 --yes --override");
     assert!(deleted(&setup) && setup.requests() == 0 && setup.patches().len() == 1);
     assert!(
         ran.err.contains("ichor-remove-default-m1.patch"),
@@ -269,10 +233,9 @@ fn rerun_opens_a_pull_request_that_failed_earlier() {
         ran.err
     );
     setup.git_takes_writes();
-    setup.with(|world| world.may = false);
+    setup.deny("override");
     let written = sent(&setup).len();
-    let ran = setup.ichor("remove m1 --yes --override");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "remove m1 --yes --override");
     assert_eq!(sent(&setup).len(), written, "{:?}", sent(&setup));
     assert_eq!(proposed(&setup), second());
     assert!(ran.out.contains("/pulls/1"), "{}", ran.out);
@@ -317,12 +280,10 @@ fn accepted_override_with_unknown_ownership_still_asks_for_the_name() {
 #[test]
 fn a_dry_run_writes_and_proposes_nothing() {
     let setup = tracked();
-    let ran = setup.ichor("remove m1 --override --dry-run=server");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "remove m1 --override --dry-run=server");
     assert_eq!(sent(&setup), [REVIEW, REVIEW, REVIEW, PATCH]);
     assert!(ran.out.contains("-  name: m1\n"), "{}", ran.out);
-    let ran = setup.ichor("remove m1 --dry-run=server");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "remove m1 --dry-run=server");
     assert!(
         ran.out.contains(&format!("+    {ALLOW}: \"true\"")),
         "{}",

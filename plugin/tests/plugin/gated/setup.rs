@@ -1,15 +1,19 @@
 //! The fixture: a mock cluster with Argo CD or Flux objects, and the repository they refer to.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use ichor_api::names::OVERRIDE_RECEIPT;
+use ichor_fake_kubernetes::objects::{self, object, patched};
+use ichor_fake_kubernetes::resources::{self, APP_PROJECT, CONFIG_MAP, Resource};
+use ichor_fake_kubernetes::text;
 use ichor_git_hosts::{Kind, Reply, Server as GitServer};
-use kubectl_ichor::internal::{Env, Io};
+use kubectl_ichor::internal::Env;
 use serde_json::{Value, json};
 
-use crate::support::{Asked, Ran, Server, kubeconfig, refusal, status};
+use crate::support::cluster::DEMO;
+use crate::support::server::PREFIX;
+use crate::support::{self, Cluster, Ran, kubeconfig, status};
 
 pub const TOKEN: &str = "tok_en-5up3rs3cr3t-0123456789";
 pub const FILE: &str = "clusters/demo/machines.yaml";
@@ -78,42 +82,29 @@ spec:
 /// The `spec.patch` of both patches.
 pub const TEXT: &str = "machine:\n  sysctls:\n    # more of them\n    fs.file-max: \"1000\"\n";
 
-/// A hook that can replace the fake API server's response.
-pub type Stand = Box<dyn FnMut(&Asked) -> Option<(u16, Value)> + Send>;
-
-pub struct ServerState {
-    /// Objects other than machines and patches, by API path.
-    pub objects: BTreeMap<String, Value>,
-    pub machines: BTreeMap<String, Value>,
-    /// TalosConfigPatches.
-    pub patches: BTreeMap<String, Value>,
-    /// Whether the caller has the `override` permission.
-    pub may: bool,
-    /// Another RBAC verb that the caller lacks.
-    pub lacks: &'static str,
-    pub stand: Option<Stand>,
-    /// Concurrent changes. One is applied to the object just before each of the next writes.
-    pub meanwhile: Vec<fn(&mut Value)>,
-}
-
-/// `WHO METHOD path` for every request to either server, in order of arrival.
-type Log = Arc<Mutex<Vec<String>>>;
-
 pub struct Setup {
-    pub api: Server,
+    cluster: Cluster,
     pub git: GitServer,
-    pub world: Arc<Mutex<ServerState>>,
     pub folder: tempfile::TempDir,
-    pub log: Log,
+    /// Each write to the Git host, with the number of API requests before it.
+    git_writes: Arc<Mutex<Vec<(usize, String)>>>,
     pub url: String,
     _runtime: tokio::runtime::Runtime,
 }
 
-pub const APPLICATION: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
-pub const KUSTOMIZATION: &str =
-    "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/flux-system/kustomizations/infra";
-pub const GIT_REPOSITORY: &str =
-    "/apis/source.toolkit.fluxcd.io/v1/namespaces/flux-system/gitrepositories/infra";
+impl std::ops::Deref for Setup {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+pub const APPLICATION: &str = "argocd/applications/infra";
+pub const KUSTOMIZATION: &str = "flux-system/kustomizations/infra";
+pub const GIT_REPOSITORY: &str = "flux-system/gitrepositories/infra";
+/// The step of an access review.
+pub const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 /// The start of the command that pauses the Application.
 pub const PAUSE: &str = "kubectl -n argocd patch applications.argoproj.io infra";
 /// The API server's message for a failed precondition.
@@ -135,22 +126,24 @@ pub fn assert_reverts(record: &Value) {
 }
 
 pub const ALLOW: &str = "ichor.maesh.dev/allow-delete";
-const OWN: &str = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default";
 
 pub fn machine(name: &str) -> Value {
-    json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-        "metadata": {"name": name, "namespace": "default", "uid": format!("uid-{name}"), "resourceVersion": "7"},
-        "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "approved": false, "rejected": false, "address": "192.0.2.1"},
-    })
+    let spec = json!({"approved": false, "rejected": false});
+    patched(objects::machine(name, "worker", 1), json!({"spec": spec}))
 }
 
 pub fn patch(name: &str) -> Value {
-    json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
-        "metadata": {"name": name, "namespace": "default", "uid": format!("uid-{name}"), "resourceVersion": "7", "generation": 3},
-        "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "worker"}, "priority": if name == "p1" { 5 } else { 0 }, "patch": TEXT},
-    })
+    let spec = json!({"priority": if name == "p1" { 5 } else { 0 }, "patch": TEXT});
+    let fields = json!({"metadata": {"generation": 3}, "spec": spec});
+    patched(objects::config_patch(name), fields)
+}
+
+/// An object with `fields` in another namespace.
+pub fn placed(resource: Resource, namespace: &str, name: &str, fields: Value) -> Value {
+    patched(
+        object(resource, name, fields),
+        json!({"metadata": {"namespace": namespace}}),
+    )
 }
 
 impl Setup {
@@ -171,72 +164,51 @@ impl Setup {
             .block_on(GitServer::start(Kind::Gitea, &files))
             .unwrap();
         let url = format!("{}/acme/infra.git", git.url());
-        let log = Log::default();
-        let told = Arc::clone(&log);
+        let cluster = Cluster::empty();
+        cluster.api.settings().warning = Some(OVERRIDE_RECEIPT.to_owned());
+        for object in [
+            objects::cluster("demo"),
+            machine("m1"),
+            machine("m2"),
+            patch("p1"),
+            patch("p2"),
+        ] {
+            cluster.api.put(object);
+        }
+        // A cluster that is old and has no status would be reported as stale.
+        cluster.patch(DEMO, json!({"metadata": {"creationTimestamp": null}}));
+        let git_writes = Arc::<Mutex<Vec<_>>>::default();
+        let (api, log) = (cluster.api.clone(), Arc::clone(&git_writes));
         git.with(|state| {
             state.token = Some(TOKEN.to_owned());
             state.faults.push(Box::new(move |asked| {
                 if asked.is_write() {
                     let line = format!("git {} {}", asked.method, asked.path);
-                    told.lock().unwrap().push(line);
+                    log.lock().unwrap().push((api.requests().len(), line));
                 }
                 None
             }));
         });
-        let cluster = json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
-            "metadata": {"name": "demo", "namespace": "default", "uid": "uid-demo", "resourceVersion": "1"},
-            "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
-        });
-        let world = Arc::new(Mutex::new(ServerState {
-            objects: [(format!("{OWN}/talosclusters/demo"), cluster)].into(),
-            machines: ["m1", "m2"].map(|n| (n.to_owned(), machine(n))).into(),
-            patches: ["p1", "p2"].map(|n| (n.to_owned(), patch(n))).into(),
-            may: true,
-            lacks: "",
-            stand: None,
-            meanwhile: Vec::new(),
-        }));
-        let api = Server::start();
-        let (shared, told) = (Arc::clone(&world), Arc::clone(&log));
-        api.with(|state| {
-            state.warning = Some(OVERRIDE_RECEIPT.to_owned());
-            state.fault = Some(Box::new(move |asked| {
-                let path = asked.uri.split('?').next().unwrap();
-                let line = format!("api {} {path}", asked.method);
-                told.lock().unwrap().push(line);
-                let mut world = shared.lock().unwrap();
-                let mut stand = world.stand.take();
-                let stood = stand.as_mut().and_then(|stand| stand(asked));
-                world.stand = stand;
-                Some(stood.unwrap_or_else(|| world.answer(asked, path)))
-            }));
-        });
         Self {
-            api,
+            cluster,
             git,
-            world,
             folder: tempfile::tempdir().unwrap(),
-            log,
+            git_writes,
             url,
             _runtime: runtime,
         }
     }
 
-    pub fn with<T>(&self, change: impl FnOnce(&mut ServerState) -> T) -> T {
-        change(&mut self.world.lock().unwrap())
-    }
-
     /// Sets the cluster's `spec.gitops` to the repository.
     pub fn declares(self) -> Self {
         let gitops = json!({"repository": self.url, "branch": "main", "path": "clusters/demo", "provider": "gitea"});
-        self.cluster(|cluster| cluster["spec"]["gitops"] = gitops);
+        self.patch_spec(DEMO, json!({"gitops": gitops}));
         self
     }
 
-    /// Sets one field in the spec of the object at `path`.
-    pub fn spec(self, path: &str, field: &str, value: Value) -> Self {
-        self.with(|world| world.objects.get_mut(path).unwrap()["spec"][field] = value);
+    /// Sets one field in the spec of an object.
+    pub fn spec(self, key: &str, field: &str, value: Value) -> Self {
+        self.edit(key, |object| object["spec"][field] = value);
         self
     }
 
@@ -247,98 +219,67 @@ impl Setup {
     }
 
     pub fn cluster(&self, change: impl FnOnce(&mut Value)) {
-        self.with(|world| {
-            change(
-                world
-                    .objects
-                    .get_mut(&format!("{OWN}/talosclusters/demo"))
-                    .unwrap(),
-            );
-        });
+        self.edit(DEMO, change);
     }
 
     /// Makes Argo CD manage the machines, with self-heal on.
     pub fn argocd(self) -> Self {
-        let (namespace, url) = ("/namespaces/argocd", self.url.clone());
-        self.with(|world| {
-            world.objects.insert(
-                format!("/api/v1{namespace}/configmaps/argocd-cm"),
-                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm", "namespace": "argocd"}, "data": {"application.resourceTrackingMethod": "annotation"}}),
-            );
-            let group = "/apis/argoproj.io/v1alpha1";
-            world.objects.insert(
-                format!("{group}{namespace}/applications/infra"),
-                json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "infra", "namespace": "argocd"},
-                    "spec": {"project": "default", "destination": {"namespace": "default"},
-                        "source": {"repoURL": url, "path": "clusters/demo", "targetRevision": "main"},
-                        "syncPolicy": {"automated": {"selfHeal": true}}}}),
-            );
-            world.objects.insert(
-                format!("{group}{namespace}/appprojects/default"),
-                json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "default", "namespace": "argocd"}, "spec": {}}),
-            );
-            for object in world.machines.values_mut().chain(world.patches.values_mut()) {
-                let (kind, name) = (object["kind"].as_str().unwrap(), object["metadata"]["name"].as_str().unwrap());
-                let id = format!("infra:ichor.maesh.dev/{kind}:default/{name}");
-                object["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": id});
-            }
-        });
+        let settings = json!({"data": {"application.resourceTrackingMethod": "annotation"}});
+        let application = json!({"spec": {
+            "project": "default", "destination": {"namespace": "default"},
+            "source": {"repoURL": self.url, "path": "clusters/demo", "targetRevision": "main"},
+            "syncPolicy": {"automated": {"selfHeal": true}},
+        }});
+        for (resource, name, fields) in [
+            (CONFIG_MAP, "argocd-cm", settings),
+            (resources::APPLICATION, "infra", application),
+            (APP_PROJECT, "default", json!({"spec": {}})),
+        ] {
+            self.api.put(placed(resource, "argocd", name, fields));
+        }
+        for key in ["tm/m1", "tm/m2", "tcp/p1", "tcp/p2"] {
+            self.track(key);
+        }
         self
+    }
+
+    /// Marks an object as a part of the Application.
+    pub fn track(&self, key: &str) {
+        self.edit(key, |object| {
+            let [kind, name] = [&object["kind"], &object["metadata"]["name"]].map(text);
+            let id = format!("infra:ichor.maesh.dev/{kind}:default/{name}");
+            object["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": id});
+        });
     }
 
     /// Makes Flux manage the machines.
     pub fn flux(self) -> Self {
-        let url = self.url.clone();
-        self.with(|world| {
-            world.objects.insert(
-                "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/flux-system/kustomizations/infra".into(),
-                json!({"apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization", "metadata": {"name": "infra", "namespace": "flux-system"},
-                    "spec": {"interval": "10m", "prune": true, "path": "./clusters/demo", "sourceRef": {"kind": "GitRepository", "name": "infra"}},
-                    "status": {"inventory": {"entries": [
-                        {"id": "default_m1_ichor.maesh.dev_TalosMachine", "v": "v1alpha1"},
-                        {"id": "default_p1_ichor.maesh.dev_TalosConfigPatch", "v": "v1alpha1"}]}}}),
-            );
-            world.objects.insert(
-                "/apis/source.toolkit.fluxcd.io/v1/namespaces/flux-system/gitrepositories/infra".into(),
-                json!({"apiVersion": "source.toolkit.fluxcd.io/v1", "kind": "GitRepository", "metadata": {"name": "infra", "namespace": "flux-system"},
-                    "spec": {"url": url, "ref": {"branch": "main"}}}),
-            );
-            let labels = json!({"kustomize.toolkit.fluxcd.io/name": "infra", "kustomize.toolkit.fluxcd.io/namespace": "flux-system"});
-            world.machines.get_mut("m1").unwrap()["metadata"]["labels"] = labels.clone();
-            world.patches.get_mut("p1").unwrap()["metadata"]["labels"] = labels;
+        let kustomization = json!({
+            "spec": {"interval": "10m", "prune": true, "path": "./clusters/demo", "sourceRef": {"kind": "GitRepository", "name": "infra"}},
+            "status": {"inventory": {"entries": [
+                {"id": "default_m1_ichor.maesh.dev_TalosMachine", "v": "v1alpha1"},
+                {"id": "default_p1_ichor.maesh.dev_TalosConfigPatch", "v": "v1alpha1"}]}},
         });
+        let source = json!({"spec": {"url": self.url, "ref": {"branch": "main"}}});
+        for (resource, fields) in [
+            (resources::KUSTOMIZATION, kustomization),
+            (resources::GIT_REPOSITORY, source),
+        ] {
+            self.api
+                .put(placed(resource, "flux-system", "infra", fields));
+        }
+        let labels = json!({"kustomize.toolkit.fluxcd.io/name": "infra", "kustomize.toolkit.fluxcd.io/namespace": "flux-system"});
+        for key in ["tm/m1", "tcp/p1"] {
+            self.patch(key, json!({"metadata": {"labels": labels}}));
+        }
         self
     }
 
     /// Forbids reading `argocd-cm`, so that GitOps ownership is unknown.
     pub fn cannot_tell(self) -> Self {
-        self.stand(|asked| {
-            asked.uri.contains("argocd-cm").then(|| {
-                (
-                    403,
-                    status(403, "Forbidden", "configmaps \"argocd-cm\" is forbidden"),
-                )
-            })
-        });
+        let message = "configmaps \"argocd-cm\" is forbidden";
+        self.always("argocd-cm", status(403, "Forbidden", message));
         self
-    }
-
-    pub fn stand(&self, stand: impl FnMut(&Asked) -> Option<(u16, Value)> + Send + 'static) {
-        self.with(|world| world.stand = Some(Box::new(stand)));
-    }
-
-    /// Responds to every PATCH with this status.
-    pub fn patches_answer(&self, code: u16, reason: &'static str, message: &'static str) {
-        self.stand(move |asked| {
-            (asked.method == "PATCH").then(|| (code, status(code, reason, message)))
-        });
-    }
-
-    /// Makes Ichor's webhook deny every PATCH with `rule`.
-    pub fn patches_refused(&self, code: u16, rule: &'static str, message: &'static str) {
-        self.stand(move |asked| {
-            (asked.method == "PATCH").then(|| (code, refusal(code, rule, message)))
-        });
     }
 
     /// Responds to every Git write with this error.
@@ -356,7 +297,7 @@ impl Setup {
 
     pub fn env(&self) -> Env {
         let file = self.folder.path().join("config");
-        std::fs::write(&file, kubeconfig(&self.api.url, "")).unwrap();
+        std::fs::write(&file, kubeconfig(&self.listener.url, "")).unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
         let folder = self.folder.path().display().to_string();
         let vars = [
@@ -384,6 +325,14 @@ impl Setup {
     /// Runs the plugin without a terminal, at maximum verbosity.
     pub fn ichor(&self, words: &str) -> Ran {
         self.run(&format!("{words} -v 9"), None)
+    }
+
+    /// Like [`Self::ichor`], and checks the exit code.
+    #[track_caller]
+    pub fn exits(&self, code: u8, words: &str) -> Ran {
+        let ran = self.ichor(words);
+        assert_eq!(ran.code, code, "{words}: {ran:?}");
+        ran
     }
 
     /// Runs the plugin on a terminal and enters `answer`.
@@ -429,28 +378,9 @@ impl Setup {
     }
 
     fn run_with(&self, env: &Env, words: &str, input: &str, terminal: bool) -> Ran {
-        let args = std::iter::once("/usr/bin/kubectl-ichor")
-            .chain(words.split_whitespace())
-            .map(Into::into)
-            .collect();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
-        let run = || {
-            let mut io = Io::new(&mut out, &mut err, input.as_bytes());
-            io.in_is_terminal = terminal;
-            io.err_is_terminal = terminal;
-            io.out_is_terminal = terminal;
-            kubectl_ichor::run(args, env, &mut io)
-        };
-        // The program's main thread has this stack. An unoptimized override exceeds a test's 2 MiB.
-        let code = std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().stack_size(8 << 20);
-            thread.spawn_scoped(scope, run).unwrap().join().unwrap()
+        let ran = support::run(env, words, input, |io| {
+            [io.in_is_terminal, io.err_is_terminal, io.out_is_terminal] = [terminal; 3];
         });
-        let ran = Ran {
-            code,
-            out: String::from_utf8(out).unwrap(),
-            err: String::from_utf8(err).unwrap(),
-        };
         for secret in [TOKEN, "token-one"] {
             assert!(!ran.out.contains(secret) && !ran.err.contains(secret));
             for patch in self.patches() {
@@ -462,13 +392,13 @@ impl Setup {
 
     /// The write requests and access reviews.
     pub fn steps(&self) -> Vec<String> {
-        let told = self.log.lock().unwrap();
-        let step =
-            |line: &&String| !line.contains(" GET ") && !line.ends_with("/selfsubjectreviews");
-        told.iter()
-            .filter(step)
-            .map(|line| line.replace(OWN, ""))
-            .collect()
+        let line = |r: &http::Request<_>| format!("api {} {}", r.method(), r.uri().path());
+        let mut steps: Vec<_> = self.sent("").iter().map(line).collect();
+        for (position, line) in self.git_writes.lock().unwrap().iter().rev() {
+            steps.insert(*position, line.clone());
+        }
+        steps.retain(|step| !step.contains(" GET ") && !step.ends_with("/selfsubjectreviews"));
+        steps.iter().map(|step| step.replace(PREFIX, "/")).collect()
     }
 
     pub fn asked_git(&self) -> bool {
@@ -476,17 +406,12 @@ impl Setup {
     }
 
     pub fn approved(&self, name: &str) -> bool {
-        self.with(|world| world.machines[name]["spec"]["approved"] == json!(true))
+        self.get(&format!("tm/{name}"))["spec"]["approved"] == true
     }
 
     /// The text of `spec.patch` in the cluster.
     pub fn text(&self, name: &str) -> String {
-        self.with(|world| {
-            world.patches[name]["spec"]["patch"]
-                .as_str()
-                .unwrap()
-                .to_owned()
-        })
+        text(&self.get(&format!("tcp/{name}"))["spec"]["patch"]).to_owned()
     }
 
     pub fn patches(&self) -> Vec<PathBuf> {
@@ -513,121 +438,5 @@ impl Setup {
 
     pub fn requests(&self) -> usize {
         self.git.repository(|repository| repository.pulls.len())
-    }
-}
-
-impl ServerState {
-    fn answer(&mut self, asked: &Asked, path: &str) -> (u16, Value) {
-        if path.ends_with("/selfsubjectreviews") {
-            return (
-                201,
-                json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "metadata": {}, "status": {"userInfo": {"username": "alice"}}}),
-            );
-        }
-        if path.ends_with("/selfsubjectaccessreviews") {
-            let mut body = asked.body.clone();
-            let verb = &body["spec"]["resourceAttributes"]["verb"];
-            body["status"] =
-                json!({"allowed": (self.may || verb != "override") && *verb != self.lacks});
-            return (201, body);
-        }
-        if let Some(object) = self.objects.get(path) {
-            return (200, object.clone());
-        }
-        let name = path.rsplit('/').next().unwrap();
-        if asked.method == "GET" && !path.starts_with(&format!("{OWN}/talosmachines/")) {
-            let list = |items: Vec<Value>| {
-                (
-                    200,
-                    json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": "1"}, "items": items}),
-                )
-            };
-            match path.strip_prefix(OWN).unwrap_or(path) {
-                "/talosmachines" => return list(self.machines.values().cloned().collect()),
-                "/talosconfigpatches" => return list(self.patches.values().cloned().collect()),
-                "/api/v1/pods"
-                | "/apis/policy/v1/poddisruptionbudgets"
-                | "/api/v1/persistentvolumes" => return list(Vec::new()),
-                _ => {}
-            }
-        }
-        let kinds = [
-            ("talosmachines", &mut self.machines),
-            ("talosconfigpatches", &mut self.patches),
-        ];
-        let found = kinds.into_iter().find_map(|(plural, objects)| {
-            let name = path.strip_prefix(&format!("{OWN}/{plural}/"))?;
-            objects.contains_key(name).then_some(objects)
-        });
-        let Some(objects) = found else {
-            let mut body = status(404, "NotFound", &format!("{name:?} not found"));
-            body["details"] = json!({"name": name, "kind": "objects"});
-            return (404, body);
-        };
-        let dry = asked.uri.contains("dryRun=All") || asked.body["dryRun"] == json!(["All"]);
-        let object = objects.get_mut(name).unwrap();
-        if asked.method != "GET"
-            && let Some(meanwhile) = self.meanwhile.pop()
-        {
-            meanwhile(object);
-        }
-        match asked.method.as_str() {
-            "PATCH" => {
-                for precondition in ["resourceVersion", "uid"] {
-                    let sent = &asked.body["metadata"][precondition];
-                    if !sent.is_null() && *sent != object["metadata"][precondition] {
-                        return (409, status(409, "Conflict", CONFLICT));
-                    }
-                }
-                let mut patched = object.clone();
-                for map in ["/spec", "/metadata/annotations"] {
-                    let sent = asked.body.pointer(map).and_then(Value::as_object);
-                    for (key, value) in sent.into_iter().flatten() {
-                        let at = &mut patched[if map == "/spec" { "spec" } else { "metadata" }];
-                        let at = if map == "/spec" {
-                            at
-                        } else {
-                            &mut at["annotations"]
-                        };
-                        if value.is_null() {
-                            at.as_object_mut().unwrap().remove(key);
-                        } else {
-                            at[key] = value.clone();
-                        }
-                    }
-                }
-                if !dry {
-                    *object = patched.clone();
-                }
-                (200, patched)
-            }
-            "DELETE" => {
-                if asked.body["preconditions"]["uid"] != object["metadata"]["uid"] {
-                    return (409, status(409, "Conflict", "uid mismatch"));
-                }
-                let guarded = object["kind"] == json!("TalosMachine");
-                if guarded && object["metadata"]["annotations"][ALLOW] != json!("true") {
-                    return (
-                        403,
-                        status(
-                            403,
-                            "Forbidden",
-                            "talosmachines.ichor.maesh.dev \"m1\" is forbidden: ValidatingAdmissionPolicy 'ichor' with binding 'ichor' denied request: allow-delete is not set",
-                        ),
-                    );
-                }
-                let mut gone = object.clone();
-                gone["metadata"]["deletionTimestamp"] = json!("2026-01-02T00:00:00Z");
-                if !dry {
-                    if guarded {
-                        *object = gone.clone();
-                    } else {
-                        objects.remove(name);
-                    }
-                }
-                (200, gone)
-            }
-            _ => (200, object.clone()),
-        }
     }
 }

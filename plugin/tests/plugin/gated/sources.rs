@@ -2,12 +2,13 @@
 //! ResourceSets, multi-source Applications and Flux variables.
 
 use base64::Engine as _;
+use ichor_fake_kubernetes::resources::{CONFIG_MAP, HELM_RELEASE, RESOURCE_SET, Resource, SECRET};
 use serde_json::{Value, json};
 
 use super::removing::adopted;
 use super::setup::{
     APPLICATION, FILE, GIT_REPOSITORY, KUSTOMIZATION, MACHINES, PATCHES, PATCHES_FILE, PAUSE,
-    Setup, TEXT, assert_reverts, json_of,
+    Setup, TEXT, assert_reverts, json_of, placed,
 };
 use crate::support::status;
 
@@ -27,33 +28,23 @@ fn directory(url: &str, path: &str) -> Value {
     json!({"repoURL": url, "path": path, "targetRevision": "main"})
 }
 
-fn owned_by(kind: &str, api_version: &str, label: &str) -> Setup {
+fn owned_by(resource: Resource, label: &str) -> Setup {
     let setup = Setup::new().declares();
-    setup.with(|world| {
-        world.objects.insert(
-            format!("/apis/{api_version}/namespaces/flux-system/{}s/infra", kind.to_lowercase()),
-            json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "infra", "namespace": "flux-system"}}),
-        );
-        world.machines.get_mut("m1").unwrap()["metadata"]["labels"] =
-            json!({format!("{label}/name"): "infra", format!("{label}/namespace"): "flux-system"});
-    });
+    setup
+        .api
+        .put(placed(resource, "flux-system", "infra", json!({})));
+    let labels =
+        json!({format!("{label}/name"): "infra", format!("{label}/namespace"): "flux-system"});
+    setup.patch("tm/m1", json!({"metadata": {"labels": labels}}));
     setup
 }
 
 pub fn helm_release() -> Setup {
-    owned_by(
-        "HelmRelease",
-        "helm.toolkit.fluxcd.io/v2",
-        "helm.toolkit.fluxcd.io",
-    )
+    owned_by(HELM_RELEASE, "helm.toolkit.fluxcd.io")
 }
 
 pub fn resource_set() -> Setup {
-    owned_by(
-        "ResourceSet",
-        "fluxcd.controlplane.io/v1",
-        "resourceset.fluxcd.controlplane.io",
-    )
+    owned_by(RESOURCE_SET, "resourceset.fluxcd.controlplane.io")
 }
 
 pub fn oci() -> Setup {
@@ -88,13 +79,7 @@ fn with_an_unreadable_secret() -> Setup {
     let setup = with_variables(
         json!({"substituteFrom": [{"kind": "Secret", "name": "vars", "optional": true}]}),
     );
-    setup.stand(|asked| {
-        asked
-            .uri
-            .contains("/secrets/")
-            .then(|| (403, status(403, "Forbidden", "no")))
-    });
-    setup
+    unreadable(setup, "/secrets/")
 }
 
 #[test]
@@ -156,8 +141,7 @@ fn an_override_without_a_pull_request_still_warns_of_the_revert() {
 fn an_object_of_a_resource_set_is_not_written_without_override() {
     let setup = resource_set();
     for (command, code) in [("approve m1", 3), ("where m1", 1)] {
-        let ran = setup.ichor(command);
-        assert_eq!(ran.code, code, "{ran:?}");
+        let ran = setup.exits(code, command);
         assert!(ran.err.contains("ResourceSet flux-system/infra"), "{ran:?}");
     }
     assert!(setup.steps().is_empty());
@@ -186,7 +170,7 @@ fn a_partly_rendered_source_fails_and_saves_the_change() {
                 );
                 ran
             };
-            let objects = || setup.with(|world| json!([world.machines, world.patches]));
+            let objects = || ["tm/m1", "tm/m2", "tcp/p1", "tcp/p2"].map(|key| setup.get(key));
             let before = objects();
             run("--dry-run=server");
             assert!(setup.patches().is_empty(), "{command}");
@@ -228,8 +212,7 @@ fn a_multi_source_application_uses_the_declared_repository() {
         directory(&other, "apps")
     ]);
     let setup = setup.spec(APPLICATION, "sources", sources);
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, "approve m1");
     assert_eq!(setup.request().0.len(), 2);
     assert_eq!(json_of(&setup.ichor("where m1 -o json"))["file"], FILE);
 
@@ -262,13 +245,10 @@ fn flux_variables_identify_the_object_and_secret_values_stay_private() {
     ] {
         let setup = with_variables(json!({"substitute": inline, "substituteFrom": from}));
         secret["PRIVATE"] = json!(encode("hunter2"));
-        for (kind, data) in [("ConfigMap", json!({"N": config_map})), ("Secret", secret)] {
-            let path = format!(
-                "/api/v1/namespaces/flux-system/{}s/vars",
-                kind.to_lowercase()
-            );
-            let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "vars"}, "data": data});
-            setup.with(|world| world.objects.insert(path, object));
+        for (kind, data) in [(CONFIG_MAP, json!({"N": config_map})), (SECRET, secret)] {
+            setup
+                .api
+                .put(placed(kind, "flux-system", "vars", json!({"data": data})));
         }
         let ran = setup.ichor("approve m1 --override");
         assert_eq!((ran.code, setup.requests()), (0, 1), "{ran:?}");
@@ -283,8 +263,7 @@ fn flux_variables_identify_the_object_and_secret_values_stay_private() {
 fn a_copy_that_the_git_repository_ignores_is_not_edited() {
     let setup = flux().spec(GIT_REPOSITORY, "ignore", json!("archive/\n"));
     setup.commit("clusters/demo/archive/machines.yaml", MACHINES);
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, "approve m1");
     assert_eq!(setup.request().0.len(), 2);
     assert_ne!(
         setup.git.repository(|r| r.text("ichor/approve-m1", FILE)),
@@ -305,8 +284,8 @@ fn a_source_that_does_not_build_does_not_prevent_the_write() {
     assert_reverts(&json_of(&ran));
 }
 
-fn unreadable(setup: Setup, path: &'static str) -> Setup {
-    setup.stand(move |asked| (asked.uri == path).then(|| (403, status(403, "Forbidden", "no"))));
+fn unreadable(setup: Setup, path: &str) -> Setup {
+    setup.always(path, status(403, "Forbidden", "no"));
     setup
 }
 
@@ -320,7 +299,7 @@ fn substituted_values_in_the_live_patch_are_not_printed_saved_or_proposed() {
         );
         setup.commit(PATCHES_FILE, &PATCHES.replace("more of them", "${P}"));
         let live = TEXT.replace("more of them", "hunter2");
-        setup.with(|world| world.patches.get_mut("p1").unwrap()["spec"]["patch"] = json!(live));
+        setup.patch_spec("tcp/p1", json!({"patch": live}));
         let new = live.replace("1000", "2000");
         for flags in ["", "--override", "--override"] {
             let ran = setup.piped(&format!("update-patch p1 -f - {flags}"), &new);

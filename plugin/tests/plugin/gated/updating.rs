@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::setup::{CONFLICT, PATCHES, PATCHES_FILE, Setup, TEXT, assert_reverts, patch};
+use super::setup::{CONFLICT, PATCHES, PATCHES_FILE, REVIEW, Setup, TEXT, assert_reverts, patch};
 use crate::support::status;
 
-const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const PATCH: &str = "api PATCH /talosconfigpatches/p1";
 
 fn new_text() -> String {
@@ -32,8 +31,7 @@ fn updating_a_tracked_patch_only_opens_a_minimal_pull_request() {
         Setup::new().declares().flux(),
     ] {
         let words = update(&setup, &new_text());
-        let ran = setup.ichor(&format!("{words} -o json"));
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, &format!("{words} -o json"));
         assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
         assert_eq!(setup.text("p1"), TEXT);
         assert_eq!(in_git(&setup), PATCHES.replacen("1000", "2000", 1));
@@ -57,24 +55,21 @@ fn override_checks_access_then_writes_then_proposes() {
         Setup::new().declares().flux(),
     ] {
         let words = update(&setup, &new_text());
-        let ran = setup.ichor(&format!("override {words} -o json"));
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let version = setup.get("tcp/p1")["metadata"]["resourceVersion"].take();
+        let ran = setup.exits(0, &format!("override {words} -o json"));
         let steps = setup.steps();
         assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
         assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
-        let asked = setup.api.asked();
-        let review = asked.iter().find(|a| a.uri.contains("accessreviews"));
         assert_eq!(
-            review.unwrap().body["spec"]["resourceAttributes"],
+            setup.sent("accessreviews")[0].body()["spec"]["resourceAttributes"],
             json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosconfigpatches", "namespace": "default", "name": "p1"})
         );
-        let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
-        assert_eq!(sent.body["spec"], json!({"patch": new_text()}));
+        let sent = &setup.sent("PATCH .*fieldManager=ichor")[0];
+        assert_eq!(sent.body()["spec"], json!({"patch": new_text()}));
         assert_eq!(
-            sent.body["metadata"],
-            json!({"resourceVersion": "7", "uid": "uid-p1"})
+            sent.body()["metadata"],
+            json!({"resourceVersion": version, "uid": "uid-p1"})
         );
-        assert!(sent.uri.contains("fieldManager=ichor"), "{}", sent.uri);
         assert_eq!(setup.text("p1"), new_text());
         assert_eq!(setup.text("p2"), TEXT);
         assert_eq!(in_git(&setup), PATCHES.replacen("1000", "2000", 1));
@@ -92,7 +87,7 @@ fn override_checks_access_then_writes_then_proposes() {
 fn untracked_patch_is_updated_directly_from_stdin() {
     for flag in ["", " --override"] {
         let setup = Setup::new();
-        setup.with(|world| world.may = false);
+        setup.deny("override");
         let words = format!("update-patch tcp/p1 -f - -o name{flag}");
         let ran = setup.piped(&words, &new_text());
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -110,15 +105,13 @@ fn full_object_is_accepted_as_input() {
     object["status"] = json!({"applied": 3});
     object["metadata"]["resourceVersion"] = json!("5");
     object["metadata"]["managedFields"] = json!([{"manager": "kubectl"}]);
-    let ran = setup.ichor(&update(&setup, &object.to_string()));
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, &update(&setup, &object.to_string()));
     assert_eq!(setup.text("p1"), new_text());
     // A manifest from Git has fewer fields than the live object and may use CRLF line endings.
     let setup = Setup::new().argocd().declares();
     let copy = PATCHES.split("---").next().unwrap();
     let copy = copy.replace("1000", "3000").replace('\n', "\r\n");
-    let ran = setup.ichor(&format!("{} --override", update(&setup, &copy)));
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, &format!("{} --override", update(&setup, &copy)));
     assert_eq!(setup.text("p1"), TEXT.replace("1000", "3000"));
 }
 
@@ -126,8 +119,7 @@ fn full_object_is_accepted_as_input() {
 fn crlf_line_endings_are_normalized() {
     let setup = Setup::new();
     let text = format!("\u{feff}{}", new_text().replace('\n', "\r\n"));
-    let ran = setup.ichor(&update(&setup, &text));
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, &update(&setup, &text));
     assert_eq!(setup.text("p1"), new_text());
 }
 
@@ -218,15 +210,15 @@ fn invalid_input_is_rejected_before_any_request() {
         let ran = setup.ichor(&update(&setup, &content));
         assert_eq!(ran.code, 3, "{said}: {ran:?}");
         assert!(ran.err.contains(said), "{said}: {}", ran.err);
-        assert!(setup.api.asked().is_empty(), "{said}");
+        assert!(setup.sent("").is_empty(), "{said}");
     }
     let setup = Setup::new();
     let file = setup.folder.path().join("content");
     std::fs::write(&file, b"machine: \xff").unwrap();
     let ran = setup.ichor(&format!("update-patch p1 -f {}", file.display()));
-    assert_eq!((ran.code, setup.api.asked().len()), (3, 0), "{ran:?}");
+    assert_eq!((ran.code, setup.sent("").len()), (3, 0), "{ran:?}");
     let ran = setup.ichor("update-patch p1 -f /nowhere/at/all");
-    assert_eq!((ran.code, setup.api.asked().len()), (1, 0), "{ran:?}");
+    assert_eq!((ran.code, setup.sent("").len()), (1, 0), "{ran:?}");
 }
 
 #[test]
@@ -238,8 +230,7 @@ fn errors_never_quote_patch_values() {
         with("/spec/priority", json!("hunter2")),
         with("/metadata/labels", json!({"a": "hunter2"})),
     ] {
-        let ran = setup.ichor(&update(&setup, &content));
-        assert_eq!(ran.code, 3, "{ran:?}");
+        let ran = setup.exits(3, &update(&setup, &content));
         assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
     }
 }
@@ -258,7 +249,7 @@ fn update_requires_one_name_and_a_file_or_terminal() {
         let ran = setup.ichor(words);
         assert_eq!(ran.code, 2, "{words}: {ran:?}");
     }
-    assert!(setup.api.asked().is_empty());
+    assert!(setup.sent("").is_empty());
     assert_eq!(setup.piped("update-patch p9 -f -", &new_text()).code, 1);
 }
 
@@ -267,8 +258,7 @@ fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
     let setup = Setup::new().declares().argocd();
     setup.git_writes_answer(403, "no write access");
     let words = format!("override {}", update(&setup, &new_text()));
-    let ran = setup.ichor(&words);
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.exits(0, &words);
     let left = setup.patches();
     assert_eq!(left.len(), 1);
     assert!(left[0].ends_with("ichor-update-patch-default-p1.patch"));
@@ -279,8 +269,7 @@ fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
         assert_eq!(mode & 0o777, 0o600, "a patch may hold a secret");
     }
     setup.git_takes_writes();
-    let ran = setup.ichor(&words);
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, &words);
     assert!(ran.out.contains("unchanged"), "{}", ran.out);
     assert_eq!(setup.steps().iter().filter(|s| *s == PATCH).count(), 1);
     assert_eq!(setup.requests(), 1);
@@ -297,8 +286,7 @@ fn drift_between_git_and_the_cluster_is_reported() {
     setup
         .git
         .repository(|r| r.write("main", PATCHES_FILE, Some(ahead.as_bytes())));
-    let ran = setup.ichor(&update(&setup, &new_text()));
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, &update(&setup, &new_text()));
     let said = "spec.patch";
     assert!(ran.err.contains(said), "{}", ran.err);
     let body = setup.git.repository(|r| r.pulls[0].body.clone());
@@ -315,12 +303,9 @@ fn drift_between_git_and_the_cluster_is_reported() {
 fn dry_run_shows_the_diff_and_persists_nothing() {
     let setup = Setup::new().declares().argocd();
     let words = update(&setup, &new_text());
-    let ran = setup.ichor(&format!("{words} --override --dry-run=server"));
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, &format!("{words} --override --dry-run=server"));
     assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
-    let asked = setup.api.asked();
-    let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
-    assert!(sent.uri.contains("dryRun=All"), "{}", sent.uri);
+    assert_eq!(setup.sent("PATCH .*dryRun=All").len(), 1);
     assert_eq!((setup.text("p1").as_str(), setup.requests()), (TEXT, 0));
     for line in [
         "-        fs.file-max: \"1000\"\n",
@@ -333,8 +318,7 @@ fn dry_run_shows_the_diff_and_persists_nothing() {
 #[test]
 fn update_without_a_repository_is_refused_and_prints_the_diff() {
     let setup = Setup::new().argocd();
-    let ran = setup.ichor(&update(&setup, &new_text()));
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let ran = setup.exits(3, &update(&setup, &new_text()));
     assert!(setup.steps().is_empty() && !setup.asked_git());
     let block = "@@ line 4 @@\n-    fs.file-max: \"1000\"\n+    fs.file-max: \"2000\"\n";
     assert!(ran.out.contains(block), "{}", ran.out);
@@ -343,7 +327,7 @@ fn update_without_a_repository_is_refused_and_prints_the_diff() {
 #[test]
 fn denied_or_failed_override_changes_nothing() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
+    setup.deny("override");
     let words = format!("override {}", update(&setup, &new_text()));
     let ran = setup.ichor(&words);
     assert_eq!((ran.code, setup.steps()), (3, vec![REVIEW.to_owned(); 2]));
@@ -354,11 +338,8 @@ fn denied_or_failed_override_changes_nothing() {
         (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
     ] {
         let setup = Setup::new().declares().argocd();
-        setup.stand(move |asked| {
-            (asked.method == "PATCH").then(|| (code, status(code, reason, "spec.patch in body")))
-        });
-        let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
-        assert_eq!(ran.code, exit, "{ran:?}");
+        setup.always("PATCH", status(code, reason, "spec.patch in body"));
+        let ran = setup.exits(exit, &format!("override {}", update(&setup, &new_text())));
         assert!(ran.err.contains(said), "{}", ran.err);
         assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
@@ -368,14 +349,8 @@ fn denied_or_failed_override_changes_nothing() {
 #[test]
 fn update_does_not_overwrite_a_concurrent_change() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| {
-        world.meanwhile = vec![|patch| {
-            patch["metadata"]["resourceVersion"] = json!("8");
-            patch["metadata"]["generation"] = json!(4);
-        }];
-    });
-    let ran = setup.ichor(&format!("override {}", update(&setup, &new_text())));
-    assert_eq!(ran.code, 1, "{ran:?}");
+    setup.race("PATCH", 1, "tcp/p1", json!({"metadata": {"generation": 4}}));
+    let ran = setup.exits(1, &format!("override {}", update(&setup, &new_text())));
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
     assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     assert!(!setup.asked_git());
@@ -384,12 +359,9 @@ fn update_does_not_overwrite_a_concurrent_change() {
 #[test]
 fn terminating_patch_is_not_updated() {
     let setup = Setup::new();
-    setup.with(|world| {
-        let time = json!("2026-01-02T00:00:00Z");
-        world.patches.get_mut("p1").unwrap()["metadata"]["deletionTimestamp"] = time;
-    });
-    let ran = setup.ichor(&update(&setup, &new_text()));
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let metadata = json!({"deletionTimestamp": "2026-01-02T00:00:00Z"});
+    setup.patch("tcp/p1", json!({"metadata": metadata}));
+    let ran = setup.exits(3, &update(&setup, &new_text()));
     assert!(ran.err.contains("TalosConfigPatch p1"), "{}", ran.err);
     assert!(setup.steps().is_empty());
 }

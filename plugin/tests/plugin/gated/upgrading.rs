@@ -1,5 +1,6 @@
 //! Tests `upgrade`, `pause` and `resume` on a TalosCluster that Git manages.
 
+use ichor_fake_kubernetes::objects::condition;
 use ichor_git_hosts::Reply;
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ metadata: {name: demo, namespace: default}
 spec:
   controlPlane: {count: 3}
   talos:
-    credentialsSecretRef: {name: t}
+    credentialsSecretRef: {name: talosconfig}
     version: v1.13.9 # renovate
 ";
 
@@ -26,20 +27,20 @@ pub(super) fn managed() -> Setup {
     setup.cluster(|cluster| {
         cluster["spec"]["talos"]["version"] = json!("v1.13.9");
         cluster["spec"]["upgrades"] = json!({"backup": "Skip"});
-        cluster["metadata"]["annotations"] = json!({"argocd.argoproj.io/tracking-id": "infra:ichor.maesh.dev/TalosCluster:default/demo"});
     });
-    setup.with(|world| {
-        for machine in world.machines.values_mut() {
-            machine["metadata"]["finalizers"] = json!([ichor_api::names::MACHINE_FINALIZER]);
-            machine["spec"]["approved"] = json!(true);
-            machine["spec"]["role"] = json!("controlplane");
-            let condition = |name| crate::support::cluster::condition(name, "True", "Healthy");
-            machine["status"] = json!({
+    setup.track("tcl/demo");
+    for key in ["tm/m1", "tm/m2"] {
+        let conditions = ["Joined", "Ready"].map(|name| condition(name, "True", "Healthy"));
+        let fields = json!({
+            "metadata": {"finalizers": [ichor_api::names::MACHINE_FINALIZER]},
+            "spec": {"approved": true, "role": "controlplane"},
+            "status": {
                 "talosVersion": "v1.13.9", "kubernetesVersion": "v1.36.3", "platform": "metal",
-                "installer": {"bootID": "1"}, "conditions": [condition("Joined"), condition("Ready")],
-            });
-        }
-    });
+                "installer": {"bootID": "1"}, "conditions": conditions,
+            },
+        });
+        setup.patch(key, fields);
+    }
     setup
 }
 
@@ -252,10 +253,6 @@ fn pause_and_resume_with_override_open_pull_requests() {
             &format!("{verb} tcl/demo --override -o json"),
         ))
     };
-    // The mock API server does not store writes to the cluster.
-    let store = |paused: bool| {
-        setup.cluster(|cluster| cluster["spec"]["rollout"] = json!({"paused": paused}));
-    };
     assert_eq!(setup.ichor("pause tcl/demo").code, 3);
     assert_eq!(setup.steps(), [""; 0]);
 
@@ -270,7 +267,6 @@ fn pause_and_resume_with_override_open_pull_requests() {
             .steps()
             .contains(&"api PATCH /talosclusters/demo".to_owned())
     );
-    store(true);
     setup.git_takes_writes();
     assert_eq!(run("pause")["pullRequest"]["state"], "open");
     let [pause] = open(&setup);
@@ -291,9 +287,7 @@ fn pause_and_resume_with_override_open_pull_requests() {
     );
     let [outdated] = open(&setup);
     assert!(outdated.body.starts_with("**Outdated.**"), "{outdated:?}");
-    store(false);
     run("pause");
-    store(true);
     let [again] = open(&setup);
     assert_eq!((&again.added, setup.requests()), (&pause.added, 1));
     assert!(again.body.starts_with("User alice used"), "{again:?}");
@@ -335,7 +329,6 @@ fn each_override_is_listed_with_its_own_pull_request() {
         let changed = ["spec.talos.version", "spec.rollout.paused: true", "spec.backup.keep: 3"];
         cluster["status"] = json!({"overrides": changed.map(record)});
     });
-    super::knowing::listed_by(&setup);
     let list = json_of(&succeeds(&setup, "override list -o json"));
     let url = |number: u8| json!(format!("{}/acme/infra/pulls/{number}", setup.git.url()));
     assert_eq!(
@@ -348,7 +341,6 @@ fn each_override_is_listed_with_its_own_pull_request() {
 fn the_description_leaves_out_the_steps_of_an_override_in_progress() {
     let setup = managed();
     upgrade(&setup, "--talos v1.14.1 --override");
-    setup.cluster(|cluster| cluster["spec"]["talos"]["version"] = json!("v1.14.1"));
     upgrade(&setup, "--kubernetes v1.36.4");
     let [first, second] = open(&setup);
     assert!(first.body.contains("1. Talos"), "{first:?}");
@@ -397,7 +389,6 @@ fn a_row_does_not_link_the_pull_request_of_the_opposite_change() {
         cluster["spec"]["rollout"]["paused"] = false.into();
         cluster["status"]["overrides"] = json!(records);
     });
-    super::knowing::listed_by(&setup);
     let rows = json_of(&succeeds(&setup, "override list -o json"));
     assert_eq!([&rows[0]["git"], &rows[1]["git"]], ["open", "none"]);
     assert!(

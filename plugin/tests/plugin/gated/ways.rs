@@ -1,11 +1,12 @@
 //! Tests each kind of write plan, with and without `--override`.
 
+use ichor_fake_kubernetes::objects::object;
+use ichor_fake_kubernetes::resources::SECRET;
 use serde_json::{Value, json};
 
-use super::setup::{FILE, MACHINES, Setup, assert_reverts, json_of};
-use crate::support::{refusal, status};
+use super::setup::{APPLICATION, FILE, MACHINES, REVIEW, Setup, assert_reverts, json_of};
+use crate::support::refusal;
 
-const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const PATCH: &str = "api PATCH /talosmachines/m1";
 
 fn record(out: &str) -> Value {
@@ -16,17 +17,15 @@ fn record(out: &str) -> Value {
 fn untracked_machine_is_written_and_override_is_ignored() {
     for words in ["approve m1", "approve m1 --override", "override approve m1"] {
         let setup = Setup::new().declares();
-        setup.with(|world| world.may = false);
-        let ran = setup.ichor(&format!("{words} -o json"));
-        assert_eq!(ran.code, 0, "{ran:?}");
+        setup.deny("override");
+        let ran = setup.exits(0, &format!("{words} -o json"));
         assert_eq!(setup.steps(), [PATCH], "{words}");
         assert!(!setup.asked_git() && setup.approved("m1") && !setup.approved("m2"));
         let record = record(&ran.out);
         assert_eq!(record["action"], "approve");
         assert_eq!(record["pullRequest"], Value::Null);
         assert_eq!(record["notice"], Value::Null);
-        let patch = setup.api.asked().into_iter().find(|a| a.method == "PATCH");
-        assert!(patch.unwrap().uri.contains("fieldManager=ichor"));
+        assert_eq!(setup.sent("PATCH .*fieldManager=ichor").len(), 1);
     }
 }
 
@@ -36,8 +35,7 @@ fn approving_a_tracked_machine_only_opens_a_one_line_pull_request() {
         Setup::new().declares().argocd(),
         Setup::new().declares().flux(),
     ] {
-        let ran = setup.ichor("approve m1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "approve m1 -o json");
         assert!(!setup.approved("m1"));
         assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
         let (diff, title) = setup.request();
@@ -89,18 +87,12 @@ fn override_checks_access_then_writes_then_proposes() {
         Setup::new().declares().argocd(),
         Setup::new().declares().flux(),
     ] {
-        let ran = setup.ichor("override approve m1 -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "override approve m1 -o json");
         let steps = setup.steps();
         assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
         assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
-        let review = setup
-            .api
-            .asked()
-            .into_iter()
-            .find(|a| a.uri.contains("accessreviews"));
         assert_eq!(
-            review.unwrap().body["spec"]["resourceAttributes"],
+            setup.sent("accessreviews")[0].body()["spec"]["resourceAttributes"],
             json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosmachines", "namespace": "default", "name": "m1"})
         );
         assert!(setup.approved("m1"));
@@ -133,22 +125,16 @@ fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
     ] {
         let mut setup = Setup::new().argocd();
         if let Some(source) = source {
-            setup = setup.declares();
-            setup.with(|world| {
-                let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
-                world.objects.get_mut(path).unwrap()["spec"]["source"] = source.clone();
-            });
+            setup = setup.declares().spec(APPLICATION, "source", source);
         }
-        let ran = setup.ichor("approve m1");
-        assert_eq!(ran.code, 3, "{ran:?}");
+        let ran = setup.exits(3, "approve m1");
         assert!(setup.steps().is_empty() && !setup.approved("m1"));
         for said in [why, "--override"] {
             assert!(ran.err.contains(said), "{}", ran.err);
         }
         assert!(ran.out.contains("  approved: true"), "{}", ran.out);
 
-        let ran = setup.ichor("approve m1 --override");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "approve m1 --override");
         assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
         assert!(!setup.asked_git() && setup.approved("m1"));
         assert_eq!(setup.patches().len(), 1);
@@ -161,15 +147,13 @@ fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
 #[test]
 fn unknown_ownership_requires_an_override_which_saves_a_patch() {
     let setup = Setup::new().declares().argocd().cannot_tell();
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    let ran = setup.exits(3, "approve m1");
     assert!(ran.err.contains("argocd-cm"), "{}", ran.err);
     // Admission always admits a user with `override`, so no dry run is sent.
     assert_eq!(setup.steps(), [REVIEW, REVIEW]);
     assert!(!setup.asked_git());
-    setup.log.lock().unwrap().clear();
-    let ran = setup.ichor("approve m1 --override -o yaml");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.api.requests().clear();
+    let ran = setup.exits(0, "approve m1 --override -o yaml");
     assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     assert!(!setup.asked_git() && setup.approved("m1"));
     let left = setup.patches();
@@ -188,27 +172,18 @@ fn unknown_ownership_requires_an_override_which_saves_a_patch() {
 #[test]
 fn admission_determines_ownership_if_argocd_cm_is_forbidden() {
     let setup = Setup::new().declares().cannot_tell();
-    setup.with(|world| world.may = false);
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.deny("override");
+    setup.exits(0, "approve m1");
     // A dry run, then the write.
     assert_eq!(setup.steps(), [REVIEW, PATCH, PATCH]);
     assert!(setup.approved("m1") && !setup.asked_git());
 
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.may = false);
-    setup.stand(|asked| {
-        if asked.uri.contains("argocd-cm") {
-            return Some((403, status(403, "Forbidden", "no")));
-        }
-        let denied = "TalosMachine default/m1 is managed by Argo CD Application argocd/infra";
-        (asked.method == "PATCH").then(|| {
-            assert!(asked.uri.contains("dryRun=All"), "{}", asked.uri);
-            (403, refusal(403, "tracked", denied))
-        })
-    });
-    let ran = setup.ichor("approve m1");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.deny("override");
+    setup.forbid("argocd-cm");
+    let denied = "TalosMachine default/m1 is managed by Argo CD Application argocd/infra";
+    setup.always("PATCH .*dryRun=All", refusal(403, "tracked", denied));
+    let ran = setup.exits(3, "approve m1");
     for words in ["Argo CD Application argocd/infra", "ichor-gitops-reader"] {
         assert!(ran.err.contains(words), "{}", ran.err);
     }
@@ -219,12 +194,8 @@ fn admission_determines_ownership_if_argocd_cm_is_forbidden() {
 fn strict_approval_adds_a_manifest_missing_from_git() {
     let setup = Setup::new().declares();
     setup.cluster(|cluster| cluster["spec"]["approval"] = json!("strict"));
-    setup.with(|world| {
-        let machine = super::setup::machine("m3");
-        world.machines.insert("m3".into(), machine);
-    });
-    let ran = setup.ichor("approve m3");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    setup.api.put(super::setup::machine("m3"));
+    setup.exits(0, "approve m3");
     assert!(!setup.approved("m3"));
     let (diff, _) = setup.request();
     assert!(diff.contains(&"+  approved: true".to_owned()), "{diff:?}");
@@ -237,14 +208,12 @@ fn strict_approval_adds_a_manifest_missing_from_git() {
 #[test]
 fn reject_sets_rejected_and_never_revokes_an_approval() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.ichor("override reject m1 -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "override reject m1 -o json");
     assert_eq!(record(&ran.out)["action"], "reject-override");
     let (diff, _) = setup.request();
     assert_eq!(diff, ["+  rejected: true"]);
-    setup.with(|world| world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(true));
-    let ran = setup.ichor("reject m2 --override");
-    assert_eq!(ran.code, 3, "{ran:?}");
+    setup.patch_spec("tm/m2", json!({"approved": true}));
+    let ran = setup.exits(3, "reject m2 --override");
     assert!(ran.err.contains("kubectl ichor remove m2"), "{}", ran.err);
     assert!(setup.approved("m2"));
 }
@@ -252,23 +221,19 @@ fn reject_sets_rejected_and_never_revokes_an_approval() {
 #[test]
 fn approve_clears_a_rejection() {
     let setup = Setup::new();
-    setup.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["rejected"] = json!(true));
+    setup.patch_spec("tm/m1", json!({"rejected": true}));
     assert_eq!(setup.ichor("approve m1").code, 0);
-    setup.with(|world| {
-        let spec = &world.machines["m1"]["spec"];
-        assert_eq!(spec["approved"], json!(true));
-        assert_eq!(spec["rejected"], json!(false));
-    });
+    let spec = &setup.get("tm/m1")["spec"];
+    assert_eq!([&spec["approved"], &spec["rejected"]], [true, false]);
 }
 
 #[test]
 fn approved_machine_is_not_written_again() {
     let setup = Setup::new().declares().argocd();
-    setup.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["approved"] = json!(true));
-    setup.with(|world| world.may = false);
+    setup.patch_spec("tm/m1", json!({"approved": true}));
+    setup.deny("override");
     // As after an earlier override that failed to open its pull request.
-    let ran = setup.ichor("approve m1 --override -o json");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "approve m1 --override -o json");
     assert!(setup.steps().iter().all(|step| step.starts_with("git ")));
     assert_eq!(record(&ran.out)["action"], "approve");
     assert!(setup.request().1.starts_with("[override]"));
@@ -277,12 +242,9 @@ fn approved_machine_is_not_written_again() {
 #[test]
 fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.ichor("approve m1 --override --dry-run=server");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "approve m1 --override --dry-run=server");
     assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
-    let asked = setup.api.asked();
-    let patch = asked.iter().find(|a| a.method == "PATCH").unwrap();
-    assert!(patch.uri.contains("dryRun=All"), "{}", patch.uri);
+    assert_eq!(setup.sent("PATCH .*dryRun=All").len(), 1);
     assert!(!setup.approved("m1") && setup.requests() == 0);
     assert!(ran.out.contains("(server dry run)"), "{}", ran.out);
     assert!(
@@ -291,8 +253,7 @@ fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
         "{}",
         ran.out
     );
-    let ran = setup.ichor("approve m2 --dry-run=server");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "approve m2 --dry-run=server");
     assert!(ran.out.contains("+  approved: true # m2"), "{}", ran.out);
     assert_eq!(setup.requests(), 0);
     assert_eq!(setup.git.repository(|r| r.text("main", FILE)), MACHINES);
@@ -307,8 +268,7 @@ fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
 #[test]
 fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
     let setup = Setup::new();
-    let ran = setup.ichor("approve m9 tm/m1 m2 -o name");
-    assert_eq!(ran.code, 1, "{ran:?}");
+    let ran = setup.exits(1, "approve m9 tm/m1 m2 -o name");
     assert!(setup.approved("m1") && setup.approved("m2"));
     assert_eq!(
         ran.out,
@@ -320,14 +280,10 @@ fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
 #[test]
 fn impersonation_applies_to_every_request() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.ichor("approve m1 --override --as bob");
-    assert_eq!(ran.code, 0, "{ran:?}");
-    let asked = setup.api.asked();
-    assert!(asked.iter().any(|a| a.uri.contains("accessreviews")));
-    assert!(asked.iter().any(|a| a.method == "PATCH"));
-    for one in asked {
-        let whom = one.headers.get("impersonate-user").cloned();
-        assert_eq!(whom, Some(vec!["bob".to_owned()]), "{}", one.uri);
+    setup.exits(0, "approve m1 --override --as bob");
+    assert!(!setup.sent("accessreviews").is_empty() && !setup.sent("PATCH").is_empty());
+    for request in setup.sent("") {
+        assert_eq!(request.headers()["impersonate-user"], "bob", "{request:?}");
     }
 }
 
@@ -368,14 +324,9 @@ fn cluster_git_token_is_used_only_if_its_secret_names_the_host() {
             "",
         ),
     ];
-    for (mut metadata, why) in cases {
-        metadata["name"] = json!("git");
-        metadata["namespace"] = json!("default");
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"token": token}});
-        setup.with(|world| {
-            let path = "/api/v1/namespaces/default/secrets/git".to_owned();
-            world.objects.insert(path, secret);
-        });
+    for (metadata, why) in cases {
+        let secret = json!({"metadata": metadata, "data": {"token": token}});
+        setup.api.put(object(SECRET, "git", secret));
         let ran = approve();
         assert!(!format!("{ran:?}").contains(&token));
         if why.is_empty() {
@@ -395,9 +346,7 @@ fn argocd_namespace_is_configurable() {
     let setup = Setup::new().declares().argocd();
     let ran = setup.with_variable("ICHOR_ARGOCD_NAMESPACE", "elsewhere", "approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    let asked = setup.api.asked();
-    let there = "/api/v1/namespaces/elsewhere/configmaps/argocd-cm";
-    assert!(asked.iter().any(|a| a.uri == there));
+    assert!(!setup.sent("/elsewhere/configmaps/argocd-cm$").is_empty());
     assert!(
         ran.err.contains("Application elsewhere/infra"),
         "{}",
@@ -410,14 +359,11 @@ fn an_override_that_no_agent_received_is_reported() {
     for running in [true, false] {
         let setup = Setup::new().argocd();
         if !running {
-            setup
-                .api
-                .with(|state| state.warning = Some("from another webhook".into()));
+            setup.api.settings().warning = Some("from another webhook".into());
         }
         let dry = setup.ichor("approve m1 --override --dry-run=server -o json");
         assert_eq!(json_of(&dry)["agentConfirmed"], Value::Null);
-        let ran = setup.ichor("approve m1 --override -o json");
-        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = setup.exits(0, "approve m1 --override -o json");
         assert_eq!(
             ran.out.contains("kubectl ichor doctor"),
             !running,
@@ -430,8 +376,7 @@ fn an_override_that_no_agent_received_is_reported() {
 #[test]
 fn several_names_print_one_yaml_document_each() {
     let setup = Setup::new().argocd();
-    let ran = setup.ichor("reject m1 m2 --override -o yaml");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = setup.exits(0, "reject m1 m2 --override -o yaml");
     let records: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap();
     let names: Vec<_> = records
         .iter()

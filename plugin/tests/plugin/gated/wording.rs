@@ -51,7 +51,7 @@ fn pull_requests() {
 #[test]
 fn no_pull_request() {
     let no_agent = helm_release();
-    no_agent.api.with(|state| state.warning = None);
+    no_agent.api.settings().warning = None;
     let commands = ["approve m1 --override --yes"];
     insta::assert_snapshot!(
         [
@@ -79,10 +79,7 @@ fn override_check() {
             .spec(APPLICATION, "syncPolicy", policy)
     };
     let synced = policy(json!({"automated": {}}));
-    synced.with(|world| {
-        world.objects.get_mut(APPLICATION).unwrap()["status"] =
-            json!({"operationState": {"phase": "Failed"}});
-    });
+    synced.patch_status(APPLICATION, json!({"operationState": {"phase": "Failed"}}));
     let beds = [
         Setup::new(),
         synced,
@@ -101,9 +98,8 @@ fn override_check() {
 fn the_offered_override_still_replaces_the_member() {
     let setup = Setup::new().declares().argocd();
     setup.cluster(|cluster| cluster["spec"]["talos"]["configSecretRef"] = json!({"name": "base"}));
-    setup.with(|world| {
-world.machines.get_mut("m1").unwrap()["status"] = json!({"maintenance": {"fingerprint": "abc="}, "identity": {"etcdMemberID": "00000000000000a1"}});
-});
+    let status = json!({"maintenance": {"fingerprint": "abc="}, "identity": {"etcdMemberID": "00000000000000a1"}});
+    setup.patch_status("tm/m1", status);
     let ran = setup.asked("approve m1 --replace-member", "y\nn");
     assert!(
         ran.err

@@ -4,7 +4,7 @@ use ichor_api::conditions::RolloutReason;
 use ichor_api::names;
 use serde_json::{Value, json};
 
-use super::{DEMO, OPERATION, ROLLING, cluster, condition, power_off};
+use super::{DEMO, ROLLING, cluster, condition, power_off};
 use crate::diagnosis::ago;
 
 /// The status of a rollout that has finished `w-1` and has not started `w-10`.
@@ -102,9 +102,9 @@ fn why_gives_the_cause_of_every_wait() {
 fn why_offers_to_skip_only_the_unavailable_workers() {
     let cluster = cluster();
     super::power_off(&cluster, "w-3");
-    cluster.patch(
+    cluster.patch_spec(
         "talosclusters/demo",
-        json!({"spec": {"workers": {"maxUnavailable": 1}}}),
+        json!({"workers": {"maxUnavailable": 1}}),
     );
     cluster.roll(rollout("Pending", "MaxUnavailable", &[]));
     let why = cluster.json(4, "why w-10");
@@ -167,11 +167,9 @@ fn a_failed_rollout_needs_attention_until_another_starts() {
     cluster.roll(rollout("Failed", "Failed", &[("w-2", "Failed", "Failed")]));
     assert_eq!(cluster.json(4, "why")["items"][0]["reason"], "Failed");
     assert!(cluster.exits(0, "status").out.contains("rolling: Failed"));
-    cluster.exits(0, "reboot --all -w");
-    cluster.patch(
-        OPERATION,
-        json!({"metadata": {"creationTimestamp": ago(0)}}),
-    );
+    cluster.exits(0, "reboot --all");
+    let complete = json!({"status": {"phase": "Complete", "message": "rebooted"}});
+    cluster.api.put(super::patched(cluster.created(), complete));
     assert_eq!(cluster.json(0, "why")["items"], json!([]));
     cluster.patch(
         ROLLING,
@@ -192,10 +190,13 @@ fn canceled_rollouts_and_resets_are_in_the_history_once() {
         "talosoperations/paused",
         json!({"spec": {"node": {"action": "Reset"}}, "status": {"phase": "Complete"}}),
     );
-    cluster.patch(DEMO, json!({"status": {
+    cluster.patch_status(DEMO, json!({
         "canceledRollouts": [{"operation": "reboot-a", "uid": "a", "canceledAt": ago(610), "done": ["w-1"], "remaining": ["w-2"]}],
         "removals": [{"machine": "w-2", "uid": "u", "operation": "paused", "requestedBy": "bob", "requestedAt": start, "finishedAt": end, "outcome": "Wiped"}],
-    }}));
+    }));
+    for (key, at) in [(ROLLING, ago(1210)), ("top/paused", start)] {
+        cluster.patch(key, json!({"metadata": {"creationTimestamp": at}}));
+    }
     let table = cluster.exits(0, "history").out;
     let without_time = |line: &str| format!("{}{}", &line[..22], &line[45..]);
     insta::assert_snapshot!(
@@ -210,9 +211,9 @@ fn canceled_rollouts_and_resets_are_in_the_history_once() {
         cluster.json(0, "why")["items"][0]["reason"],
         "RolloutCanceled"
     );
-    cluster.patch(
+    cluster.patch_status(
         DEMO,
-        json!({"status": {"rolloutHold": {"operation": "reboot-a", "cause": "c", "token": "t"}}}),
+        json!({"rolloutHold": {"operation": "reboot-a", "cause": "c", "token": "t"}}),
     );
     assert_eq!(
         cluster.json(0, "why")["items"][0]["advice"]["command"],

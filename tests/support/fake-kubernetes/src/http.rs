@@ -32,6 +32,7 @@ impl Api {
         request: &Request<Value>,
     ) -> Result<(u16, Body), Failure> {
         let (path, body) = (request.uri().path(), request.body());
+        let path = &*percent_encoding::percent_decode_str(path).decode_utf8_lossy();
         let segments: Vec<&str> = path.split('/').filter(|s| !s.is_empty()).collect();
         let (group, api_version, rest) = match segments.as_slice() {
             ["api", version, rest @ ..] => ("", (*version).to_owned(), rest),

@@ -63,10 +63,13 @@ resources! {
 resources! {
     OPTIONAL:
     APPLICATION = "argoproj.io/v1alpha1" "Application" "applications" true;
+    APP_PROJECT = "argoproj.io/v1alpha1" "AppProject" "appprojects" true;
     HELM_RELEASE = "helm.toolkit.fluxcd.io/v2" "HelmRelease" "helmreleases" true;
     GIT_REPOSITORY = "source.toolkit.fluxcd.io/v1" "GitRepository" "gitrepositories" true;
     RESOURCE_SET = "fluxcd.controlplane.io/v1" "ResourceSet" "resourcesets" true;
     TALOS_ACCOUNT = "talos.dev/v1alpha1" "ServiceAccount" "serviceaccounts" true;
+    DEFINITION = "apiextensions.k8s.io/v1" "CustomResourceDefinition" "customresourcedefinitions" false;
+    CLUSTER_ROLE = "rbac.authorization.k8s.io/v1" "ClusterRole" "clusterroles" false;
     ROLE = "rbac.authorization.k8s.io/v1" "Role" "roles" true;
     ROLE_BINDING = "rbac.authorization.k8s.io/v1" "RoleBinding" "rolebindings" true;
     WEBHOOKS = "admissionregistration.k8s.io/v1" "ValidatingWebhookConfiguration" "validatingwebhookconfigurations" false;

@@ -202,7 +202,7 @@ fn expiring_talosconfig_fails_unless_talos_renews_it() {
     expire(&mut found, 3600);
     assert_eq!(due.commands, state(&found).commands);
     assert_eq!(state(&found).state, State::Wrong);
-    let mut account = json!({"metadata": {"namespace": "default", "name": "talos"}});
+    let mut account = json!({"metadata": {"namespace": "default", "name": "talosconfig"}});
     found.talos_accounts = Ok(Some(vec![account.clone()]));
     assert_eq!(state(&found).state, State::Ok);
     expire(&mut found, 0);
