@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use ichor_test_env::compatibility::fixture::{is_capturing, load_file};
+use ichor_test_env::compatibility::fixture::{is_capturing, load_file, releases};
 use ichor_test_env::compatibility::previous;
 use ichor_test_env::compatibility::stored_files::data;
 use ichor_test_env::recovery::fixture::{Fixture, scenario};
@@ -62,6 +62,11 @@ fn a_restore_finishes(release: &str) {
             );
             fs::write(state.join(name), content).unwrap();
         }
+        // Since 3baa22cc, this file names the command that owns the directory.
+        let (stored, path) = ("restore/gitignore", state.join(".gitignore"));
+        if is_capturing(release) || releases().join(release).join(stored).exists() {
+            fs::write(&path, load_file(release, stored, &path, &[])).unwrap();
+        }
         confirm_now(&state.join("journal"));
 
         fixture.workstation.program = current;
@@ -83,21 +88,30 @@ fn a_restore_finishes(release: &str) {
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_restore_of_2a6af6d_finishes() {
     a_restore_finishes("2a6af6d");
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_restore_of_e004a3ce_finishes() {
     a_restore_finishes("e004a3ce");
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_restore_of_12f40bf1_finishes() {
     a_restore_finishes("12f40bf1");
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_restore_of_7cbdc2b2_finishes() {
     a_restore_finishes("7cbdc2b2");
+}
+
+#[test]
+fn a_restore_of_3baa22cc_finishes() {
+    a_restore_finishes("3baa22cc");
 }

@@ -1,9 +1,11 @@
-//! An upgrade of Ichor starts no work that a release left paused, waiting or blocked.
+//! An upgrade of Ichor starts no work that a release left paused, waiting or blocked, and finishes
+//! the work that was in flight.
 //!
 //! Each file in `tests/releases/*/clusters` holds a whole cluster, and the calls that the release's
 //! own agent made when it continued from that file. The current agent must make the same calls.
 
-mod records;
+mod capture;
+mod history;
 mod situations;
 
 use std::path::PathBuf;
@@ -13,14 +15,15 @@ use ichor_bed::sim::SimOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::capture::capture;
 use self::situations::Situation;
-use super::configuration::fixture::on_cluster;
+use super::is_long;
 use crate::clock;
 use crate::clock::simulate;
 use crate::world::{SavedWorld, World};
 
 /// The releases that have such files. `ICHOR_CAPTURE` writes the missing files of the last one.
-const RELEASES: [&str; 3] = ["e004a3ce", "12f40bf1", "7cbdc2b2"];
+const RELEASES: [&str; 4] = ["e004a3ce", "12f40bf1", "7cbdc2b2", "3baa22cc"];
 
 #[derive(Serialize, Deserialize)]
 struct Fixture {
@@ -58,22 +61,11 @@ fn check(situation: Situation, name: &str, releases: &[&str]) {
         )
         .unwrap();
     }
-    for file in releases.iter().map(path) {
+    let count = if is_long() { releases.len() } else { 1 };
+    for file in releases.iter().rev().take(count).map(path) {
         let fixture: Fixture = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
-        records::assert_lossless(&fixture.cluster);
         assert_eq!(replay(situation, &fixture.cluster), fixture.calls);
     }
-}
-
-fn capture(situation: Situation) -> Value {
-    let (topology, workers, version) = situation.cluster();
-    let mut saved = Value::Null;
-    on_cluster(topology, workers, version, async |world| {
-        situation.set_fault(world, true).await;
-        Box::pin(situation.arrange(world)).await;
-        saved = json!(world.save().await);
-    });
-    saved
 }
 
 fn replay(situation: Situation, cluster: &Value) -> Calls {
@@ -92,7 +84,7 @@ fn replay(situation: Situation, cluster: &Value) -> Calls {
         let without_the_cause = calls_until_idle(world, situation.end_cause(world)).await;
         let after_the_command = calls_until_idle(world, situation.command(world)).await;
         if situation == Situation::EarlierChanges {
-            records::assert_history_continues(world, cluster).await;
+            history::assert_history_continues(world, cluster).await;
         }
         assert_eq!(world.violations(), []);
         let calls = Calls {
@@ -101,8 +93,9 @@ fn replay(situation: Situation, cluster: &Value) -> Calls {
             after_the_command,
         };
         assert!(
-            calls.untouched.is_empty() && !world.recorded_calls().is_empty(),
-            "the work must wait, and then continue: {calls:?}"
+            calls.untouched.is_empty() != situation.is_in_flight()
+                && !world.recorded_calls().is_empty(),
+            "the work must wait unless it is in flight, and then continue: {calls:?}"
         );
         calls
     })

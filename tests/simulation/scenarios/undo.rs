@@ -45,7 +45,7 @@ fn entry(world: &World, role: &str, extensions: &[&str]) -> Value {
 }
 
 /// Does what `talosctl upgrade` does.
-async fn by_hand(world: &World, name: &str, version: &str, keeps_extensions: bool) {
+pub async fn by_hand(world: &World, name: &str, version: &str, keeps_extensions: bool) {
     world.machine(name).edit_system(|system| {
         version.clone_into(&mut system.version);
         if !keeps_extensions {

@@ -118,3 +118,8 @@ fn a_backup_of_12f40bf1_is_listed_and_restores() {
 fn a_backup_of_7cbdc2b2_is_listed_and_restores() {
     a_backup_is_listed_and_restores("7cbdc2b2");
 }
+
+#[test]
+fn a_backup_of_3baa22cc_is_listed_and_restores() {
+    a_backup_is_listed_and_restores("3baa22cc");
+}

@@ -6,6 +6,7 @@
 
 mod reference;
 mod released_items;
+mod released_objects;
 mod released_schemas;
 mod schema;
 mod spec_fields;

@@ -45,8 +45,10 @@ async fn capture(env: &TestEnv, state: &Path, fixture: &Path, values: &Values) {
     fs::create_dir_all(fixture.join("state")).unwrap();
     for file in fs::read_dir(state).unwrap().map(Result::unwrap) {
         let (name, path) = (file.file_name(), file.path());
-        if name != ".gitignore" && path.extension() != Some("snap".as_ref()) {
+        if path.extension() != Some("snap".as_ref()) {
             let text = with_placeholders(fs::read_to_string(path).unwrap(), values);
+            // Under its own name, this file would hide the fixture from Git.
+            let name = name.to_str().unwrap().replace(".gitignore", "gitignore");
             fs::write(fixture.join("state").join(name), text).unwrap();
         }
     }
@@ -66,7 +68,9 @@ async fn load(env: &TestEnv, fixture: &Path, state: &Path, values: &Values) {
     fs::create_dir(state).unwrap();
     for file in fs::read_dir(fixture.join("state")).unwrap() {
         let file = file.unwrap();
-        fs::write(state.join(file.file_name()), read(&file.path(), values)).unwrap();
+        let name = file.file_name().into_string().unwrap();
+        let name = name.replace("gitignore", ".gitignore");
+        fs::write(state.join(name), read(&file.path(), values)).unwrap();
     }
     let lock = read(&fixture.join("lock.json"), &lock_values(env).await);
     let mut lock: Value = serde_json::from_str(&lock).unwrap();
@@ -91,8 +95,13 @@ fn first_document(yaml: &str) -> Value {
 /// The keys of this run, because stored certificates would expire. They are read from files in the
 /// formats of Talos, so that they do not follow a change of the journal's encoding.
 fn rotation_values(state: &Path, previous_ca: &Value) -> Values {
-    let [new_ca, agent, both] = ["ca.yaml", "ichor.talosconfig", "transition.talosconfig"]
-        .map(|name| first_document(&fs::read_to_string(state.join(name)).unwrap()));
+    let [new_ca, agent, previous_agent, both] = [
+        "ca.yaml",
+        "ichor.talosconfig",
+        "previous-ichor.talosconfig",
+        "transition.talosconfig",
+    ]
+    .map(|name| first_document(&fs::read_to_string(state.join(name)).unwrap()));
     let admin = &both["contexts"]["new"];
     let mut values = Values::new();
     let mut add = |name: &str, value: &str| values.push((format!("${{{name}}}"), value.to_owned()));
@@ -101,6 +110,7 @@ fn rotation_values(state: &Path, previous_ca: &Value) -> Values {
         ("newCA", &new_ca),
         ("previousAdmin", &both["contexts"]["previous"]),
         ("newAdmin", admin),
+        ("previousAgent", &previous_agent["contexts"][CLUSTER]),
         ("agent", &agent["contexts"][CLUSTER]),
     ] {
         let [crt, key] = ["crt", "key"].map(|field| pair[field].as_str().unwrap());
@@ -113,6 +123,8 @@ fn rotation_values(state: &Path, previous_ca: &Value) -> Values {
     });
     add("newCA.pem", &new);
     add("previousCA.pem", &bundle.replace(&new, ""));
+    let trusted = &previous_agent["contexts"][CLUSTER]["ca"];
+    add("previousCA.trusted", trusted.as_str().unwrap());
     add("bothCAs", admin["ca"].as_str().unwrap());
     for (index, endpoint) in admin["endpoints"].as_array().unwrap().iter().enumerate() {
         add(&format!("endpoint{index}"), endpoint.as_str().unwrap());
@@ -126,6 +138,10 @@ fn a_rotation_finishes(release: &str) {
         set_mode(env, "Observe").await;
         let original = first_document(&env.machine_of(&env.voters[0]).config());
         let first = first_workstation(env, release, "rotate-ca").await;
+        // The journal also stores the default nodes.
+        let (path, node) = (first.path("talosconfig"), env.machine_of("cp-1").address());
+        let talosconfig = fs::read_to_string(&path).unwrap();
+        fs::write(path, format!("{talosconfig}        nodes: [{node}]\n")).unwrap();
         let second = Workstation::of(env, &format!("rotate-ca {TIMEOUT}")).await;
         update_agent(env, &first, &first.succeeds("").await).await;
         first.is_killed("--finish", "rotate-after-call").await;
@@ -198,4 +214,14 @@ fn a_rotation_of_7cbdc2b2_finishes() {
 #[test]
 fn a_defragmentation_of_7cbdc2b2_finishes() {
     a_defragmentation_finishes("7cbdc2b2");
+}
+
+#[test]
+fn a_rotation_of_3baa22cc_finishes() {
+    a_rotation_finishes("3baa22cc");
+}
+
+#[test]
+fn a_defragmentation_of_3baa22cc_finishes() {
+    a_defragmentation_finishes("3baa22cc");
 }

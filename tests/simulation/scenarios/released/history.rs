@@ -1,38 +1,17 @@
-//! The histories and the start markers in a saved cluster.
+//! The history in a saved cluster.
 
-use ichor_api::history::TalosHistoryStatus;
-use ichor_api::names::START;
-use ichor_api::start::Start;
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::api::resources::HISTORY;
 use crate::api::{items, text};
 use crate::world::World;
 
-fn saved_history(cluster: &Value) -> Option<&Value> {
-    let mut objects = items(&cluster["objects"]).iter();
-    objects.find(|o| o["kind"] == HISTORY.kind)?.get("status")
-}
-
-/// Checks that the current types keep every stored field and value.
-pub fn assert_lossless(cluster: &Value) {
-    if let Some(stored) = saved_history(cluster) {
-        let decoded = TalosHistoryStatus::deserialize(stored).unwrap();
-        assert_eq!(json!(decoded), *stored);
-    }
-    for object in items(&cluster["objects"]) {
-        if let Some(marker) = object["metadata"]["annotations"][START].as_str() {
-            let stored: Value = serde_json::from_str(marker).unwrap();
-            assert_eq!(json!(Start::deserialize(&stored).unwrap()), stored);
-        }
-    }
-}
-
 /// Checks that the agent has completed the last saved change, and has neither edited nor repeated
 /// the others.
 pub async fn assert_history_continues(world: &World, cluster: &Value) {
-    let saved = items(&saved_history(cluster).unwrap()["changes"]);
+    let mut objects = items(&cluster["objects"]).iter();
+    let saved = objects.find(|o| o["kind"] == HISTORY.kind).unwrap();
+    let saved = items(&saved["status"]["changes"]);
     let history = world.object(HISTORY, "demo").unwrap();
     let changes = items(&history["status"]["changes"]);
     let (unfinished, finished) = saved.split_last().unwrap();

@@ -1,0 +1,2 @@
+crt: "${newCA.crt}"
+key: ${newCA.key}

@@ -1,0 +1,2 @@
+crt: "${previousCA.crt}"
+key: "${previousCA.key}"
