@@ -10,7 +10,7 @@ use kube::Client;
 use kube::api::{DynamicObject, WatchEvent};
 use serde_json::{Value, json};
 
-use super::{Api, items};
+use super::{Api, items, text};
 use crate::clock::simulate;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -55,6 +55,8 @@ impl Script {
             }
             Ok(object) => summarize(object),
         };
+        // The token for the next page is opaque.
+        let path = path.split("&continue=").next().unwrap();
         self.record.push(format!("{method} {path}: {summary}"));
         response.unwrap_or_default()
     }
@@ -117,6 +119,60 @@ impl Script {
         });
         self.record
             .push(format!("watch: {:?}", kinds.collect::<Vec<_>>()));
+    }
+
+    /// Lists across namespaces, and writes between the pages.
+    async fn pages(&mut self) {
+        let namespace = json!({"metadata": {"name": "default-2"}});
+        self.send("POST", "/api/v1/namespaces", namespace).await;
+        let new = |name: &str| json!({"metadata": {"name": name, "labels": {"paged": "true"}}, "spec": {}});
+        let elsewhere = LEASES.replace("default", "default-2");
+        self.send("POST", &elsewhere, new("z")).await;
+        for name in ["p", "q", "r"] {
+            self.send("POST", LEASES, new(name)).await;
+        }
+        let list = "/apis/coordination.k8s.io/v1/leases?labelSelector=paged&limit=2";
+        let first = self.send("GET", list, Value::Null).await;
+        self.send("DELETE", &format!("{LEASES}/r"), json!({})).await;
+        self.send("POST", LEASES, new("s")).await;
+        let next = format!("{list}&continue={}", text(&first["metadata"]["continue"]));
+        let last = self.send("GET", &next, Value::Null).await;
+        let version = |page: &Value| page["metadata"]["resourceVersion"].clone();
+        assert_eq!(version(&last), version(&first));
+    }
+
+    async fn json_patches(&mut self) {
+        let (lease, path) = (format!("{LEASES}/b"), "/spec/holderIdentity");
+        let operation = |op: &str, value: &str| json!({"op": op, "path": path, "value": value});
+        for patch in [
+            json!([operation("test", "x"), operation("add", "y")]),
+            json!([operation("replace", "z"), operation("test", "x")]),
+            json!([{"op": "remove", "path": "/spec/strategy"}]),
+            json!([{"op": "replace", "path": "/metadata/resourceVersion", "value": "1"}]),
+        ] {
+            self.send("PATCH json-patch+json", &lease, patch).await;
+            self.send("GET", &lease, Value::Null).await;
+        }
+    }
+
+    /// A pod that is not Ready needs an allowed disruption only if its application is degraded.
+    async fn eviction_of_unready_pods(&mut self) {
+        for (name, healthy, allowed) in [("a", 0, 0), ("b", 0, 1), ("c", 1, 0)] {
+            let pod = format!("{PODS}/{name}");
+            let metadata = json!({"name": name, "labels": {"app": "db"}});
+            let spec = json!({"nodeName": "a", "containers": [{"name": "db", "image": "db"}]});
+            self.send("POST", PODS, json!({"metadata": metadata, "spec": spec}))
+                .await;
+            let running = json!({"status": {"phase": "Running"}});
+            self.send(MERGE, &format!("{pod}/status"), running).await;
+            let status = json!({"status": {"currentHealthy": healthy, "desiredHealthy": 1, "disruptionsAllowed": allowed}});
+            self.send(MERGE, &format!("{BUDGETS}/db/status"), status)
+                .await;
+            let eviction =
+                json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
+            self.send("POST", &format!("{pod}/eviction"), eviction)
+                .await;
+        }
     }
 
     async fn status_and_eviction(&mut self) {
@@ -191,7 +247,10 @@ async fn run(client: Client) -> Vec<String> {
         record: Vec::new(),
     };
     script.objects().await;
+    script.pages().await;
+    script.json_patches().await;
     script.status_and_eviction().await;
+    script.eviction_of_unready_pods().await;
     script.record
 }
 

@@ -32,6 +32,22 @@ pub enum RequestFault {
     Until(Arc<Notify>),
     /// The request never arrives.
     Hang,
+    /// The client's task panics.
+    Panic,
+}
+
+impl From<Failure> for RequestFault {
+    fn from(failure: Failure) -> Self {
+        Self::Fail(failure)
+    }
+}
+
+impl RequestFault {
+    /// The response to a watch that starts at a version which the server no longer has.
+    pub fn expired_watch() -> Self {
+        let event = serde_json::json!({"type": "ERROR", "object": Failure::expired().0});
+        Self::Respond(200, event.to_string())
+    }
 }
 
 /// A server on a local port, which stops when this value is dropped.
@@ -103,6 +119,13 @@ impl Api {
         }
     }
 
+    fn fault_of(&self, request: &Request<Value>) -> Option<RequestFault> {
+        let path = request.uri().path();
+        let standing = (self.settings().faults.iter())
+            .find_map(|(part, fault)| path.contains(part).then(|| fault.clone()));
+        standing.or_else(|| self.0.interceptor.lock().unwrap().as_mut()?(request))
+    }
+
     async fn receive(&self, user: User, head: http::request::Parts, body: &[u8]) -> Response<Body> {
         let body = serde_json::from_slice(body).unwrap_or_default();
         let mut request: Request<Value> = Request::from_parts(head, body);
@@ -110,12 +133,12 @@ impl Api {
         if self.settings().records_requests {
             self.requests().push(request.clone());
         }
-        let fault = (self.0.interceptor.lock().unwrap().as_mut())
-            .and_then(|interceptor| interceptor(&request));
+        let fault = self.fault_of(&request);
         match &fault {
             Some(RequestFault::Delay(delay)) => sleep(*delay).await,
             Some(RequestFault::Until(signal)) => signal.notified().await,
             Some(RequestFault::Hang) => std::future::pending().await,
+            Some(RequestFault::Panic) => panic!("injected fault"),
             _ => {}
         }
         let result = match fault {

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::Api;
-use super::access::{Access, User};
+use super::access::{Access, Rule, User};
 use super::admission::admit;
 use super::resources::{Resource, discovery};
 use super::select::{Selector, merge_strategically, text};
@@ -91,7 +91,7 @@ impl Api {
         };
         if matches!(verb, "list" | "watch") {
             let page_size = self.settings().page_size;
-            let body = self.with(|store| list(store, resource, namespace, &query, page_size));
+            let body = self.with(|store| list(store, resource, namespace, &query, page_size))?;
             return Ok((200, body));
         }
         let options = body.get("deleteOptions").unwrap_or(body);
@@ -159,7 +159,10 @@ impl Api {
             name: field("name"),
         };
         let user = spec["user"].as_str().map_or(Some(caller), User::named);
-        let allowed = user.is_some_and(|user| self.allows(user, access));
+        let is_granted =
+            |(name, rule): &(String, Rule)| spec["user"] == *name && rule.allows(access);
+        let allowed = user.is_some_and(|user| self.allows(user, access))
+            || self.settings().grants.iter().any(is_granted);
         response["status"] = json!({"userInfo": {"username": caller.name()}, "allowed": allowed});
         response
     }
@@ -232,14 +235,14 @@ fn on_object(
     Ok((200, stored.json().to_owned()))
 }
 
-/// A list or a watch. Without `page_size`, a list ignores `limit`, as the API allows.
+/// A list or a watch. The token for the next page is `VERSION-OFFSET`.
 fn list(
     store: &mut Store,
     resource: Resource,
     namespace: &str,
     query: &HashMap<String, String>,
     page_size: Option<usize>,
-) -> Body {
+) -> Result<Body, Failure> {
     let parameter = |name: &str| query.get(name).cloned().unwrap_or_default();
     let selector = Selector {
         namespace: namespace.to_owned(),
@@ -256,22 +259,35 @@ fn list(
         let events = events
             .take_until(sleep(timeout))
             .map(|event| Ok(Frame::data(event)));
-        return StreamBody::new(events).boxed_unsync();
+        return Ok(StreamBody::new(events).boxed_unsync());
     }
-    *store.lists.entry(resource).or_default() += 1;
-    let objects = store.list(resource);
+    let token = parameter("continue");
+    let (version, first, objects) = if let Some((version, first)) = token.split_once('-') {
+        let version = version.parse().unwrap();
+        (
+            version,
+            first.parse().unwrap(),
+            store.list_at(resource, version)?,
+        )
+    } else {
+        *store.lists.entry(resource).or_default() += 1;
+        (store.version, 0, store.list(resource))
+    };
     let selected = objects.iter().filter(|object| selector.matches(object));
-    let first = parameter("continue").parse().unwrap_or(0);
-    let mut rest = selected.skip(first).map(|object| object.json());
-    let size = page_size.filter(|_| query.contains_key("limit"));
-    let page: Vec<_> = rest.by_ref().take(size.unwrap_or(usize::MAX)).collect();
-    let next = rest.next().map(|_| (first + page.len()).to_string());
-    whole(format!(
-        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{}","continue":"{}"}},"items":[{}]}}"#,
+    let mut rest = selected.skip(first);
+    let limit = parameter("limit").parse().ok().filter(|limit| *limit > 0);
+    let size = limit.map_or(usize::MAX, |limit| page_size.unwrap_or(limit).min(limit));
+    let page: Vec<_> = rest
+        .by_ref()
+        .take(size)
+        .map(|object| object.json())
+        .collect();
+    let next = rest.next().map(|_| format!("{version}-{}", first + size));
+    Ok(whole(format!(
+        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{version}","continue":"{}"}},"items":[{}]}}"#,
         resource.api_version,
         resource.kind,
-        store.version,
         next.unwrap_or_default(),
         page.join(",")
-    ))
+    )))
 }

@@ -56,7 +56,7 @@ struct Shared {
 pub struct Settings {
     /// The delay of a request, and again of its response.
     pub latency: Option<fn() -> Duration>,
-    /// The most objects in the response to a list that has a `limit`.
+    /// Lowers the `limit` of every list that has one.
     pub page_size: Option<usize>,
     /// Whether [`Api::requests`] is filled.
     pub records_requests: bool,
@@ -69,6 +69,10 @@ pub struct Settings {
     installed: BTreeSet<Resource>,
     /// The rules of the aggregated role for health checks.
     health_check_rules: Vec<Rule>,
+    /// The rules of users who appear only in access reviews.
+    grants: Vec<(String, Rule)>,
+    /// By a part of the path.
+    faults: Vec<(String, RequestFault)>,
 }
 
 impl Default for Settings {
@@ -82,6 +86,8 @@ impl Default for Settings {
             served: ALL.to_vec(),
             installed: BTreeSet::new(),
             health_check_rules: Vec::new(),
+            grants: Vec::new(),
+            faults: Vec::new(),
         }
     }
 }
@@ -106,6 +112,12 @@ impl Api {
         self.0.requests.lock().unwrap()
     }
 
+    /// The paths of [`Self::requests`].
+    pub fn paths(&self) -> Vec<String> {
+        let requests = self.requests();
+        requests.iter().map(|r| r.uri().path().into()).collect()
+    }
+
     /// Calls `observer` after each write, before its client receives the response.
     pub fn observe(&self, observer: impl Fn(&Change) + Send + Sync + 'static) {
         let _ = self.0.observer.set(Box::new(observer));
@@ -118,6 +130,16 @@ impl Api {
         interceptor: impl FnMut(&Request<Value>) -> Option<RequestFault> + Send + 'static,
     ) {
         *self.0.interceptor.lock().unwrap() = Some(Box::new(interceptor));
+    }
+
+    /// Applies `fault` to every request whose path contains `part`, until [`Self::heal`]. The
+    /// interceptor does not see these requests.
+    pub fn fail(&self, part: &str, fault: RequestFault) {
+        self.settings().faults.push((part.to_owned(), fault));
+    }
+
+    pub fn heal(&self) {
+        self.settings().faults.clear();
     }
 
     /// Enables admission, and sends its reviews to the server that `find` returns.
@@ -134,6 +156,11 @@ impl Api {
         }
     }
 
+    /// Removes the kinds of an API group, as in a cluster without their CustomResourceDefinitions.
+    pub fn uninstall(&self, group: &str) {
+        self.settings().served.retain(|r| r.group() != group);
+    }
+
     fn is_installed(&self, resource: Resource) -> bool {
         self.settings().installed.contains(&resource) || !self.list(resource).is_empty()
     }
@@ -142,6 +169,12 @@ impl Api {
     pub fn allow_health_checks(&self, rule: Value) {
         let rule = serde_json::from_value(rule).unwrap();
         self.settings().health_check_rules.push(rule);
+    }
+
+    /// Gives an RBAC rule to a user whom a SubjectAccessReview can name.
+    pub fn grant(&self, user: &str, rule: Value) {
+        let rule = serde_json::from_value(rule).unwrap();
+        self.settings().grants.push((user.to_owned(), rule));
     }
 
     fn allows(&self, user: User, access: Access<'_>) -> bool {
@@ -177,6 +210,13 @@ impl Api {
     /// Deletes an object, which must exist, in spite of its finalizers.
     pub fn remove(&self, resource: Resource, namespace: &str, name: &str) {
         self.with(|store| store.replace(resource, [namespace, name], None));
+    }
+
+    /// Deletes all objects of one kind, in spite of their finalizers.
+    pub fn clear(&self, resource: Resource) {
+        for object in self.list(resource) {
+            self.remove(resource, object.namespace(), object.name());
+        }
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut Store) -> T) -> T {

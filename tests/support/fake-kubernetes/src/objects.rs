@@ -2,6 +2,7 @@
 //! to the TalosCluster `demo`.
 
 use ichor_api::names::{CLUSTER_FINALIZER, MACHINE_FINALIZER};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::merge;
@@ -26,6 +27,21 @@ pub fn object(resource: Resource, name: &str, fields: Value) -> Value {
         object["metadata"]["namespace"] = "default".into();
     }
     patched(object, fields)
+}
+
+/// Like [`object`], in another namespace.
+pub fn object_in(resource: Resource, namespace: &str, name: &str, fields: Value) -> Value {
+    let object = object(
+        resource,
+        name,
+        json!({"metadata": {"namespace": namespace}}),
+    );
+    patched(object, fields)
+}
+
+/// The object after a JSON merge patch, as a Rust type.
+pub fn typed<T: DeserializeOwned>(object: Value, patch: Value) -> T {
+    serde_json::from_value(patched(object, patch)).unwrap()
 }
 
 pub fn condition(kind: &str, status: &str, reason: &str) -> Value {

@@ -67,6 +67,8 @@ resources! {
     HELM_RELEASE = "helm.toolkit.fluxcd.io/v2" "HelmRelease" "helmreleases" true;
     GIT_REPOSITORY = "source.toolkit.fluxcd.io/v1" "GitRepository" "gitrepositories" true;
     RESOURCE_SET = "fluxcd.controlplane.io/v1" "ResourceSet" "resourcesets" true;
+    CEPH_FILESYSTEM = "ceph.rook.io/v1" "CephFilesystem" "cephfilesystems" true;
+    CEPH_OBJECT_STORE = "ceph.rook.io/v1" "CephObjectStore" "cephobjectstores" true;
     TALOS_ACCOUNT = "talos.dev/v1alpha1" "ServiceAccount" "serviceaccounts" true;
     DEFINITION = "apiextensions.k8s.io/v1" "CustomResourceDefinition" "customresourcedefinitions" false;
     CLUSTER_ROLE = "rbac.authorization.k8s.io/v1" "ClusterRole" "clusterroles" false;

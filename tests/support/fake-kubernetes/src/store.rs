@@ -94,6 +94,10 @@ impl Failure {
         self
     }
 
+    pub fn expired() -> Self {
+        Self::new(410, "Expired", "too old resource version")
+    }
+
     pub fn not_found(name: &str) -> Self {
         let mut failure = Self::new(404, "NotFound", format!("{name:?} not found"));
         failure.0["details"] = json!({"name": name});
@@ -133,7 +137,7 @@ pub fn event(kind: &str, object: &str) -> Bytes {
 
 #[derive(Default)]
 struct Collection {
-    objects: BTreeMap<(String, String), Stored>,
+    objects: BTreeMap<String, Stored>,
     history: VecDeque<Change>,
     /// The version of the last change that has left `history`.
     compacted: u64,
@@ -156,7 +160,7 @@ pub struct Store {
 impl Store {
     pub fn get(&self, resource: Resource, namespace: &str, name: &str) -> Result<Stored, Failure> {
         let objects = self.collections.get(&resource).map(|c| &c.objects);
-        let found = objects.and_then(|objects| objects.get(&(namespace.into(), name.into())));
+        let found = objects.and_then(|objects| objects.get(&key(namespace, name)));
         found.cloned().ok_or_else(|| Failure::not_found(name))
     }
 
@@ -165,15 +169,34 @@ impl Store {
         collection.map_or(Vec::new(), |c| c.objects.values().cloned().collect())
     }
 
+    /// The objects as they were at `version`, so that all pages of a list are consistent.
+    pub fn list_at(&self, resource: Resource, version: u64) -> Result<Vec<Stored>, Failure> {
+        let collection = &self.collections[&resource];
+        if version < collection.compacted {
+            return Err(Failure::expired());
+        }
+        let mut objects = collection.objects.clone();
+        let changes = collection.history.iter().rev();
+        for Change { old, new, .. } in changes.take_while(|change| change.version > version) {
+            let object = old.as_ref().or(new.as_ref()).unwrap();
+            let key = key(object.namespace(), object.name());
+            match old {
+                Some(old) => objects.insert(key, old.clone()),
+                None => objects.remove(&key),
+            };
+        }
+        Ok(objects.into_values().collect())
+    }
+
     pub fn list_in(&self, resource: Resource, namespace: &str) -> Vec<Stored> {
         let objects = self
             .collections
             .get(&resource)
             .into_iter()
-            .flat_map(|c| &c.objects);
+            .flat_map(|c| c.objects.values());
         objects
-            .filter(|(key, _)| key.0 == namespace)
-            .map(|(_, object)| object.clone())
+            .filter(|object| object.namespace() == namespace)
+            .cloned()
             .collect()
     }
 
@@ -351,14 +374,14 @@ impl Store {
         if let Some(budget) = budgets.find(|budget| is_protected && selects(budget, &pod)) {
             let count = |key: &str| budget["status"][key].as_i64().unwrap_or_default();
             let allowed = count("disruptionsAllowed") - 1;
-            if pod.is_ready() && allowed >= 0 {
+            let is_exempt = !pod.is_ready()
+                && (count("currentHealthy") >= count("desiredHealthy")
+                    || budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow");
+            if !is_exempt && allowed >= 0 {
                 let mut spent = budget.value.clone();
                 spent["status"]["disruptionsAllowed"] = allowed.into();
                 self.update(BUDGET, budget, spent, true)?;
-            } else if pod.is_ready()
-                || (count("currentHealthy") < count("desiredHealthy")
-                    && budget["spec"]["unhealthyPodEvictionPolicy"] != "AlwaysAllow")
-            {
+            } else if !is_exempt {
                 let message = "Cannot evict pod as it would violate the pod's disruption budget.";
                 let cause = format!(
                     "The disruption budget {} needs {} healthy pods and has {} currently",
@@ -384,8 +407,7 @@ impl Store {
         let collection = self.collections.entry(resource).or_default();
         let past: Vec<Bytes> = match since {
             Some(since) if since < collection.compacted => {
-                let gone = Failure::new(410, "Expired", "too old resource version");
-                let _ = sender.send(event("ERROR", &gone.0.to_string()));
+                let _ = sender.send(event("ERROR", &Failure::expired().0.to_string()));
                 return receiver;
             }
             Some(since) => {
@@ -435,7 +457,7 @@ impl Store {
         }
         self.version = version;
         let collection = self.collections.entry(resource).or_default();
-        let key = (last.namespace().to_owned(), last.name().to_owned());
+        let key = key(last.namespace(), last.name());
         match &new {
             Some(new) => collection.objects.insert(key, new.clone()),
             None => collection.objects.remove(&key),
@@ -459,6 +481,11 @@ impl Store {
         self.unobserved.push(change);
         last
     }
+}
+
+/// As in etcd, where `a-b/c` comes before `a/c`.
+fn key(namespace: &str, name: &str) -> String {
+    [namespace, "/", name].concat()
 }
 
 /// The wall-clock time as Kubernetes stores it, in whole seconds.
