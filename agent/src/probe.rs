@@ -310,18 +310,15 @@ pub(crate) async fn try_node_fact(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{self, typed};
     use serde_json::json;
 
     #[test]
     fn wrong_node_name_is_detected_from_talos_or_the_recorded_identity() {
         let machine = |spec: Option<&str>, recorded: Option<&str>| -> TalosMachine {
-            serde_json::from_value(json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": "cp-2", "namespace": "default"},
-                "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.2", "nodeName": spec},
-                "status": {"identity": {"nodeName": recorded}},
-            }))
-            .unwrap()
+            let fields =
+                json!({"spec": {"nodeName": spec}, "status": {"identity": {"nodeName": recorded}}});
+            typed(objects::machine("cp-2", "controlplane", 2), fields)
         };
         for (recorded, answered, wrong) in [
             (Some("cp-2"), Some("cp-2"), true),

@@ -6,6 +6,7 @@ use http::{Method, Request};
 use ichor_api::audit::AuditAction;
 use ichor_api::{TalosOperation, names};
 use ichor_bed::backups::Backups;
+use ichor_fake_kubernetes::merge;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
@@ -114,19 +115,6 @@ fn object(kind: &str) -> Value {
         }
     };
     json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": kind, "metadata": {"name": "powers"}, "spec": spec})
-}
-
-fn merge(target: &mut Value, patch: &Value) {
-    let Some(patch) = patch.as_object() else {
-        *target = patch.clone();
-        return;
-    };
-    if !target.is_object() {
-        *target = json!({});
-    }
-    for (key, value) in patch {
-        merge(&mut target[key], value);
-    }
 }
 
 /// Sets a field in a dry run: on the existing TalosCluster, or on a new object of another kind.

@@ -379,6 +379,7 @@ fn add(status: &mut TalosClusterStatus, entry: AbandonedRemoval) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{self, typed};
     use serde_json::json;
 
     const BOX: &str = "11111111-2222-3333-4444-555555555555";
@@ -468,16 +469,9 @@ mod tests {
     #[test]
     fn adoption_clears_entries_by_hardware_uuid_or_address() {
         let machine = |address: &str, hardware: Option<&str>| -> TalosMachine {
-            serde_json::from_value(json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": "worker-1"},
-                "spec": {
-                    "clusterRef": {"name": "demo"}, "role": "worker",
-                    "address": address, "approved": true,
-                },
-                "status": {"identity": hardware.map(|uuid| json!({"hardwareUUID": uuid}))},
-            }))
-            .unwrap()
+            let identity = hardware.map(|uuid| json!({"hardwareUUID": uuid}));
+            let fields = json!({"spec": {"address": address}, "status": {"identity": identity}});
+            typed(objects::machine("worker-1", "worker", 1), fields)
         };
         let left_by = |machines: &[TalosMachine]| {
             let at = |uid, hardware| AbandonedRemoval {
@@ -526,13 +520,8 @@ mod tests {
     fn older_machine_with_the_same_uuid_does_not_clear_the_entry() {
         let at = |second| Time(Timestamp::from_second(second).unwrap());
         let left_beside = |created: i64| {
-            let mut other: TalosMachine = serde_json::from_value(json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": "worker-2"},
-                "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.2"},
-                "status": {"identity": {"hardwareUUID": BOX}},
-            }))
-            .unwrap();
+            let fields = json!({"status": {"identity": {"hardwareUUID": BOX}}});
+            let mut other: TalosMachine = typed(objects::machine("worker-2", "worker", 2), fields);
             other.metadata.creation_timestamp = Some(at(created));
             let mut status = TalosClusterStatus {
                 not_wiped: vec![NotWiped {

@@ -116,28 +116,23 @@ async fn concern(
 
 #[cfg(test)]
 mod tests {
+    use ichor_fake_kubernetes::objects::{machine, object, typed};
+    use ichor_fake_kubernetes::resources::NODE;
+    use ichor_fake_kubernetes::{Api, RequestFault};
     use serde_json::json;
 
     use super::*;
 
     #[tokio::test]
     async fn an_unreadable_node_may_be_in_maintenance() {
-        let machine = serde_json::from_value(json!({
-            "metadata": {"name": "cp-1"},
-            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1", "nodeName": "cp-1"},
-        }))
-        .unwrap();
-        for (code, body, waits) in [
-            (200, json!({"spec": {}}), false),
-            (200, json!({"spec": {"unschedulable": true}}), true),
-            (500, json!({"kind": "Status", "code": 500}), true),
-        ] {
-            let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
-                let body = kube::client::Body::from(body.to_string().into_bytes());
-                std::future::ready(http::Response::builder().status(code).body(body))
-            });
-            let concern = maintenance(&Client::new(service, "default"), &machine).await;
-            assert_eq!(concern.is_some(), waits, "{code}");
+        let fields = json!({"spec": {"nodeName": "cp-1"}});
+        let machine = typed(machine("cp-1", "controlplane", 1), fields);
+        let api = Api::default();
+        for (spec, waits) in [(json!({"unschedulable": true}), true), (json!({}), false)] {
+            api.put(object(NODE, "cp-1", json!({"spec": spec})));
+            assert_eq!(maintenance(&api.client(), &machine).await.is_some(), waits);
         }
+        api.fail("/nodes", RequestFault::Status(500));
+        assert!(maintenance(&api.client(), &machine).await.is_some());
     }
 }

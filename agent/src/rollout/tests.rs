@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_fake_kubernetes::objects::{self, typed};
 use ichor_fleet::requests;
 use ichor_rollout::Hold;
 use ichor_rollout::State;
@@ -170,12 +171,8 @@ fn a_hold_outlasts_manual_reboots_but_not_a_new_change() {
             .iter()
             .map(|v| json!({"map": "m", "key": "k", "value": v}))
             .collect();
-        serde_json::from_value(json!({
-            "metadata": {},
-            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
-            "status": {"pendingBootChanges": changes},
-        }))
-        .unwrap()
+        let fields = json!({"status": {"pendingBootChanges": changes}});
+        typed(objects::machine("worker-1", "worker", 1), fields)
     };
     let held = cancel::cause(&[needs(&["1"]), needs(&["2"])]);
     assert!(cancel::covers(&held, &[needs(&[]), needs(&["2"])]));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_fake_kubernetes::{Api, User};
 use ichor_lock::{Clock, Operation};
-use kube::client::Body;
 use tokio::time::Instant;
 
 use super::context::Context;
@@ -22,12 +22,13 @@ impl Clock for Since {
 
 /// A context whose API server refuses every connection.
 pub fn offline() -> Context {
-    let service = tower::service_fn(async |_: http::Request<Body>| {
-        Err::<http::Response<Body>, _>(std::io::Error::from(std::io::ErrorKind::ConnectionRefused))
-    });
-    let client = kube::Client::new(service, "default");
+    Context::new(replica(Api::default().client_of(User::Admin, || false))).0
+}
+
+/// A replica that sends all Kubernetes requests through `client`.
+pub fn replica(client: kube::Client) -> Replica {
     let admin = client.clone();
-    let replica = Replica {
+    Replica {
         instance: Instance {
             pod_name: "agent".into(),
             pod_namespace: "ichor-system".into(),
@@ -49,8 +50,7 @@ pub fn offline() -> Context {
         clock: Arc::new(Since(Instant::now())),
         metrics: Arc::default(),
         started_at: jiff::Timestamp::UNIX_EPOCH,
-    };
-    Context::new(replica).0
+    }
 }
 
 /// A reboot by the TalosOperation `name`.

@@ -400,6 +400,7 @@ async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{self, typed};
 
     #[test]
     fn released_machine_reports_the_calls_that_were_sent() {
@@ -414,13 +415,9 @@ mod tests {
                     "deadline": "2026-01-01T00:00:00Z", "deadlineSeconds": 1, "leaseTransitions": 1,
                 })
             });
-            serde_json::from_value(serde_json::json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": "cp-1", "deletionTimestamp": "2026-01-01T00:00:00Z"},
-                "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
-                "status": {"removal": {"steps": steps}, "intent": intent},
-            }))
-            .unwrap()
+            let status = serde_json::json!({"removal": {"steps": steps}, "intent": intent});
+            let fields = serde_json::json!({"metadata": {"deletionTimestamp": objects::CREATED}, "status": status});
+            typed(objects::machine("cp-1", "controlplane", 1), fields)
         };
         let said = |done: &[&str], intent| left_behind(&machine(done, intent)).unwrap_or_default();
         assert_eq!(said(&["Drain"], None), "");

@@ -71,16 +71,13 @@ pub fn sentence(record: &RemovalRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{self, typed};
     use serde_json::json;
 
     fn removed(n: usize, removal: serde_json::Value) -> TalosMachine {
-        serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-            "metadata": {"name": format!("m-{n}"), "uid": format!("uid-{n}"), "deletionTimestamp": "2026-01-01T00:00:00Z"},
-            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
-            "status": {"removal": removal},
-        }))
-        .unwrap()
+        let metadata = json!({"uid": format!("uid-{n}"), "deletionTimestamp": objects::CREATED});
+        let fields = json!({"metadata": metadata, "status": {"removal": removal}});
+        typed(objects::machine(&format!("m-{n}"), "worker", 1), fields)
     }
 
     #[test]

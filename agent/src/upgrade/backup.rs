@@ -176,6 +176,7 @@ async fn request(
 
 #[cfg(test)]
 mod tests {
+    use ichor_fake_kubernetes::objects::{self, typed};
     use serde_json::{Value, json};
 
     use super::Before::{FirstMachine, LastControlPlane};
@@ -189,11 +190,9 @@ mod tests {
             } else {
                 "worker"
             };
-            serde_json::from_value(json!({
-                "metadata": {"name": name},
-                "spec": {"clusterRef": {"name": "demo"}, "role": role, "approved": true, "address": "192.0.2.1"},
-                "status": {"talosVersion": "v1.13.9", "kubernetesVersion": "v1.36.3"},
-            })).unwrap()
+            let fields =
+                json!({"status": {"talosVersion": "v1.13.9", "kubernetesVersion": "v1.36.3"}});
+            typed(objects::machine(name, role, 1), fields)
         };
         let machines: Vec<TalosMachine> = names.iter().map(machine).collect();
         let entries: Vec<_> = names

@@ -238,21 +238,12 @@ pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Dispo
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{patched, typed};
     use serde_json::{Value, json};
 
     /// A running pod `default/web` of a ReplicaSet, with `over` merged in.
     pub(crate) fn pod(over: Value) -> Pod {
-        fn merge(into: &mut Value, over: Value) {
-            match (into, over) {
-                (Value::Object(into), Value::Object(over)) => {
-                    for (key, value) in over {
-                        merge(into.entry(key).or_insert(Value::Null), value);
-                    }
-                }
-                (into, over) => *into = over,
-            }
-        }
-        let mut base = json!({
+        let base = json!({
             "metadata": {
                 "namespace": "default", "name": "web", "uid": "u-web",
                 "ownerReferences": [owner("apps/v1", "ReplicaSet")],
@@ -260,8 +251,7 @@ pub(crate) mod tests {
             "spec": { "containers": [] },
             "status": { "phase": "Running" },
         });
-        merge(&mut base, over);
-        serde_json::from_value(base).unwrap()
+        typed(base, over)
     }
 
     fn owner(api_version: &str, kind: &str) -> Value {
@@ -282,21 +272,6 @@ pub(crate) mod tests {
 
     fn judge(over: Value, options: Value) -> Disposition {
         classify(&pod(over), &policy(options), DrainContext::default())
-    }
-
-    fn both(mut one: Value, other: Value) -> Value {
-        for (key, value) in other.as_object().unwrap() {
-            let map = one.as_object_mut().unwrap();
-            match map.get_mut(key) {
-                Some(Value::Object(inner)) => {
-                    inner.extend(value.as_object().unwrap().clone());
-                }
-                _ => {
-                    map.insert(key.clone(), value.clone());
-                }
-            }
-        }
-        one
     }
 
     #[test]
@@ -328,10 +303,10 @@ pub(crate) mod tests {
         );
         assert_eq!(judge(json!({}), refuse.clone()), Evict);
         assert_eq!(judge(bare(), evict.clone()), Evict);
-        assert_eq!(judge(both(bare(), empty_dir()), evict), Evict);
+        assert_eq!(judge(patched(bare(), empty_dir()), evict), Evict);
         // kubectl's order: local storage is named before the missing controller.
         assert_eq!(
-            judge(both(bare(), empty_dir()), refuse),
+            judge(patched(bare(), empty_dir()), refuse),
             Refuse(RefuseReason::EmptyDir)
         );
     }
@@ -346,9 +321,9 @@ pub(crate) mod tests {
         };
         let daemon = json!({ "metadata": { "ownerReferences": [owner("apps/v1", "DaemonSet")] } });
         skipped(daemon.clone(), SkipReason::DaemonSet);
-        skipped(both(daemon.clone(), empty_dir()), SkipReason::DaemonSet);
+        skipped(patched(daemon.clone(), empty_dir()), SkipReason::DaemonSet);
         // The drain does not wait for a terminating DaemonSet pod.
-        let dying = both(
+        let dying = patched(
             daemon,
             json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
         );
@@ -359,8 +334,8 @@ pub(crate) mod tests {
         } });
         skipped(mirror, SkipReason::Mirror);
         for phase in ["Succeeded", "Failed"] {
-            let finished = both(
-                both(bare(), empty_dir()),
+            let finished = patched(
+                patched(bare(), empty_dir()),
                 json!({ "status": { "phase": phase } }),
             );
             skipped(finished, SkipReason::Finished);
@@ -383,9 +358,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_terminating_pod_is_waited_for_on_a_live_node_and_gone_on_a_dead_one() {
-        let dying = both(
-            both(bare(), empty_dir()),
-            json!({ "metadata": { "ownerReferences": null, "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
+        let dying = patched(
+            patched(bare(), empty_dir()),
+            json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
         );
         assert_eq!(
             judge(dying.clone(), json!({ "emptyDir": "Refuse" })),
@@ -405,9 +380,9 @@ pub(crate) mod tests {
 
     #[test]
     fn the_skip_selector_comes_before_every_other_filter() {
-        let labelled = both(
+        let labelled = patched(
             bare(),
-            json!({ "metadata": { "ownerReferences": null, "labels": { "drain": "skip" } } }),
+            json!({ "metadata": { "labels": { "drain": "skip" } } }),
         );
         let options = json!({ "skipSelector": "drain in (skip)" });
         assert_eq!(

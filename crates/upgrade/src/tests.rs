@@ -3,6 +3,7 @@
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_fake_kubernetes::merge;
 use proptest::prelude::*;
 use serde_json::{Value, from_value, json};
 
@@ -15,14 +16,6 @@ fn ids(text: &str) -> String {
 }
 
 pub(crate) fn merged<T: serde::de::DeserializeOwned>(mut base: Value, changes: &Value) -> T {
-    fn merge(base: &mut Value, changes: &Value) {
-        match changes.as_object() {
-            Some(fields) => fields
-                .iter()
-                .for_each(|(key, value)| merge(&mut base[key], value)),
-            None => base.clone_from(changes),
-        }
-    }
     merge(&mut base, changes);
     serde_json::from_str(&ids(&base.to_string())).unwrap()
 }

@@ -1,5 +1,6 @@
 //! `status.audit` and `status.admission`: who steered or created an operation, or changed a cluster.
 
+use ichor_fake_kubernetes::resources::OPERATION;
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -27,8 +28,8 @@ async fn audit(api: &FakeApi, user: &str, old: Option<&Value>, new: Option<&Valu
         Some(new) if is_cluster => {
             api.change_cluster(|stored| stored["spec"] = new["spec"].clone());
         }
-        Some(new) => api.put(&format!("{OPERATIONS}/o"), new.clone()),
-        None => api.remove(&format!("{OPERATIONS}/o")),
+        Some(new) => drop(api.put(new.clone())),
+        None => api.clear(OPERATION),
     }
     judge.settled().await;
     let status = &api.get_cluster()["status"];
@@ -45,7 +46,7 @@ async fn audit(api: &FakeApi, user: &str, old: Option<&Value>, new: Option<&Valu
 }
 
 fn reboot() -> Value {
-    operation("o", &json!({"reboot": {"target": {"role": "worker"}}}))
+    operation("o", json!({"reboot": {"target": {"role": "worker"}}}))
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,7 +82,7 @@ async fn steering_an_automatic_operation_is_recorded_but_is_no_override() {
 async fn an_ordinary_operation_records_only_its_creator() {
     let api = FakeApi::demo();
     audit(&api, EVE, None, Some(&reboot())).await;
-    let stored = api.get(&format!("{OPERATIONS}/o")).unwrap();
+    let stored = Value::clone(&api.get(OPERATION, "default", "o").unwrap());
     // The previous release cannot read a record without `machineUID`.
     let admission = json!({"machineUID": "", "requestedBy": EVE});
     assert_eq!(stored["status"]["admission"], admission);
@@ -112,7 +113,7 @@ async fn weakening_backups_and_setting_versions_are_recorded_outside_git() {
             "VersionSet eve Talos v1.14.2",
         ),
     ] {
-        let new = patched(old.clone(), &json!({"spec": spec}));
+        let new = patched(old.clone(), json!({"spec": spec}));
         assert_eq!(
             audit(&FakeApi::demo(), EVE, Some(&old), Some(&new)).await,
             [expected]

@@ -12,7 +12,7 @@ pub fn with(fields: &Value) -> Value {
     });
     patched(
         cluster("demo"),
-        &json!({"spec": {"backup": patched(backup, fields)}}),
+        json!({"spec": {"backup": patched(backup, fields.clone())}}),
     )
 }
 
@@ -52,7 +52,7 @@ async fn invalid_settings_are_refused_but_stored_ones_allow_other_changes() {
         }
         let paused = patched(
             invalid.clone(),
-            &json!({"spec": {"rollout": {"paused": true}}}),
+            json!({"spec": {"rollout": {"paused": true}}}),
         );
         assert_allowed("pause", &write(EVE, Some(&invalid), &paused).await);
     }

@@ -50,7 +50,7 @@ async fn unschedulable_control_planes_require_a_worker() {
     for gone in [
         (|api: &FakeApi| api.remove_machine("worker-1")) as fn(&FakeApi),
         |api| api.change_machine("worker-1", |m| m["spec"]["approved"] = json!(false)),
-        |api| api.machine(being_deleted(worker("worker-1", 21))),
+        |api| drop(api.put(being_deleted(worker("worker-1", 21)))),
     ] {
         let api = FakeApi::demo();
         gone(&api);
@@ -92,7 +92,7 @@ async fn unschedulable_control_planes_require_a_worker() {
         "going away anyway",
         &ask(&empty, "UPDATE", EVE, Some(&going), Some(&closing)).await,
     );
-    api.fault("/talosmachines", Fault::Status(500));
+    api.fail("/talosmachines", Fault::Status(500));
     assert_refused(
         "unknown",
         &ask(&api, "UPDATE", EVE, Some(&auto), Some(&no)).await,
@@ -109,8 +109,8 @@ async fn cluster_deletion_checks_its_gitops_managed_machines() {
     let going = owned(plain.clone());
     let delete = async |api: &FakeApi, user| ask(api, "DELETE", user, Some(&plain), None).await;
     assert_allowed("none of them", &delete(&api, EVE).await);
-    api.machine(tracked_by_argocd(worker("m1", 31), "infra"));
-    api.machine(tracked_by_argocd(worker("m2", 32), "infra"));
+    api.put(tracked_by_argocd(worker("m1", 31), "infra"));
+    api.put(tracked_by_argocd(worker("m2", 32), "infra"));
     let texts = [
         "2 TalosMachines (m1, m2)",
         "Argo CD (Application argocd/infra)",
@@ -127,9 +127,9 @@ async fn cluster_deletion_checks_its_gitops_managed_machines() {
     assert_eq!(held["auditAnnotations"]["rule"], "override of tracked");
     assert_allowed("Git itself", &delete(&api, ARGOCD).await);
     // The machines share one lookup.
-    let asked = api.calls().into_iter().filter(|c| c.path == ARGOCD_CM);
+    let asked = api.paths().into_iter().filter(|path| path == ARGOCD_CM);
     assert!(asked.count() < 12);
-    api.fault("argocd-cm", Fault::Status(500));
+    api.fail("argocd-cm", Fault::Status(500));
     let unknown = delete(&api, EVE).await;
     assert_refused("unknown", &unknown, 503, &["argocd-cm"]);
 }
@@ -163,7 +163,7 @@ async fn guarded_namespace_with_machines_cannot_be_deleted() {
         );
     }
     for n in 4..=9 {
-        api.machine(control_plane(&format!("cp-{n}"), n));
+        api.put(control_plane(&format!("cp-{n}"), n));
     }
     assert_refused(
         "many",
@@ -180,7 +180,7 @@ async fn guarded_namespace_with_machines_cannot_be_deleted() {
         "terminating",
         &delete(being_deleted(namespace(Some("true"))), EVE).await,
     );
-    api.fault("/talosmachines", Fault::Status(500));
+    api.fail("/talosmachines", Fault::Status(500));
     assert_refused(
         "unknown",
         &delete(namespace(Some("true")), EVE).await,
@@ -188,7 +188,7 @@ async fn guarded_namespace_with_machines_cannot_be_deleted() {
         &["talosmachines in default"],
     );
     api.heal();
-    api.fault("/talosmachines", Fault::Status(404));
+    api.fail("/talosmachines", Fault::Status(404));
     let response = delete(namespace(Some("true")), EVE).await;
     assert_allowed("the definitions are gone", &response);
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ichor_fake_kubernetes::resources::{POLICY_BINDING, WEBHOOKS};
 use ichor_webhook::metrics::{Metrics, ReviewLabels};
 use ichor_webhook::users::GITOPS;
 use ichor_webhook::{Judge, Users, WebhookConfig};
@@ -10,10 +11,6 @@ use serde_json::{Value, json};
 use crate::deploy::{deploy, read};
 use crate::support::*;
 
-const WEBHOOKS: &str =
-    "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor";
-const BINDING: &str =
-    "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/ichor";
 const FLUX: &str = "system:serviceaccount:flux-system:kustomize-controller";
 const MOVED_ARGOCD: &str = "system:serviceaccount:gitops:argocd-application-controller";
 
@@ -34,8 +31,8 @@ fn installed(accounts: &str) -> FakeApi {
     let configuration = read("base/webhook.yaml")
         .to_string()
         .replace(GITOPS, accounts);
-    api.put(WEBHOOKS, serde_json::from_str(&configuration).unwrap());
-    api.put(BINDING, json!({"metadata": {"name": "ichor"}}));
+    api.put(serde_json::from_str(&configuration).unwrap());
+    api.put(object(POLICY_BINDING, "ichor", json!({})));
     api
 }
 
@@ -75,7 +72,7 @@ async fn flags_on_the_agent_alone_add_to_the_default_accounts() {
     ] {
         assert_eq!(prune(&api, user).await, "tracked", "{user}");
     }
-    api.fault(WEBHOOKS, Fault::Status(500));
+    api.fail(WEBHOOKS.plural, Fault::Status(500));
     assert_eq!(prune(&api, FLUX).await, "cannot-tell");
     assert_eq!(prune(&api, "pipeline").await, "exempt-user");
 }
@@ -87,7 +84,7 @@ async fn a_list_from_the_chart_or_overlay_replaces_the_default_accounts() {
     for user in [FLUX, ARGOCD, MOVED_ARGOCD] {
         assert_eq!(prune(&api, user).await, "tracked", "{user}");
     }
-    api.fault(WEBHOOKS, Fault::Status(403));
+    api.fail(WEBHOOKS.plural, Fault::Status(403));
     assert_eq!(prune(&api, FLUX).await, "tracked", "with the earlier RBAC");
 }
 
@@ -95,9 +92,9 @@ async fn a_list_from_the_chart_or_overlay_replaces_the_default_accounts() {
 async fn released_webhook_paths_enforce_their_rules_under_their_metric_labels() {
     let namespace =
         json!({"metadata": {"name": "default", "labels": {"ichor.maesh.dev/guard": "true"}}});
-    let patch = patched(config_patch("p1"), &json!({"spec": {"patch": "nonsense"}}));
+    let patch = patched(config_patch("p1"), json!({"spec": {"patch": "nonsense"}}));
     let managed = tracked_by_argocd(cluster("demo"), "infra");
-    let upgrade = operation("o1", &json!({"upgrade": {"image": "x:1"}}));
+    let upgrade = operation("o1", json!({"upgrade": {"image": "x:1"}}));
     let create = |resource, new| review("CREATE", resource, EVE, None, Some(new));
     let delete = |resource, old| review("DELETE", resource, EVE, Some(old), None);
     let twin = worker("twin", 21);
@@ -141,7 +138,7 @@ async fn a_former_path_checks_the_verb_itself_and_requires_the_policy() {
             "{user}"
         );
     }
-    api.remove(BINDING);
+    api.clear(POLICY_BINDING);
     let response = ask_path(&judge, path, &update(OTTO)).await;
     assert_refused(
         "no policy",

@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Body;
 use http::Request;
 use http_body_util::BodyExt;
+use ichor_fake_kubernetes::Api;
 use ichor_webhook::metrics::Metrics;
 use ichor_webhook::paths::Entry;
 use ichor_webhook::users::GITOPS;
@@ -20,11 +21,10 @@ use tower::ServiceExt;
 
 use case::{Case, Dice, Holds, Op};
 use oracle::{Answer, Expected};
-use world::World;
 
 /// Returns a description of every mismatch with the oracle, and the count of each outcome.
 async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u64>) {
-    let world = World::default();
+    let api = Api::default();
     let exempt = format!("{GITOPS},pipeline");
     let users = Users::new("ichor-system", "ichor-agent", "argocd", &exempt);
     let forever = Duration::from_secs(3600);
@@ -39,7 +39,7 @@ async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u6
         },
         ..WebhookConfig::new("ichor-system", "ichor-agent-0", users)
     };
-    let judge = Judge::new(&config, world.client(), Metrics::default());
+    let judge = Judge::new(&config, api.client(), Metrics::default());
     let router = router(judge.clone());
     let mut dice = Dice::new(seed);
     let mut differences = Vec::new();
@@ -47,7 +47,7 @@ async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u6
     for number in 0..reviews {
         let case = Case::roll(&mut dice);
         let expected = oracle::expect(&case);
-        world.become_of(&case);
+        world::prepare(&api, &case);
         let holder = case.person.exempt || case.person.holds != Holds::Not;
         let entry = match case.op {
             Op::Create | Op::Update if holder => Entry::Holders,
@@ -72,7 +72,7 @@ async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u6
             };
             *answers.entry(kind).or_insert(0) += 1;
         }
-        if let Err(difference) = compare(&expected, &body["response"], &world) {
+        if let Err(difference) = compare(&case, &expected, &body["response"], &api) {
             differences.push(format!(
                 "review {number} of seed {seed}: {difference}\n{case:#?}"
             ));
@@ -84,7 +84,7 @@ async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u6
     (differences, answers)
 }
 
-fn compare(expected: &Expected, response: &Value, world: &World) -> Result<(), String> {
+fn compare(case: &Case, expected: &Expected, response: &Value, api: &Api) -> Result<(), String> {
     let fail = |what: &str| Err(format!("{what}: expected {expected:?}, got {response:#}"));
     let message = response["status"]["message"].as_str().unwrap_or_default();
     let audit = &response["auditAnnotations"];
@@ -121,13 +121,17 @@ fn compare(expected: &Expected, response: &Value, world: &World) -> Result<(), S
     if expected.rule.is_some() && rule != expected.rule {
         return fail("the audit log's rule");
     }
-    let (calls, events, strange) = world.seen();
-    if let Some(strange) = strange {
-        return fail(&strange);
+    let requests = api.requests();
+    if let Some(request) = requests.iter().find(|r| !world::is_expected(case, r)) {
+        return fail(&format!("unexpected {request:?}"));
     }
-    if expected.reads_nothing && calls != 0 {
+    if expected.reads_nothing && !requests.is_empty() {
         return fail("nothing is read");
     }
+    let posted = requests
+        .iter()
+        .filter(|r| r.uri().path().ends_with("/events"));
+    let events: Vec<_> = posted.map(Request::body).collect();
     let same = events.len() == expected.events.len()
         && events.iter().zip(&expected.events).all(|(event, wanted)| {
             let note = event["note"].as_str().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Admission of TalosMachine deletions, by user and cluster state.
 
+use ichor_fake_kubernetes::resources::{LEASE, NAMESPACE};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -27,7 +28,7 @@ struct Case {
 }
 
 fn grow(api: &FakeApi) {
-    api.machine(control_plane("cp-4", 4));
+    api.put(control_plane("cp-4", 4));
 }
 
 fn unschedulable(api: &FakeApi) {
@@ -35,7 +36,7 @@ fn unschedulable(api: &FakeApi) {
 }
 
 fn terminating_namespace(api: &FakeApi) {
-    api.change("/api/v1/namespaces/default", |n| {
+    api.edit(NAMESPACE, "", "default", |n| {
         n["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     });
 }
@@ -159,7 +160,7 @@ fn cases() -> Vec<Case> {
         case(
             "a sibling being deleted is gone already",
             EVE,
-            |api| api.machine(being_deleted(control_plane("cp-3", 3))),
+            |api| drop(api.put(being_deleted(control_plane("cp-3", 3)))),
             cp1,
             Some(TWO),
         ),
@@ -307,7 +308,7 @@ fn cases() -> Vec<Case> {
             EVE,
             |api| {
                 unschedulable(api);
-                api.machine(worker("worker-2", 22));
+                api.put(worker("worker-2", 22));
             },
             last_worker,
             None,
@@ -317,7 +318,7 @@ fn cases() -> Vec<Case> {
             EVE,
             |api| {
                 unschedulable(api);
-                api.machine(being_deleted(worker("worker-2", 22)));
+                api.put(being_deleted(worker("worker-2", 22)));
             },
             last_worker,
             Some(LAST_WORKER),
@@ -442,7 +443,7 @@ async fn deletion_depends_on_the_user_and_cluster_state() {
 async fn agent_is_admitted_without_reads() {
     let api = FakeApi::demo();
     assert_allowed("agent", &delete(&api, AGENT, &unannotated()).await);
-    assert_eq!(api.calls(), []);
+    assert_eq!(api.paths(), [""; 0]);
 }
 
 #[tokio::test]
@@ -457,7 +458,7 @@ async fn failed_reads_deny_with_503_and_the_cause() {
     ] {
         for fault in [Fault::Status(500), Fault::Status(403), Fault::Hang] {
             let api = FakeApi::demo();
-            api.fault(part, fault.clone());
+            api.fail(part, fault.clone());
             let response = delete(&api, EVE, &cp1()).await;
             let name = format!("{part} {fault:?}");
             assert_refused(&name, &response, 503, &[cause]);
@@ -471,7 +472,7 @@ async fn a_failing_access_review_waives_nothing() {
     for fault in [Fault::Status(500), Fault::Hang] {
         let api = FakeApi::demo();
         unschedulable(&api);
-        api.fault("subjectaccessreviews", fault);
+        api.fail("subjectaccessreviews", fault);
         let response = delete(&api, OTTO, &last_worker()).await;
         assert_refused(
             "review fails",
@@ -528,33 +529,31 @@ async fn queued_removals_are_admitted_with_a_warning() {
         warnings(&delete(&api, EVE, &cp1()).await),
         Vec::<String>::new()
     );
-    let lease = "/apis/coordination.k8s.io/v1/namespaces/default/leases/ichor-demo";
-    api.put(lease, json!({"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": {"name": "ichor-demo"},
-        "spec": {"holderIdentity": "removal/TalosMachine/cp-2/uid-cp-2@pod-1", "acquireTime": "2026-01-01T08:15:00.000000Z"}}));
+    let hold = |holder: &str| {
+        let spec = json!({"holderIdentity": holder, "acquireTime": "2026-01-01T08:15:00.000000Z"});
+        api.put(object(LEASE, "ichor-demo", json!({"spec": spec})));
+    };
+    hold("removal/TalosMachine/cp-2/uid-cp-2@pod-1");
     assert_warns(
         &delete(&api, EVE, &cp1()).await,
         &["cp-1", "08:15:00 UTC", "TalosMachine cp-2"],
     );
     // A holder that is not an Ichor operation is shown verbatim.
-    api.change(lease, |l| {
-        l["spec"]["holderIdentity"] = json!("somebody/else");
-    });
+    hold("somebody/else");
     let foreign = warnings(&delete(&api, EVE, &cp1()).await);
     assert!(foreign[0].ends_with("by somebody/else"), "{foreign:?}");
     // No warning if the lock is held by this machine's removal, released or unreadable.
-    api.change(lease, |l| {
-        l["spec"]["holderIdentity"] = json!("removal/TalosMachine/cp-1/uid-cp-1@pod-1");
-    });
+    hold("removal/TalosMachine/cp-1/uid-cp-1@pod-1");
     assert_eq!(
         warnings(&delete(&api, EVE, &cp1()).await),
         Vec::<String>::new()
     );
-    api.change(lease, |l| l["spec"]["holderIdentity"] = json!(""));
+    hold("");
     assert_eq!(
         warnings(&delete(&api, EVE, &cp1()).await),
         Vec::<String>::new()
     );
-    api.fault("/leases/", Fault::Status(403));
+    api.fail("/leases/", Fault::Status(403));
     let response = delete(&api, EVE, &cp1()).await;
     assert_allowed("no lease to be read", &response);
 
@@ -578,7 +577,7 @@ async fn under_auto_the_last_worker_goes_only_if_a_control_plane_accepts_pods() 
     let api = FakeApi::demo();
     let worker = patched(
         last_worker(),
-        &json!({"status": {"identity": {"nodeID": "node"}}}),
+        json!({"status": {"identity": {"nodeID": "node"}}}),
     );
     assert_refused(
         "tainted",

@@ -93,7 +93,7 @@ async fn changing_selected_labels_requires_access_to_the_patch() {
     let api = FakeApi::demo();
     let mut patch = config_patch("p1");
     patch["spec"]["target"] = json!({"selector": {"matchLabels": {"zone": "a"}}});
-    api.put(&format!("{PATCHES}/p1"), patch);
+    api.put(patch);
     let labelled = |labels| with(worker("worker-1", 21), "/metadata/labels", labels);
     let (plain, chosen) = (labelled(json!({})), labelled(json!({"zone": "a"})));
     let other = labelled(json!({"rack": "7"}));
@@ -179,7 +179,7 @@ async fn single_control_plane_cluster_denies_a_second_approval() {
     );
     let api = single();
     api.remove_machine("cp-1");
-    api.machine(pending.clone());
+    api.put(pending.clone());
     assert_allowed(
         "the first one",
         &update(&api, EVE, &pending, &approved).await,
@@ -233,7 +233,7 @@ async fn unapproving_the_last_worker_requires_override() {
         403,
         &texts,
     );
-    api.machine(worker("worker-2", 22));
+    api.put(worker("worker-2", 22));
     assert_allowed("two", &update(&api, EVE, &old, &new).await);
 }
 
@@ -276,7 +276,7 @@ async fn unrelated_updates_and_agent_writes_need_no_reads() {
         )
         .await,
     );
-    assert_eq!(api.calls(), []);
+    assert_eq!(api.paths(), [""; 0]);
 }
 
 #[tokio::test]
@@ -323,7 +323,7 @@ async fn invalid_objects_and_failed_reads_are_denied() {
     assert_allowed("generated", &create(&api, EVE, &nameless).await);
     for part in ["/talosclusters", "/talosmachines"] {
         api.heal();
-        api.fault(part, Fault::Hang);
+        api.fail(part, Fault::Hang);
         assert_refused(part, &create(&api, EVE, &machine).await, 503, &[&part[1..]]);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use ichor_fake_kubernetes::resources::LEASE;
 use ichor_text::is_unprintable;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -31,13 +32,13 @@ fn patch_with(spec: &Value) -> Value {
     create(
         "talosconfigpatches",
         EVE,
-        &patched(config_patch("p1"), &json!({"spec": spec})),
+        &patched(config_patch("p1"), json!({"spec": spec})),
     )
 }
 
 fn reset(machine: &str) -> Value {
     let node = json!({"node": {"machineRef": {"name": machine}, "action": "Reset"}});
-    create("talosoperations", EVE, &operation("o1", &node))
+    create("talosoperations", EVE, &operation("o1", node))
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,17 +53,17 @@ async fn refusals_and_warnings() {
     api.remove_machine("cp-2");
     api.remove_machine("cp-3");
     let managed = tracked_by_argocd(worker("m1", 31), "infra");
-    api.machine(managed.clone());
-    api.machine(patched(
+    api.put(managed.clone());
+    api.put(patched(
         worker("stray", 41),
-        &json!({"spec": {"clusterRef": {"name": "other"}}}),
+        json!({"spec": {"clusterRef": {"name": "other"}}}),
     ));
-    api.fault("kustomizations/fleet", Fault::Status(500));
+    api.fail("kustomizations/fleet", Fault::Status(500));
     let unknown = tracked_by_flux(worker("m2", 32), "fleet");
     let relabeled = labelled(managed.clone(), &[("a", "b")]);
     let wiping = patched(
         cluster("demo"),
-        &json!({"spec": {"deletionPolicy": "Reset"}}),
+        json!({"spec": {"deletionPolicy": "Reset"}}),
     );
     let namespace =
         json!({"metadata": {"name": "default", "labels": {"ichor.maesh.dev/guard": "true"}}});
@@ -147,13 +148,11 @@ async fn text_from_objects_neither_controls_the_terminal_nor_adds_a_line() {
             format!("{key}\\u{:04x}", u32::from(c))
         });
         let api = FakeApi::demo();
-        api.put(
-            "/apis/coordination.k8s.io/v1/namespaces/default/leases/ichor-demo",
-            json!({"metadata": {"name": "ichor-demo"}, "spec": {"holderIdentity": text}}),
-        );
-        api.machine(patched(
+        let held = json!({"spec": {"holderIdentity": text}});
+        api.put(object(LEASE, "ichor-demo", held));
+        api.put(patched(
             worker("stray", 41),
-            &json!({"spec": {"clusterRef": {"name": text}}}),
+            json!({"spec": {"clusterRef": {"name": text}}}),
         ));
         let managed = tracked_by_argocd(config_patch("p1"), "infra");
         for request in [
@@ -176,7 +175,7 @@ async fn text_from_objects_neither_controls_the_terminal_nor_adds_a_line() {
         let judge = api.judge();
         ask(&judge, &delete("talosconfigpatches", &text, &managed)).await;
         judge.settled().await;
-        let note = &api.under(EVENTS)[0]["note"];
+        let note = &api.events()[0]["note"];
         assert!(
             !note.as_str().unwrap().contains(is_unprintable),
             "seed {seed}: {note}"

@@ -7,7 +7,7 @@ use crate::support::*;
 const REFUSED: [&str; 2] = ["[rule: observe-mode]", "kubectl patch tcl demo"];
 
 fn observed() -> Value {
-    patched(cluster("demo"), &json!({"spec": {"mode": "Observe"}}))
+    patched(cluster("demo"), json!({"spec": {"mode": "Observe"}}))
 }
 
 fn observed_api() -> FakeApi {
@@ -25,7 +25,7 @@ async fn only_a_backup_can_be_requested() {
             "talosoperations",
             OTTO,
             None,
-            Some(&operation("new", spec)),
+            Some(&operation("new", spec.clone())),
         )
     };
     for spec in [
@@ -49,18 +49,18 @@ async fn only_a_backup_can_be_requested() {
 async fn a_removal_a_join_and_a_teardown_with_reset_are_refused() {
     let api = observed_api();
     let identity = json!({"status": {"identity": {"nodeID": "id"}}});
-    let member = deletable(patched(control_plane("cp-1", 1), &identity));
+    let member = deletable(patched(control_plane("cp-1", 1), identity));
     let removal = review("DELETE", "talosmachines", OTTO, Some(&member), None);
     assert_refused("a removal", &api.ask(&removal).await, 403, &REFUSED);
 
-    let new = patched(worker("w-9", 99), &json!({"spec": {"join": "Any"}}));
+    let new = patched(worker("w-9", 99), json!({"spec": {"join": "Any"}}));
     let join = |user| review("CREATE", "talosmachines", user, None, Some(&new));
     assert_refused("a join", &api.ask(&join(OTTO)).await, 403, &REFUSED);
     assert_allowed("a join from Git", &api.ask(&join(ARGOCD)).await);
 
     let wiped = deletable(patched(
         observed(),
-        &json!({"spec": {"deletionPolicy": "Reset"}}),
+        json!({"spec": {"deletionPolicy": "Reset"}}),
     ));
     let teardown = review("DELETE", "talosclusters", OTTO, Some(&wiped), None);
     assert_refused("a teardown", &api.ask(&teardown).await, 403, &REFUSED);
@@ -69,7 +69,7 @@ async fn a_removal_a_join_and_a_teardown_with_reset_are_refused() {
 #[tokio::test]
 async fn leaving_the_mode_requires_git_or_override_and_names_the_pending_work() {
     let api = observed_api();
-    api.put(&format!("{PATCHES}/tuning"), config_patch("tuning"));
+    api.put(config_patch("tuning"));
     let (observed, managed) = (observed(), cluster("demo"));
     let update = |user, old, new| review("UPDATE", "talosclusters", user, Some(old), Some(new));
     assert_allowed(
@@ -90,13 +90,9 @@ async fn entering_the_mode_names_the_requested_operations_that_fail() {
     let api = FakeApi::demo();
     let reboot = json!({"reboot": {"target": {"role": "worker"}}});
     let done = json!({"status": {"phase": "Complete"}});
-    for (name, object) in [
-        ("backup", operation("backup", &json!({"etcdSnapshot": {}}))),
-        ("done", patched(operation("done", &reboot), &done)),
-        ("rolling", operation("rolling", &reboot)),
-    ] {
-        api.put(&format!("{OPERATIONS}/{name}"), object);
-    }
+    api.put(operation("backup", json!({"etcdSnapshot": {}})));
+    api.put(patched(operation("done", reboot.clone()), done));
+    api.put(operation("rolling", reboot));
     let (old, new) = (cluster("demo"), observed());
     let update = review("UPDATE", "talosclusters", EVE, Some(&old), Some(&new));
     let answer = api.ask(&update).await;

@@ -33,7 +33,7 @@ fn meant_for(target: &Value) -> Value {
 async fn invalid_patch_is_denied_with_the_error_location() {
     let api = FakeApi::demo();
     assert_allowed("good", &create(&api, PATCH, EVE, &config_patch("p1")).await);
-    assert_eq!(api.calls(), [], "nothing need be read for it");
+    assert_eq!(api.paths(), [""; 0], "nothing need be read for it");
     for (patch, part) in [
         ("machine:\n  a: 1\n  a: 2\n", "line 3:"),
         ("machine: {}\n---\nnonsense\n", "line 3:"),
@@ -81,7 +81,7 @@ async fn patch_targets_must_belong_to_its_cluster() {
     let api = FakeApi::demo();
     let mut stray = worker("stray", 41);
     stray["spec"]["clusterRef"]["name"] = json!("other");
-    api.machine(stray);
+    api.put(stray);
     let response = create(
         &api,
         PATCH,
@@ -121,7 +121,7 @@ async fn patch_targets_must_belong_to_its_cluster() {
         let response = create(&api, PATCH, EVE, &meant_for(&target)).await;
         assert_refused("not one", &response, 403, &["selector", "[rule: target]"]);
     }
-    api.fault("talosmachines", Fault::Status(500));
+    api.fail("talosmachines", Fault::Status(500));
     let response = create(&api, PATCH, EVE, &strays).await;
     assert_refused(
         "cannot tell",
@@ -144,7 +144,7 @@ async fn component_images_are_refused_only_while_the_cluster_sets_the_version() 
         403,
         &["machine.kubelet.image", "[rule: patch]"],
     );
-    api.fault("talosclusters", Fault::Status(500));
+    api.fail("talosclusters", Fault::Status(500));
     assert_refused(
         "unknown",
         &create(&api, PATCH, EVE, &pinned).await,
@@ -181,17 +181,14 @@ async fn deleting_or_retargeting_warns_that_adopted_values_stay() {
 }
 
 fn node(action: &str, machine: &str, more: &Value) -> Value {
-    let mut what = json!({"node": {"machineRef": {"name": machine}, "action": action}});
-    for (key, value) in more.as_object().expect("a map") {
-        what["node"][key] = value.clone();
-    }
-    operation("o1", &what)
+    let node = json!({"machineRef": {"name": machine}, "action": action});
+    operation("o1", json!({"node": patched(node, more.clone())}))
 }
 
 fn restore() -> Value {
     operation(
         "o1",
-        &json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": {"file": "a.db"}}}),
+        json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": {"file": "a.db"}}}),
     )
 }
 
@@ -260,14 +257,14 @@ async fn override_must_be_granted_on_the_target_object() {
         ),
         (
             "upgrade",
-            operation("o1", &json!({"upgrade": {"image": "x:1"}})),
+            operation("o1", json!({"upgrade": {"image": "x:1"}})),
             "talosclusters",
             "demo",
             "upgrade-gate",
         ),
         (
             "rollback",
-            operation("o1", &json!({"rollback": {"target": {"role": "worker"}}})),
+            operation("o1", json!({"rollback": {"target": {"role": "worker"}}})),
             "talosclusters",
             "demo",
             "upgrade-gate",
@@ -308,7 +305,7 @@ async fn override_must_be_granted_on_the_target_object() {
             &[&rule],
         );
         assert_allowed("agent", &create(&api, OPERATION, AGENT, &wanted).await);
-        api.fault("subjectaccessreviews", Fault::Status(500));
+        api.fail("subjectaccessreviews", Fault::Status(500));
         let response = create(&api, OPERATION, OTTO, &wanted).await;
         let text = format!("override on {resource} {name}");
         assert_refused(case, &response, 503, &["SubjectAccessReview", OTTO, &text]);
@@ -322,15 +319,12 @@ async fn ordinary_operations_need_no_access_review() {
         node("Shutdown", "cp-1", &json!({"override": false})),
         operation(
             "o1",
-            &json!({"etcdSnapshot": {"destination": {"file": "a.db"}}}),
+            json!({"etcdSnapshot": {"destination": {"file": "a.db"}}}),
         ),
     ] {
         let api = FakeApi::demo();
         assert_allowed("plain", &create(&api, OPERATION, EVE, &wanted).await);
-        assert!(
-            api.calls().iter().all(|call| call.path != REVIEWS),
-            "{wanted}"
-        );
+        assert!(api.paths().iter().all(|path| path != REVIEWS), "{wanted}");
     }
 }
 
@@ -348,9 +342,9 @@ async fn override_cannot_reset_a_control_plane_below_quorum() {
     let api = FakeApi::demo();
     for path in ["talosmachines/cp-1", "talosclusters", "talosmachines"] {
         api.heal();
-        api.fault(path, Fault::Status(500));
+        api.fail(path, Fault::Status(500));
         let response = create(&api, OPERATION, OTTO, &reset).await;
-        assert_refused(path, &response, 503, &["(500 Fault)"]);
+        assert_refused(path, &response, 503, &["(500 InternalError)"]);
     }
 }
 
@@ -359,14 +353,14 @@ async fn operation_machine_must_belong_to_its_cluster() {
     let api = FakeApi::demo();
     let mut stray = worker("stray", 41);
     stray["spec"]["clusterRef"]["name"] = json!("other");
-    api.machine(stray);
+    api.put(stray);
     let machine = json!({"name": "stray"});
     for what in [
         json!({"node": {"machineRef": machine, "action": "Reboot"}}),
         json!({"etcdSnapshot": {"machineRef": machine, "destination": {"file": "a.db"}}}),
         json!({"etcdRestore": {"machineRef": machine, "source": {"file": "a.db"}}}),
     ] {
-        let response = create(&api, OPERATION, OTTO, &operation("o1", &what)).await;
+        let response = create(&api, OPERATION, OTTO, &operation("o1", what)).await;
         assert_refused(
             "another's",
             &response,
@@ -382,7 +376,7 @@ async fn operation_machine_must_belong_to_its_cluster() {
         json!({}),
         json!({"upgrade": {"image": "x:1"}, "rollback": {"target": {"role": "worker"}}}),
     ] {
-        let response = create(&api, OPERATION, OTTO, &operation("o1", &what)).await;
+        let response = create(&api, OPERATION, OTTO, &operation("o1", what)).await;
         assert_refused("not one", &response, 403, &["[rule: one-operation]"]);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_fake_kubernetes::resources::OPERATION;
 use ichor_webhook::paths::Entry;
 use ichor_webhook::{Judge, Limits};
 use serde_json::{Value, json};
@@ -42,17 +43,17 @@ async fn waived_deletion_is_recorded_in_status_and_an_event() {
     let judge = patient(&api);
     let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
     assert_allowed("waived", &ask(&judge, &request).await);
-    assert_eq!(api.under(EVENTS).len(), 0, "not before it has persisted");
+    assert_eq!(api.events().len(), 0, "not before it has persisted");
     delete_in_store(&api);
     settled(&judge).await;
 
     let machine = api.get_machine("worker-1");
     assert_eq!(machine["status"]["removal"]["lastWorkerWaivedBy"], "otto");
     assert_eq!(
-        machine["status"]["identity"]["clusterUID"], "cluster-uid",
+        machine["status"]["identity"]["clusterUID"], "uid-demo",
         "nothing else is touched"
     );
-    let events = api.under(EVENTS);
+    let events = api.events();
     assert_eq!(events.len(), 1);
     let event = &events[0];
     assert_eq!(event["type"], "Warning");
@@ -94,7 +95,7 @@ async fn first_deleter_is_recorded_as_the_requester() {
         api.get_machine("worker-1")["status"]["removal"],
         json!({"requestedBy": "eve"})
     );
-    assert_eq!(api.under(EVENTS).len(), 0, "it crossed no gate");
+    assert_eq!(api.events().len(), 0, "it crossed no gate");
 }
 
 #[tokio::test]
@@ -109,7 +110,7 @@ async fn dry_run_is_validated_but_not_recorded() {
     assert_refused("dry", &ask(&judge, &refused).await, 403, &["last-worker"]);
     delete_in_store(&api);
     settled(&judge).await;
-    assert_eq!(api.under(EVENTS).len(), 0);
+    assert_eq!(api.events().len(), 0);
     assert_eq!(
         api.get_machine("worker-1")["status"]["removal"],
         Value::Null
@@ -126,7 +127,7 @@ async fn a_write_that_never_persists_records_nothing() {
     let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
     assert_allowed("waived", &ask(&judge, &request).await);
     settled(&judge).await;
-    assert_eq!(api.under(EVENTS).len(), 0);
+    assert_eq!(api.events().len(), 0);
     assert_eq!(api.get_cluster()["status"], Value::Null);
 }
 
@@ -157,7 +158,7 @@ async fn waiver_is_not_recorded_on_a_recreated_machine() {
         api.get_machine("worker-1")["status"]["removal"],
         Value::Null
     );
-    assert_eq!(api.under(EVENTS)[0]["regarding"]["uid"], "uid-worker-1");
+    assert_eq!(api.events()[0]["regarding"]["uid"], "uid-worker-1");
 }
 
 #[tokio::test]
@@ -172,11 +173,11 @@ async fn update_is_recorded_with_its_verb_once_persisted() {
     // An unrelated write does not count as the admitted write.
     api.change_machine("worker-1", |m| m["metadata"]["labels"] = json!({"a": "b"}));
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(api.under(EVENTS).len(), 0);
+    assert_eq!(api.events().len(), 0);
     api.change_machine("worker-1", |m| m["spec"]["approved"] = json!(false));
     settled(&judge).await;
     assert_eq!(
-        api.under(EVENTS)[0]["note"],
+        api.events()[0]["note"],
         "update worker-1 by otto under override"
     );
     assert_eq!(
@@ -190,7 +191,7 @@ async fn update_is_recorded_with_its_verb_once_persisted() {
 async fn finalizer_removal_is_recorded_after_the_object_is_gone() {
     let api = FakeApi::demo();
     let judge = patient(&api);
-    api.machine(being_deleted(control_plane("cp-1", 1)));
+    api.put(being_deleted(control_plane("cp-1", 1)));
     let old = api.get_machine("cp-1");
     let mut new = old.clone();
     new["metadata"]["finalizers"] = json!([]);
@@ -198,7 +199,7 @@ async fn finalizer_removal_is_recorded_after_the_object_is_gone() {
     assert_allowed("forced", &ask(&judge, &request).await);
     api.remove_machine("cp-1");
     settled(&judge).await;
-    let event = &api.under(EVENTS)[0];
+    let event = &api.events()[0];
     assert_eq!(event["note"], "update cp-1 by otto under override");
     assert_eq!(event["regarding"]["uid"], "uid-cp-1");
     assert_eq!(api.get_cluster()["status"]["overrides"][0]["name"], "cp-1");
@@ -214,9 +215,9 @@ async fn created_object_is_recorded_with_its_assigned_uid() {
     assert_allowed("forced", &ask(&judge, &request).await);
     let mut stored = new.clone();
     stored["metadata"]["uid"] = json!("given");
-    api.machine(stored);
+    api.put(stored);
     settled(&judge).await;
-    assert_eq!(api.under(EVENTS)[0]["regarding"]["uid"], "given");
+    assert_eq!(api.events()[0]["regarding"]["uid"], "given");
 }
 
 #[tokio::test]
@@ -235,7 +236,7 @@ async fn write_reviewed_twice_produces_one_event() {
         m["metadata"]["finalizers"] = json!([]);
     });
     settled(&judge).await;
-    assert_eq!(api.under(EVENTS).len(), 1);
+    assert_eq!(api.events().len(), 1);
     let list = api.get_cluster()["status"]["overrides"].clone();
     assert_eq!(list.as_array().map(Vec::len), Some(1));
 }
@@ -268,7 +269,7 @@ async fn cluster_status_keeps_the_last_fifty_overrides() {
 async fn waiver_is_recorded_even_if_the_event_fails() {
     let (api, worker) = last_worker();
     let judge = patient(&api);
-    api.fault("/events", Fault::Status(403));
+    api.fail("/events", Fault::Status(403));
     let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
     assert_allowed("waived", &ask(&judge, &request).await);
     delete_in_store(&api);
@@ -283,7 +284,7 @@ async fn waiver_is_recorded_even_if_the_event_fails() {
 fn tracked() -> (FakeApi, Value) {
     let api = FakeApi::demo();
     api.argocd(&json!({"application.resourceTrackingMethod": "annotation"}));
-    api.machine(tracked_by_argocd(worker("m2", 32), "infra"));
+    api.put(tracked_by_argocd(worker("m2", 32), "infra"));
     api.change_machine("m2", |m| m["spec"]["approved"] = json!(false));
     let machine = api.get_machine("m2");
     (api, machine)
@@ -295,25 +296,24 @@ fn approved(old: &Value) -> Value {
     new
 }
 
+fn approval(user: &str, old: &Value) -> Value {
+    let new = approved(old);
+    review("UPDATE", "talosmachines", user, Some(old), Some(&new))
+}
+
 #[tokio::test]
 async fn override_of_a_managed_object_is_recorded_once_persisted() {
     let (api, old) = tracked();
     let judge = patient(&api);
-    let request = review(
-        "UPDATE",
-        "talosmachines",
-        OTTO,
-        Some(&old),
-        Some(&approved(&old)),
-    );
+    let request = approval(OTTO, &old);
     assert_allowed("override", &ask(&judge, &request).await);
     // An unrelated write does not count as the admitted write.
     api.change_machine("m2", |m| m["metadata"]["labels"] = json!({"a": "b"}));
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(api.under(EVENTS).len(), 0, "not before it has persisted");
+    assert_eq!(api.events().len(), 0, "not before it has persisted");
     api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
     settled(&judge).await;
-    let events = api.under(EVENTS);
+    let events = api.events();
     assert_eq!(events.len(), 1);
     assert_eq!(events[0]["note"], "approve m2 by otto under override");
     assert_eq!(events[0]["type"], "Warning");
@@ -339,26 +339,11 @@ async fn writes_without_an_override_or_a_change_leave_no_event() {
         machine
     };
     let deleted = being_deleted(old.clone());
-    let mut dry = review(
-        "UPDATE",
-        "talosmachines",
-        OTTO,
-        Some(&old),
-        Some(&approved(&old)),
-    );
+    let mut dry = approval(OTTO, &old);
     dry["request"]["dryRun"] = json!(true);
     api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
     for (case, request) in [
-        (
-            "nobody manages it",
-            review(
-                "UPDATE",
-                "talosmachines",
-                OTTO,
-                Some(&untracked),
-                Some(&approved(&untracked)),
-            ),
-        ),
+        ("nobody manages it", approval(OTTO, &untracked)),
         (
             "nothing changes",
             review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&old)),
@@ -368,32 +353,17 @@ async fn writes_without_an_override_or_a_change_leave_no_event() {
             review("DELETE", "talosmachines", OTTO, Some(&deleted), None),
         ),
         ("a dry run", dry),
-        (
-            "an exempt name",
-            review(
-                "UPDATE",
-                "talosmachines",
-                ARGOCD,
-                Some(&old),
-                Some(&approved(&old)),
-            ),
-        ),
+        ("an exempt name", approval(ARGOCD, &old)),
     ] {
         assert_allowed(case, &ask(&judge, &request).await);
         settled(&judge).await;
-        assert_eq!(api.under(EVENTS).len(), 0, "{case}");
+        assert_eq!(api.events().len(), 0, "{case}");
     }
     // Without any of those conditions, the same write is recorded.
-    let request = review(
-        "UPDATE",
-        "talosmachines",
-        OTTO,
-        Some(&old),
-        Some(&approved(&old)),
-    );
+    let request = approval(OTTO, &old);
     assert_allowed("override", &ask(&judge, &request).await);
     settled(&judge).await;
-    assert_eq!(api.under(EVENTS).len(), 1);
+    assert_eq!(api.events().len(), 1);
 }
 
 #[tokio::test]
@@ -406,18 +376,12 @@ async fn event_reports_unknown_gitops_ownership() {
             persisted_within: Duration::from_secs(30),
             ..Limits::default()
         });
-        api.fault("argocd-cm", fault.clone());
-        let request = review(
-            "UPDATE",
-            "talosmachines",
-            OTTO,
-            Some(&old),
-            Some(&approved(&old)),
-        );
+        api.fail("argocd-cm", fault.clone());
+        let request = approval(OTTO, &old);
         assert_allowed("override", &ask(&judge, &request).await);
         api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
         settled(&judge).await;
-        let note = api.under(EVENTS)[0]["note"].clone();
+        let note = api.events()[0]["note"].clone();
         let note = note.as_str().expect("a note");
         assert!(
             note.starts_with("approve m2 by otto") && note.contains("ConfigMap argocd/argocd-cm"),
@@ -440,14 +404,8 @@ async fn late_owner_lookup_decides_whether_to_record_an_override() {
             ..Limits::default()
         });
         let released = Arc::new(tokio::sync::Notify::new());
-        api.fault("argocd-cm", Fault::Until(released.clone()));
-        let request = review(
-            "UPDATE",
-            "talosmachines",
-            OTTO,
-            Some(&old),
-            Some(&approved(&old)),
-        );
+        api.fail("argocd-cm", Fault::Until(released.clone()));
+        let request = approval(OTTO, &old);
         let response = ask(&judge, &request).await;
         assert_allowed("override", &response);
         assert_eq!(
@@ -457,7 +415,7 @@ async fn late_owner_lookup_decides_whether_to_record_an_override() {
         api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
         released.notify_one();
         settled(&judge).await;
-        assert_eq!(api.under(EVENTS).len(), events, "{tracked_at_all}");
+        assert_eq!(api.events().len(), events, "{tracked_at_all}");
     }
 }
 
@@ -475,20 +433,14 @@ async fn gitops_sync_without_an_exemption_is_reported_once() {
         for version in 1..=3 {
             let mut old = old.clone();
             old["metadata"]["resourceVersion"] = json!(version.to_string());
-            let mut request = review(
-                "UPDATE",
-                "talosmachines",
-                user,
-                Some(&old),
-                Some(&approved(&old)),
-            );
+            let mut request = approval(user, &old);
             request["request"]["options"] =
                 json!({"kind": "PatchOptions", "fieldManager": manager});
             assert_allowed(manager, &ask_at(&judge, Entry::Holders, &request).await);
         }
         api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
         settled(&judge).await;
-        let events = api.under(EVENTS);
+        let events = api.events();
         let told: Vec<&str> = events.iter().filter_map(|e| e["reason"].as_str()).collect();
         assert_eq!(told, reasons, "{user} {manager}");
         let overrides = api.get_cluster()["status"]["overrides"].clone();
@@ -529,7 +481,7 @@ async fn object_dropped_by_flux_gets_warnings_and_one_event() {
         );
     }
     settled(&judge).await;
-    let events = api.under(EVENTS);
+    let events = api.events();
     assert_eq!(events.len(), 1, "{events:?}");
     assert_eq!(events[0]["reason"], "NotInGit");
     assert_eq!(events[0]["regarding"]["name"], "m1");
@@ -560,7 +512,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
     api.change_cluster(|c| c["metadata"]["labels"]["x"] = json!("y"));
     settled(&judge).await;
     let mut said: Vec<String> = api
-        .under(EVENTS)
+        .events()
         .iter()
         .map(|event| {
             format!(
@@ -575,7 +527,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
     assert_eq!(
         said,
         [
-            "TalosCluster cluster-uid: update demo by otto under override",
+            "TalosCluster uid-demo: update demo by otto under override",
             "TalosConfigPatch uid-p1: delete p1 by otto under override",
         ]
     );
@@ -585,7 +537,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
 async fn created_operation_is_recorded_only_if_its_uid_matches() {
     let reset = operation(
         "reset-1",
-        &json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reset"}}),
+        json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reset"}}),
     );
     for (stored_uid, recorded) in [("uid-reset-1", 2), ("another", 0)] {
         let api = FakeApi::demo();
@@ -597,12 +549,12 @@ async fn created_operation_is_recorded_only_if_its_uid_matches() {
         assert_allowed("override", &ask(&judge, &request).await);
         let mut stored = reset.clone();
         stored["metadata"]["uid"] = json!(stored_uid);
-        api.put(&format!("{OPERATIONS}/reset-1"), stored);
+        api.put(stored);
         settled(&judge).await;
-        let events = api.under(EVENTS);
+        let events = api.events();
         assert_eq!(events.len(), recorded, "{stored_uid}");
         let admission = json!({"machineUID": "uid-worker-1", "requestedBy": OTTO});
-        let stored = api.get(&format!("{OPERATIONS}/reset-1")).unwrap();
+        let stored = api.get(OPERATION, "default", "reset-1").unwrap();
         assert_eq!(
             stored["status"]["admission"],
             json!((recorded > 0).then_some(admission))

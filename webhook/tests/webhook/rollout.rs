@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 use crate::support::*;
 
 fn with(rollout: Value) -> Value {
-    patched(cluster("demo"), &json!({"spec": {"rollout": rollout}}))
+    patched(cluster("demo"), json!({"spec": {"rollout": rollout}}))
 }
 
 fn with_check(fields: Value) -> Value {
     let check =
         json!({"apiVersion": "v1", "kind": "Pod", "namespace": "shop", "expression": "true"});
-    with(json!({"healthChecks": [patched(check, &fields)]}))
+    with(json!({"healthChecks": [patched(check, fields)]}))
 }
 
 fn with_window(fields: Value) -> Value {
     with(
-        json!({"windows": [patched(json!({"schedule": "0 2 * * SUN", "duration": "4h"}), &fields)]}),
+        json!({"windows": [patched(json!({"schedule": "0 2 * * SUN", "duration": "4h"}), fields)]}),
     )
 }
 
@@ -55,7 +55,7 @@ async fn invalid_entries_are_refused_for_everyone_but_stored_ones_allow_a_pause(
         }
         let paused = patched(
             invalid.clone(),
-            &json!({"spec": {"rollout": {"paused": true}}}),
+            json!({"spec": {"rollout": {"paused": true}}}),
         );
         assert_allowed(
             "pause",
@@ -69,11 +69,7 @@ async fn invalid_entries_are_refused_for_everyone_but_stored_ones_allow_a_pause(
 #[tokio::test]
 async fn a_check_of_the_agents_own_cluster_requires_permission_to_list() {
     let api = FakeApi::demo();
-    api.put("/api/v1", json!({"groupVersion": "v1", "resources": [
-        {"name": "pods", "singularName": "", "kind": "Pod", "namespaced": true, "verbs": ["list"]},
-        {"name": "nodes", "singularName": "", "kind": "Node", "namespaced": false, "verbs": ["list"]},
-    ]}));
-    api.fault("/apis/down.example", Fault::Status(503));
+    api.fail("/apis/down.example", Fault::Status(503));
     for (fields, expected) in [
         (
             json!({}),
@@ -95,19 +91,14 @@ async fn a_check_of_the_agents_own_cluster_requires_permission_to_list() {
         let local = with_check(fields);
         let kubeconfig =
             json!({"spec": {"kubernetes": {"credentialsSecretRef": {"name": "other"}}}});
-        let remote = patched(local.clone(), &kubeconfig);
+        let remote = patched(local.clone(), kubeconfig);
         assert_allowed("remote", &api.ask(&write(EVE, None, &remote)).await);
         for (user, old) in [(EVE, None), (ARGOCD, None), (OTTO, Some(&remote))] {
             let response = api.ask(&write(user, old, &local)).await;
             assert_refused(user, &response, 403, &["[rule: needs-list]"]);
-            let asked = api
-                .calls()
-                .into_iter()
-                .rfind(|call| call.path == REVIEWS)
-                .unwrap();
             assert_eq!(
-                asked.body["spec"]["resourceAttributes"],
-                patched(json!({"verb": "list"}), &expected)
+                api.last_access_review()["resourceAttributes"],
+                patched(json!({"verb": "list"}), expected.clone())
             );
         }
     }
@@ -140,7 +131,7 @@ async fn enabling_downtime_requires_git_or_a_recorded_override() {
 
 #[tokio::test(start_paused = true)]
 async fn only_skipping_a_machine_that_the_rollout_broke_is_recorded() {
-    let mut old = operation("all", &json!({"reboot": {"target": {"role": "worker"}}}));
+    let mut old = operation("all", json!({"reboot": {"target": {"role": "worker"}}}));
     old["status"] = json!({"machines": [
         {"name": "done", "phase": "Complete", "bootID": "1"},
         {"name": "broken", "phase": "Paused", "bootID": "2"},
@@ -161,9 +152,9 @@ async fn only_skipping_a_machine_that_the_rollout_broke_is_recorded() {
             &review("UPDATE", "talosoperations", OTTO, Some(&old), Some(&new)),
         )
         .await;
-        api.put(&format!("{OPERATIONS}/all"), new);
+        api.put(new);
         judge.settled().await;
-        assert_eq!(api.under(EVENTS).len(), events, "{skip}");
+        assert_eq!(api.events().len(), events, "{skip}");
     }
 }
 

@@ -81,7 +81,7 @@ async fn other_operations_and_subresources_are_admitted() {
     let mut status = review("UPDATE", "talosmachines", EVE, Some(&machine), None);
     status["request"]["subResource"] = json!("status");
     assert_allowed("status", &api.ask(&status).await);
-    assert_eq!(api.calls(), []);
+    assert_eq!(api.paths(), [""; 0]);
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn largest_object_is_validated() {
 #[tokio::test]
 async fn slow_review_responds_before_the_webhook_timeout() {
     let api = FakeApi::demo();
-    api.fault("/talosmachines", Fault::Hang);
+    api.fail("/talosmachines", Fault::Hang);
     let judge = api.judge_within(Limits {
         review: Duration::from_millis(100),
         ..Limits::default()
@@ -180,7 +180,7 @@ async fn holders_entry_fails_open_with_a_warning() {
     for fault in [Fault::Status(500), Fault::Hang, Fault::Panic] {
         for (user, passes) in [(OTTO, true), (ARGOCD, true), (EVE, false)] {
             let api = FakeApi::demo();
-            api.fault("/talosmachines", fault.clone());
+            api.fail("/talosmachines", fault.clone());
             let request = review("UPDATE", "talosmachines", user, Some(&old), Some(&new));
             let response = api.ask(&request).await;
             assert_eq!(response["allowed"], passes, "{user}: {response}");
@@ -194,7 +194,7 @@ async fn holders_entry_fails_open_with_a_warning() {
 async fn panic_denies_only_the_current_request() {
     let api = FakeApi::demo();
     let judge = api.judge();
-    api.fault("/talosmachines", Fault::Panic);
+    api.fail("/talosmachines", Fault::Panic);
     let request = review(
         "DELETE",
         "talosmachines",
@@ -211,7 +211,7 @@ async fn panic_denies_only_the_current_request() {
 #[tokio::test]
 async fn reviews_over_the_concurrency_limit_wait() {
     let api = FakeApi::demo();
-    api.fault("/talosmachines", Fault::Hang);
+    api.fail("/talosmachines", Fault::Hang);
     let judge = api.judge_within(Limits {
         in_flight: 1,
         lookup: Duration::from_mins(1),
@@ -236,7 +236,7 @@ async fn reviews_over_the_concurrency_limit_wait() {
         let (judge, request) = (judge.clone(), request.clone());
         tokio::spawn(async move { ask(&judge, &request).await })
     };
-    while api.calls().is_empty() {
+    while api.requests().is_empty() {
         tokio::task::yield_now().await;
     }
     let mut second = std::pin::pin!(ask(&judge, &exempt));
@@ -291,7 +291,7 @@ async fn reviews_are_counted_by_path_and_rule() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_access_review_may_use_most_of_the_webhook_timeout() {
     let api = FakeApi::demo();
-    api.fault("subjectaccessreviews", Fault::Slow(Duration::from_secs(2)));
+    api.fail("subjectaccessreviews", Fault::Delay(Duration::from_secs(2)));
     let judge = api.judge_within(Limits::default());
     let request = review(
         "DELETE",
@@ -303,7 +303,7 @@ async fn a_slow_access_review_may_use_most_of_the_webhook_timeout() {
     assert_allowed("slow", &ask(&judge, &request).await);
 
     api.heal();
-    api.fault("subjectaccessreviews", Fault::Hang);
+    api.fail("subjectaccessreviews", Fault::Hang);
     assert_refused(
         "hung",
         &ask(&judge, &request).await,

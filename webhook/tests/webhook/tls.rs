@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ichor_fake_kubernetes::resources::{SECRET, WEBHOOKS};
 use ichor_webhook::server::serve_tls;
 use ichor_webhook::tls::authority::{Authority, Lifetimes};
 use ichor_webhook::{Webhook, router};
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::support::tls::*;
 use crate::support::{EVE, FakeApi, Fault, control_plane, review};
 
+const SECRET_NAME: &str = "ichor-webhook-tls";
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const LONG: Duration = Duration::from_mins(1);
 
@@ -38,7 +40,9 @@ async fn started() -> (FakeApi, Clock, Ca, Replica) {
 }
 
 fn signs(api: &FakeApi) -> Value {
-    api.get(SECRET).expect("secret")["data"]["ca.crt"].clone()
+    api.get(SECRET, "ichor-system", SECRET_NAME)
+        .expect("secret")["data"]["ca.crt"]
+        .clone()
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,10 +55,10 @@ async fn replicas_sign_with_the_published_ca_without_writing() {
         "{error}"
     );
     Ca::new(&api, &clock).pass().await.expect("published");
-    api.forget_calls();
+    api.requests().clear();
     one.pass().await.expect("one");
     two.pass().await.expect("two");
-    assert!(api.calls().iter().all(|c| c.method == http::Method::GET));
+    assert!(api.has_only_reads());
     assert_eq!(certificates_in(&published(&api)), 1);
     for replica in [&one, &two] {
         verifies(&api, &replica.certificates, start()).expect("verifies");
@@ -75,18 +79,15 @@ async fn only_entries_for_the_ichor_service_get_the_bundle() {
 async fn bundle_is_restored_after_the_configuration_is_replaced() {
     let (api, _, mut ca, _) = started().await;
     let before = published(&api);
-    api.forget_calls();
+    api.requests().clear();
     ca.pass().await.expect("passes");
-    assert!(
-        api.calls().iter().all(|c| c.method == http::Method::GET),
-        "nothing to write"
-    );
+    assert!(api.has_only_reads(), "nothing to write");
     let mut reordered = configuration();
     reordered["webhooks"]
         .as_array_mut()
         .expect("list")
         .reverse();
-    api.put(CONFIGURATION, reordered);
+    api.put(reordered);
     assert_eq!(bundles(&api), [None, None, None]);
     ca.pass().await.expect("passes");
     assert_eq!(bundles(&api), [Some(before.clone()), None, Some(before)]);
@@ -95,12 +96,12 @@ async fn bundle_is_restored_after_the_configuration_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn cert_manager_injection_disables_publishing() {
     let (api, clock) = (api(), Clock::at(start()));
-    api.change(CONFIGURATION, |c| {
+    api.edit(WEBHOOKS, "", "ichor", |c| {
         c["metadata"]["annotations"] = json!({"cert-manager.io/inject-ca-from": "x/y"});
     });
     Ca::new(&api, &clock).pass().await.expect("passes");
     assert_eq!(bundles(&api), [None, None, None]);
-    assert_eq!(api.get(SECRET), None);
+    assert!(api.list(SECRET).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,7 +155,7 @@ async fn unpublished_ca_signs_nothing() {
     let (api, clock, mut ca, replica) = started().await;
     let old = signs(&api);
     clock.goes_to(start() + DAY * 250);
-    api.fault("validatingwebhookconfigurations", Fault::Status(403));
+    api.fail("validatingwebhookconfigurations", Fault::Status(403));
     for _ in 0..3 {
         let error = ca.pass().await.expect_err("not published");
         assert!(
@@ -188,8 +189,8 @@ async fn deleted_or_corrupt_secret_is_recreated_without_downtime() {
     ] {
         let (api, clock, mut ca, mut replica) = started().await;
         match data {
-            None => api.remove(SECRET),
-            Some(data) => api.change(SECRET, |secret| secret["data"] = data),
+            None => api.clear(SECRET),
+            Some(data) => api.edit(SECRET, "ichor-system", SECRET_NAME, |s| s["data"] = data),
         }
         replica.pass().await.expect_err(name);
         verifies(&api, &replica.certificates, clock.now()).expect(name);
@@ -252,7 +253,7 @@ fn data(pairs: &[(&str, &str)]) -> Value {
 #[tokio::test]
 async fn readiness_requires_an_unexpired_certificate() {
     let api = api();
-    api.fault("/secrets", Fault::Status(403));
+    api.fail("/secrets", Fault::Status(403));
     let webhook = Webhook::bind(&config(), api.client()).expect("binds");
     let ready = webhook.readiness();
     assert_eq!(
@@ -419,7 +420,7 @@ async fn rotation_under_load_fails_no_call() {
             })
             .await;
         }
-        seen.push(api.get(SECRET).expect("secret")["data"]["ca.crt"].clone());
+        seen.push(signs(&api));
         assert!(alive(&clients), "a client failed in rotation {rotation}");
     }
     stop.store(true, Ordering::SeqCst);

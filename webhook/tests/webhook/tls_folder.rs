@@ -69,10 +69,7 @@ async fn changed_certificate_files_are_reloaded() {
     fs::rename(root.path().join("..next"), root.path().join("..data")).expect("swapped");
     keeper.pass().await.expect("passes");
     assert_ne!(leaf(&certificates), first);
-    assert!(
-        api.calls().iter().all(|c| c.method == http::Method::GET),
-        "nothing is written"
-    );
+    assert!(api.has_only_reads(), "nothing is written");
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ async fn delete(api: &FakeApi, resource: &str, user: &str, old: &Value) -> Value
 
 /// The requested paths, sorted.
 fn asked(api: &FakeApi) -> Vec<String> {
-    let mut paths: Vec<String> = api.calls().into_iter().map(|call| call.path).collect();
+    let mut paths = api.paths();
     paths.sort();
     paths
 }
@@ -230,7 +230,7 @@ async fn operations_are_never_tracked() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = tracked_by_argocd(
-        operation("o1", &json!({"upgrade": {"image": "x:1"}})),
+        operation("o1", json!({"upgrade": {"image": "x:1"}})),
         "infra",
     );
     assert_allowed(
@@ -307,13 +307,8 @@ async fn access_review_names_the_user_and_object() {
         [ARGOCD_CM, REVIEWS],
         "one review and what tracking must know"
     );
-    let review = api
-        .calls()
-        .into_iter()
-        .find(|call| call.path == REVIEWS)
-        .expect("a review");
     assert_eq!(
-        review.body["spec"],
+        api.last_access_review(),
         json!({
             "user": "eve", "uid": "u-1", "groups": ["people", "system:authenticated"],
             "extra": {"scopes.example/x": ["a", "b"]},
@@ -364,7 +359,7 @@ async fn failed_lookups_deny_with_503_except_with_override() {
         ] {
             let api = FakeApi::demo();
             api.argocd(&json!({}));
-            api.fault(path, fault.clone());
+            api.fail(path, fault.clone());
             let case = format!("{path}: {fault:?}");
             for response in [
                 update(&api, "talosmachines", EVE, &old, &relabelled(&old)).await,
@@ -379,7 +374,7 @@ async fn failed_lookups_deny_with_503_except_with_override() {
     }
     for fault in [Fault::Status(500), Fault::Status(403), Fault::Hang] {
         let api = FakeApi::demo();
-        api.fault("subjectaccessreviews", fault);
+        api.fail("subjectaccessreviews", fault);
         for old in [
             worker("m1", 31),
             tracked_by_argocd(worker("m1", 31), "infra"),
@@ -421,7 +416,7 @@ async fn override_does_not_wait_for_a_hanging_lookup() {
         persisted_within: Duration::from_millis(20),
         ..Limits::default()
     });
-    api.fault("argocd-cm", Fault::Hang);
+    api.fail("argocd-cm", Fault::Hang);
     let old = tracked_by_argocd(worker("m1", 31), "infra");
     let request = review("DELETE", "talosmachines", OTTO, Some(&old), None);
     let answer = tokio::time::timeout(Duration::from_secs(60), ask(&judge, &request))
@@ -539,7 +534,7 @@ async fn override_warns_of_the_owner_and_its_reaction() {
         json!({"user": "otto"}),
         "no gate was crossed"
     );
-    api.fault("argocd-cm", Fault::Status(500));
+    api.fail("argocd-cm", Fault::Status(500));
     let response = update(&api, "talosmachines", OTTO, &old, &relabelled(&old)).await;
     let warnings = response["warnings"].to_string();
     assert!(

@@ -9,7 +9,7 @@ use crate::support::*;
 
 /// The numbers of `Override` Events and of entries in `status.overrides`.
 fn trail(api: &FakeApi) -> (usize, usize) {
-    let events = api.under(EVENTS);
+    let events = api.events();
     let entries = &api.get_cluster()["status"]["overrides"];
     (
         events.iter().filter(|e| e["reason"] == "Override").count(),
@@ -25,7 +25,7 @@ fn update(api: &FakeApi, user: &str, patch: &Value) -> Value {
         "talosmachines",
         user,
         Some(&old),
-        Some(&patched(old.clone(), patch)),
+        Some(&patched(old.clone(), patch.clone())),
     )
 }
 
@@ -38,7 +38,7 @@ async fn write(api: &FakeApi, request: &Value) -> Value {
     let judge = api.judge_within(Limits::default());
     let response = ask_at(&judge, Entry::Holders, request).await;
     assert_allowed("write", &response);
-    api.machine(request["request"]["object"].clone());
+    api.put(request["request"]["object"].clone());
     judge.settled().await;
     response
 }
@@ -97,7 +97,7 @@ async fn a_write_that_passes_unchecked_is_recorded() {
     for fault in [Fault::Status(500), Fault::Hang, Fault::Panic] {
         for (user, records) in [(OTTO, 1), (ARGOCD, 0)] {
             let api = FakeApi::demo();
-            api.fault("/talosconfigpatches", fault.clone());
+            api.fail("/talosconfigpatches", fault.clone());
             write(
                 &api,
                 &update(&api, user, &labelled(json!({}), &[("a", "b")])),
@@ -112,7 +112,8 @@ async fn a_write_that_passes_unchecked_is_recorded() {
 async fn a_lost_response_neither_drops_nor_repeats_a_record() {
     for path in ["/events", "/talosclusters/demo/status"] {
         let api = FakeApi::demo();
-        api.fault(path, Fault::LostResponse);
+        let mut lost = Some(Fault::StatusAfterEffect(504));
+        api.intercept(move |request| lost.take_if(|_| request.uri().path().ends_with(path)));
         write(&api, &update(&api, OTTO, &without_finalizer())).await;
         assert_eq!(trail(&api), (1, 1), "{path}");
     }
@@ -122,7 +123,7 @@ async fn a_lost_response_neither_drops_nor_repeats_a_record() {
 async fn the_entry_is_written_even_if_the_event_cannot_be() {
     for code in [403, 500] {
         let api = FakeApi::demo();
-        api.fault("/events", Fault::Status(code));
+        api.fail("/events", Fault::Status(code));
         write(&api, &update(&api, OTTO, &without_finalizer())).await;
         assert_eq!(trail(&api), (0, 1), "{code}");
     }
@@ -133,8 +134,8 @@ async fn an_override_that_is_undone_at_once_is_recorded() {
     let api = FakeApi::demo();
     api.serve_watches();
     let (judge, request) = (api.judge(), update(&api, OTTO, &without_finalizer()));
-    api.machine(request["request"]["object"].clone());
-    api.machine(request["request"]["oldObject"].clone());
+    api.put(request["request"]["object"].clone());
+    api.put(request["request"]["oldObject"].clone());
     ask(&judge, &request).await;
     judge.settled().await;
     assert_eq!(trail(&api), (1, 1));

@@ -8,7 +8,7 @@ fn with_installer() -> Value {
     let entry = json!({"target": {"selector": {"matchLabels": {"gpu": "yes"}}}, "repository": "example.com/gpu"});
     patched(
         cluster("demo"),
-        &json!({"spec": {"upgrades": {"installers": [entry]}}}),
+        json!({"spec": {"upgrades": {"installers": [entry]}}}),
     )
 }
 
@@ -50,11 +50,11 @@ async fn a_blocked_version_is_stored_with_a_warning() {
     let (api, old) = (FakeApi::demo(), with_installer());
     let new = patched(
         old.clone(),
-        &json!({"spec": {"talos": {"version": "v1.14.1"}}}),
+        json!({"spec": {"talos": {"version": "v1.14.1"}}}),
     );
     let request = write("talosclusters", EVE, Some(&old), &new);
     assert_warns(&api.ask(&request).await, &["kubectl ichor why cp-1"]);
-    api.fault("talosmachines", Fault::Status(500));
+    api.fail("talosmachines", Fault::Status(500));
     assert_allowed("no machines", &api.ask(&request).await);
 }
 
@@ -97,7 +97,7 @@ async fn every_kind_of_upgrade_operation_requires_override_even_from_git() {
         json!({"upgrade": {"image": "example.com/i:v1.14.1"}}),
         json!({"rollback": {"target": {"role": "worker"}}}),
     ] {
-        let new = operation("new", &spec);
+        let new = operation("new", spec);
         for user in [EVE, ARGOCD] {
             assert_refused(
                 user,

@@ -270,18 +270,14 @@ async fn done(ctx: &Context, cluster: &TalosCluster) -> Result<Option<Duration>,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_fake_kubernetes::objects::{self, typed};
     use serde_json::json;
 
     #[test]
     fn agents_own_nodes_are_recognized_regardless_of_kubeconfig() {
         let machine = |identity: serde_json::Value| -> TalosMachine {
-            serde_json::from_value(json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": "cp-1"},
-                "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
-                "status": {"identity": identity},
-            }))
-            .unwrap()
+            let fields = json!({"status": {"identity": identity}});
+            typed(objects::machine("cp-1", "controlplane", 1), fields)
         };
         let node: Node = serde_json::from_value(json!({
             "metadata": {"name": "n-1", "uid": "K"},

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use ichor_fake_kubernetes::RequestFault;
+use ichor_fake_kubernetes::resources::{BUDGET, POD};
+
 use super::fake::{Fake, budget, pod};
 use super::{Ask, blocked, reasons, run};
 use crate::drain::{DrainError, DrainLimits, DrainOutcome};
@@ -14,7 +17,7 @@ fn server() -> Fake {
 /// Drains the Node, and counts the evictions that failed or timed out.
 async fn failures(status_write: Duration, limits: DrainLimits) -> usize {
     let fake = server();
-    fake.world().status_write = Some(status_write);
+    fake.load().status_write = Some(status_write);
     let mut ask = Ask {
         limits,
         ..Ask::default()
@@ -31,7 +34,7 @@ async fn failures(status_write: Duration, limits: DrainLimits) -> usize {
             .count();
         ask.previous = Some(pass.status);
     }
-    panic!("{} pods remain", fake.world().pods.len());
+    panic!("{} pods remain", fake.list(POD).len());
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,34 +59,36 @@ async fn no_eviction_times_out_on_a_slow_api_server() {
 async fn concurrency_reaches_its_limit_on_a_fast_api_server() {
     let fake = server();
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
-    assert_eq!(fake.world().most_in_flight, 24);
+    assert_eq!(fake.load().most_in_flight, 24);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_webhook_does_not_lower_the_concurrency() {
     let fake = server();
-    fake.world().admission = Some(Duration::from_secs(3));
+    fake.load().admission = Duration::from_secs(3);
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
-    assert_eq!(fake.world().most_in_flight, 24);
+    assert_eq!(fake.load().most_in_flight, 24);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_other_pods_leave_in_the_same_pass_while_some_evictions_hang() {
     for hanging in [0..8, 5..6] {
         let fake = server();
-        fake.world().admission = Some(Duration::from_secs(1));
-        fake.world().silent = hanging.clone().map(|i| format!("web-{i:03}")).collect();
+        fake.load().admission = Duration::from_secs(1);
+        for i in hanging.clone() {
+            fake.hang(&format!("web-{i:03}"));
+        }
         run(&fake).await;
-        assert_eq!(fake.world().pods.len(), hanging.len());
+        assert_eq!(fake.list(POD).len(), hanging.len());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_is_blocked_if_every_eviction_that_a_pass_has_time_for_hangs() {
     let without_budget = server();
-    without_budget.world().budgets.clear();
+    without_budget.clear(BUDGET);
     for fake in [server(), without_budget] {
-        fake.world().silent = (0..100).map(|i| format!("web-{i:03}")).collect();
+        fake.fail("/eviction", RequestFault::Hang);
         let pass = run(&fake).await;
         assert!(fake.evicted().len() < 100);
         assert!(blocked(&pass).contains("timed out"), "{}", blocked(&pass));

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use http::Method;
+use ichor_fake_kubernetes::resources::{NODE, POD};
+use ichor_fake_kubernetes::{RequestFault, merge};
 use serde_json::{Value, json};
 
 use super::fake::{Fake, budget, pod};
@@ -10,12 +12,22 @@ use super::{Ask, blocked, run};
 use crate::drain::cordon::{Uncordon, uncordon};
 use crate::drain::{DrainError, DrainOutcome};
 
-const NODE: &str = "/api/v1/nodes/worker-1";
+const PATH: &str = "/api/v1/nodes/worker-1";
 const MARK: &str = "/metadata/annotations/ichor.maesh.dev~1cordoned-by";
 const LIMIT: Duration = Duration::from_secs(10);
 
 fn node(fake: &Fake) -> Value {
-    fake.world().node.clone().unwrap()
+    Value::clone(&fake.get(NODE, "", "worker-1").unwrap())
+}
+
+fn edit(fake: &Fake, patch: Value) {
+    fake.edit(NODE, "", "worker-1", |node| merge(node, &patch));
+}
+
+/// Refuses the next `count` patches with a conflict.
+fn conflict(fake: &Fake, count: usize) {
+    let mut faults = std::iter::repeat_n(RequestFault::Status(409), count);
+    fake.intercept(move |request| (request.method() == Method::PATCH).then(|| faults.next())?);
 }
 
 async fn undo(fake: &Fake, operation: &str) -> Uncordon {
@@ -26,14 +38,14 @@ async fn undo(fake: &Fake, operation: &str) -> Uncordon {
 
 #[tokio::test]
 async fn cordon_records_the_operation_and_is_written_once() {
-    let fake = Fake::new();
+    let fake = Fake::with([]);
     let pass = run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
     assert_eq!(pass.node_uid.as_deref(), Some("node-1"));
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
     assert_eq!(node(&fake).pointer(MARK), Some(&json!("op-1")));
     run(&fake).await;
-    assert_eq!(fake.count(&Method::PATCH, NODE), 1);
+    assert_eq!(fake.count(&Method::PATCH, PATH), 1);
 }
 
 #[tokio::test]
@@ -45,25 +57,25 @@ async fn blocked_drain_keeps_and_restores_its_cordon() {
         assert_eq!(node(&fake)["spec"]["unschedulable"], true);
         pass = Ask::after(&pass).run(&fake).await;
     }
-    assert_eq!(fake.count(&Method::PATCH, NODE), 1);
-    fake.world().node.as_mut().unwrap()["spec"] = json!({});
+    assert_eq!(fake.count(&Method::PATCH, PATH), 1);
+    edit(&fake, json!({ "spec": { "unschedulable": null } }));
     Ask::after(&pass).run(&fake).await;
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
 }
 
 #[tokio::test]
 async fn foreign_cordon_is_neither_claimed_nor_removed() {
-    let fake = Fake::new();
-    fake.world().node.as_mut().unwrap()["spec"] = json!({ "unschedulable": true });
+    let fake = Fake::with([]);
+    edit(&fake, json!({ "spec": { "unschedulable": true } }));
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
-    assert_eq!(fake.count(&Method::PATCH, NODE), 0);
+    assert_eq!(fake.count(&Method::PATCH, PATH), 0);
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
 }
 
 #[tokio::test]
 async fn cordon_of_another_operation_is_not_removed() {
-    let fake = Fake::new();
+    let fake = Fake::with([]);
     run(&fake).await;
     assert_eq!(undo(&fake, "op-2").await, Uncordon::NotOurs);
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
@@ -71,38 +83,38 @@ async fn cordon_of_another_operation_is_not_removed() {
 
 #[tokio::test]
 async fn repeated_uncordon_leaves_a_later_cordon_in_place() {
-    let fake = Fake::new();
+    let fake = Fake::with([]);
     run(&fake).await;
     assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
     assert_eq!(node(&fake)["spec"]["unschedulable"], Value::Null);
     assert_eq!(node(&fake).pointer(MARK), None);
     // A later cordon by someone else stays.
-    fake.world().node.as_mut().unwrap()["spec"] = json!({ "unschedulable": true });
+    edit(&fake, json!({ "spec": { "unschedulable": true } }));
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
-    fake.world().node = None;
+    fake.clear(NODE);
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NodeMissing);
 }
 
 #[tokio::test]
 async fn node_with_another_uid_is_not_uncordoned() {
-    let fake = Fake::new();
+    let fake = Fake::with([]);
     run(&fake).await;
-    fake.world().node.as_mut().unwrap()["metadata"]["uid"] = json!("node-2");
+    edit(&fake, json!({ "metadata": { "uid": "node-2" } }));
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
 }
 
 #[tokio::test]
 async fn node_write_conflict_is_retried_after_a_fresh_read() {
-    let fake = Fake::new();
-    fake.world().conflicts = 3;
+    let fake = Fake::with([]);
+    conflict(&fake, 3);
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
-    assert_eq!(fake.count(&Method::GET, NODE), 4);
-    fake.world().conflicts = 3;
+    assert_eq!(fake.count(&Method::GET, PATH), 4);
+    conflict(&fake, 3);
     assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
 
-    fake.world().conflicts = usize::MAX;
+    conflict(&fake, usize::MAX);
     let error = Ask::default().try_run(&fake).await.unwrap_err();
     assert!(matches!(error, DrainError::Contended { .. }), "{error}");
 }
@@ -118,14 +130,13 @@ async fn node_conditions_report_drain_progress() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
     // A condition and a cordon that Ichor did not set.
     let ready = json!({ "type": "Ready", "status": "True", "reason": "KubeletReady" });
-    let world = |fake: &Fake, pointer, value| fake.world().node.as_mut().unwrap()[pointer] = value;
-    world(&fake, "status", json!({ "conditions": [ready] }));
-    world(&fake, "spec", json!({ "unschedulable": true }));
+    edit(&fake, json!({ "status": { "conditions": [ready] } }));
+    edit(&fake, json!({ "spec": { "unschedulable": true } }));
     let pass = run(&fake).await;
     Ask::after(&pass).run(&fake).await;
     assert_eq!(said(&fake), ["Ready=True", "DrainInProgress=True"]);
-    assert_eq!(fake.count(&Method::PATCH, &format!("{NODE}/status")), 1);
-    fake.world().pods.clear();
+    assert_eq!(fake.count(&Method::PATCH, &format!("{PATH}/status")), 1);
+    fake.clear(POD);
     Ask::after(&pass).run(&fake).await;
     assert_eq!(said(&fake), ["Ready=True", "Drained=True"]);
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);

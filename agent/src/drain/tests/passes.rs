@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
+use ichor_fake_kubernetes::resources::{BUDGET, NODE, POD};
 use serde_json::json;
 
 use super::fake::{Fake, budget, pod, set, terminating};
@@ -10,7 +11,7 @@ use super::{Ask, blocked, limits, reasons, run};
 use crate::drain::{AgentPod, DrainError, DrainLimits, DrainOutcome};
 
 #[tokio::test]
-async fn draining_200_pods_under_one_budget_takes_one_pass_of_206_calls() {
+async fn draining_200_pods_under_one_budget_takes_one_pass_of_207_calls() {
     let pods = (0..200).map(|i| pod(&format!("web-{i:03}"), "web"));
     let fake = Fake::with(pods).budgets([budget("web", "web", 200, 200, 0)]);
     let pass = run(&fake).await;
@@ -23,14 +24,10 @@ async fn draining_200_pods_under_one_budget_takes_one_pass_of_206_calls() {
         ),
         (200, 200, 0)
     );
-    // Node, cordon, pods, budgets, 200 evictions, pods, the Node's conditions.
-    assert_eq!(fake.calls().len(), 206);
-    let world = fake.world();
-    assert!(
-        (2..=24).contains(&world.most_in_flight),
-        "{} in flight",
-        world.most_in_flight
-    );
+    // Node, cordon, two pages of pods, budgets, 200 evictions, pods, the Node's conditions.
+    assert_eq!(fake.requests().len(), 207);
+    let most = fake.load().most_in_flight;
+    assert!((2..=24).contains(&most), "{most} in flight");
 }
 
 #[tokio::test]
@@ -47,7 +44,7 @@ async fn pods_without_a_pdb_do_not_wait_for_pods_with_one() {
         ..Ask::default()
     };
     assert_eq!(ask.run(&fake).await.outcome, DrainOutcome::Drained);
-    let most = fake.world().most_in_flight;
+    let most = fake.load().most_in_flight;
     assert!((25..=70).contains(&most), "{most} in flight");
 }
 
@@ -57,7 +54,8 @@ async fn evictions_are_ordered_by_namespace_and_name() {
         unbudgeted: 1,
         ..limits()
     };
-    let elsewhere = set(pod("a", "x"), "/metadata/namespace", json!("zoo"));
+    // The API server lists this namespace before `default`.
+    let elsewhere = set(pod("a", "x"), "/metadata/namespace", json!("default-2"));
     let fake = Fake::with([elsewhere, pod("c", "x"), pod("b", "x")]);
     let ask = Ask {
         limits,
@@ -73,34 +71,21 @@ async fn evictions_are_ordered_by_namespace_and_name() {
 #[tokio::test]
 async fn all_pages_of_the_pod_list_are_read() {
     let fake = Fake::with((0..7).map(|i| pod(&format!("web-{i}"), "web")));
-    fake.world().page = Some(3);
+    fake.settings().page_size = Some(3);
     assert_eq!(run(&fake).await.status.total, 7);
     assert_eq!(fake.evicted().len(), 7);
 }
 
 #[tokio::test]
 async fn eviction_sets_the_pod_uid_and_grace_period() {
-    let fake = Fake::with([pod("web", "web")]);
-    Ask::options(json!({ "gracePeriodSeconds": 7 }))
-        .run(&fake)
-        .await;
-    let calls = fake.calls();
-    let eviction = calls
-        .iter()
-        .find(|c| c.path.ends_with("/eviction"))
-        .unwrap();
-    assert_eq!(
-        eviction.body["deleteOptions"],
-        json!({ "gracePeriodSeconds": 7, "preconditions": { "uid": "uid-web" } })
-    );
-    let fake = Fake::with([pod("web", "web")]);
-    run(&fake).await;
-    let calls = fake.calls();
-    let eviction = calls
-        .iter()
-        .find(|c| c.path.ends_with("/eviction"))
-        .unwrap();
-    assert!(eviction.body["deleteOptions"]["gracePeriodSeconds"].is_null());
+    for options in [json!({ "gracePeriodSeconds": 7 }), json!({})] {
+        let fake = Fake::with([pod("web", "web")]);
+        Ask::options(options.clone()).run(&fake).await;
+        let requests = fake.requests();
+        let sent = requests.iter().find_map(|r| r.body().get("deleteOptions"));
+        let expected = set(options, "/preconditions", json!({ "uid": "uid-web" }));
+        assert_eq!(sent, Some(&expected));
+    }
 }
 
 #[tokio::test]
@@ -114,7 +99,7 @@ async fn a_terminating_pod_is_waited_for_and_never_evicted_again() {
     assert!(pass.status.pods[0].message.contains("600 s"));
     assert_eq!(fake.evicted(), Vec::<String>::new());
     // No PodDisruptionBudgets are listed. The calls are Node, cordon, pods and Node conditions.
-    assert_eq!(fake.calls().len(), 4);
+    assert_eq!(fake.requests().len(), 4);
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Progressing);
     assert_eq!(fake.evicted(), Vec::<String>::new());
@@ -133,7 +118,7 @@ async fn pod_is_evicted_once_across_passes() {
     assert_eq!(reasons(&pass), [("web", "Terminating")]);
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Progressing);
-    fake.world().pods.clear();
+    fake.clear(POD);
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
     assert_eq!((pass.status.total, pass.status.evicted), (1, 1));
@@ -274,7 +259,7 @@ async fn invalid_skip_selector_fails_before_any_request() {
         .unwrap_err();
     assert!(matches!(error, DrainError::Selector(_)));
     assert!(error.to_string().contains("spec.drain.skipSelector"));
-    assert_eq!(fake.calls().len(), 0);
+    assert_eq!(fake.requests().len(), 0);
 }
 
 #[tokio::test]
@@ -296,7 +281,7 @@ async fn agent_pods_are_deleted_last_and_never_evicted() {
         [("web", "Budget"), ("ichor-agent-1", "Agent")]
     );
 
-    fake.world().budgets.clear();
+    fake.clear(BUDGET);
     let pass = Ask::after(&pass).run(&fake).await;
     let agent = AgentPod {
         namespace: "ichor-system".into(),
@@ -321,11 +306,11 @@ async fn agent_pods_are_deleted_last_and_never_evicted() {
     crate::drain::pass::delete(&client, &other, &limits)
         .await
         .unwrap();
-    assert_eq!(fake.world().pods.len(), 1);
+    assert_eq!(fake.list(POD).len(), 1);
     crate::drain::pass::delete(&client, &agent, &limits)
         .await
         .unwrap();
-    assert_eq!(fake.world().pods.len(), 0);
+    assert_eq!(fake.list(POD).len(), 0);
     crate::drain::pass::delete(&client, &agent, &limits)
         .await
         .unwrap();
@@ -338,20 +323,20 @@ async fn agent_pods_are_deleted_last_and_never_evicted() {
 #[tokio::test]
 async fn missing_node_of_a_dead_machine_ends_the_pass() {
     let fake = Fake::with([pod("web", "web")]);
-    fake.world().node = None;
+    fake.clear(NODE);
     let mut ask = Ask::options(json!({}));
     ask.dead = true;
     let pass = ask.run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::NodeMissing);
     assert_eq!(pass.node_uid, None);
-    assert_eq!(fake.calls().len(), 1);
+    assert_eq!(fake.requests().len(), 1);
 }
 
 /// The kubelet and pods outlive the Node object, so PodDisruptionBudgets still apply.
 #[tokio::test]
 async fn live_machine_without_a_node_is_drained_normally() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
-    fake.world().node = None;
+    fake.clear(NODE);
     let pass = run(&fake).await;
     let message = blocked(&pass);
     assert!(
@@ -364,7 +349,7 @@ async fn live_machine_without_a_node_is_drained_normally() {
     assert_eq!(pass.status.remaining, 1);
 
     // The pod garbage collector ignores PodDisruptionBudgets.
-    fake.world().pods.clear();
+    fake.clear(POD);
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
     assert_eq!(pass.status.remaining, 0);
@@ -386,13 +371,8 @@ async fn drain_times_out_without_deleting_pods() {
         message.contains("PodDisruptionBudget default/web"),
         "{message}"
     );
-    assert_eq!(fake.world().pods.len(), 1);
-    let deletes = fake
-        .calls()
-        .iter()
-        .filter(|c| c.method == Method::DELETE)
-        .count();
-    assert_eq!(deletes, 0);
+    assert_eq!(fake.list(POD).len(), 1);
+    assert!(fake.requests().iter().all(|r| r.method() != Method::DELETE));
 
     // 0 disables the timeout.
     let mut ask = Ask::options(json!({ "timeout": 0 }));
@@ -408,7 +388,7 @@ async fn hanging_eviction_does_not_delay_other_pods() {
         ..limits()
     };
     let fake = Fake::with([pod("a", "x"), pod("b", "x")]);
-    fake.world().silent.insert("a".into());
+    fake.hang("a");
     let ask = Ask {
         limits: limits.clone(),
         ..Ask::default()
@@ -423,7 +403,7 @@ async fn hanging_eviction_does_not_delay_other_pods() {
     assert_eq!(fake.evicted(), ["a", "b"]);
 
     // The next pass evicts the hanging pod last.
-    fake.world().pods.push(pod("c", "x"));
+    fake.put(pod("c", "x"));
     let ask = Ask {
         limits,
         previous: Some(pass.status),
@@ -459,11 +439,10 @@ async fn nothing_starts_after_the_lock_is_lost() {
         .unwrap_err();
     assert!(matches!(error, DrainError::LockLost));
     // The Node was read but not cordoned.
-    assert_eq!(fake.calls().len(), 1);
+    assert_eq!(fake.requests().len(), 1);
 
     let fake = Fake::with((0..200).map(|i| pod(&format!("web-{i:03}"), "web")));
-    let seen = fake.clone();
-    let held = move || seen.evicted().len() < 40;
+    let held = || fake.evicted().len() < 40;
     let error = Ask::default().run_while(&fake, &held).await.unwrap_err();
     assert!(matches!(error, DrainError::LockLost));
     // Evictions in flight complete, and no new ones are sent.
@@ -497,9 +476,8 @@ async fn pacing_applies_only_to_pods_under_a_budget() {
         },
         ..Ask::default()
     };
-    let seen = fake.clone();
     let three = async {
-        while seen.evicted().len() < 3 {
+        while fake.evicted().len() < 3 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,13 +1,16 @@
 //! Tests how the drain handles refused evictions.
 
 use http::Method;
+use ichor_fake_kubernetes::resources::{BUDGET, POD};
+use ichor_fake_kubernetes::{Api, Failure, RequestFault};
 use serde_json::json;
 
-use super::fake::{Fake, budget, budget_refusal, pod, set, status, uid_conflict};
+use super::fake::{Fake, budget, budget_refusal, pod, set};
 use super::{Ask, blocked, reasons, run};
 use crate::drain::DrainOutcome;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+const UNSETTLED: &str = "web is still being processed by the server.";
 
 #[tokio::test]
 async fn first_pass_reports_blocked_pods_with_their_pdb_counts() {
@@ -71,14 +74,15 @@ async fn evictions_stay_within_the_budget_and_report_its_current_status() {
 #[tokio::test]
 async fn retry_after_is_ignored_and_a_pass_does_not_retry() {
     // The fake sends Retry-After: 1000 with each 429.
+    let refusal = budget_refusal("web needs 2 healthy pods and has 2 currently");
     let fake = Fake::with([pod("web", "web")])
         .budgets([budget("web", "web", 0, 1, 1)])
-        .answer("web", [budget_refusal("web"), budget_refusal("web")]);
+        .answer("web", [refusal.clone(), refusal]);
     let pass = run(&fake).await;
     blocked(&pass);
     assert_eq!(fake.evicted().len(), 1);
     assert_eq!(pass.again, std::time::Duration::from_secs(15));
-    fake.world().budgets.clear();
+    fake.clear(BUDGET);
     blocked(&Ask::after(&pass).run(&fake).await);
     assert_eq!(
         Ask::after(&pass).run(&fake).await.outcome,
@@ -88,12 +92,8 @@ async fn retry_after_is_ignored_and_a_pass_does_not_retry() {
 
 #[tokio::test]
 async fn other_429_is_throttling_and_does_not_stop_other_evictions() {
-    let throttled = status(
-        429,
-        "TooManyRequests",
-        "too many requests, please try again later",
-        json!([]),
-    );
+    let message = "too many requests, please try again later";
+    let throttled = Failure::new(429, "TooManyRequests", message);
     let fake = Fake::with([pod("web-1", "web"), pod("web-2", "web")])
         .budgets([budget("web", "web", 1, 2, 1)])
         .answer("web-1", [throttled]);
@@ -105,7 +105,8 @@ async fn other_429_is_throttling_and_does_not_stop_other_evictions() {
 
 #[tokio::test]
 async fn unlisted_budget_is_reported_with_the_api_servers_message() {
-    let fake = Fake::with([pod("web", "web")]).answer("web", [budget_refusal("brand-new")]);
+    let refusal = budget_refusal("brand-new needs 2 healthy pods and has 2 currently");
+    let fake = Fake::with([pod("web", "web")]).answer("web", [refusal]);
     let pass = run(&fake).await;
     assert!(blocked(&pass).contains("brand-new needs 2 healthy pods and has 2 currently"));
     assert_eq!(reasons(&pass), [("web", "Budget")]);
@@ -120,15 +121,9 @@ async fn stale_budget_refusal_does_not_apply_to_other_unready_pods() {
             json!("False"),
         )
     };
-    let unsettled = status(
-        429,
-        "TooManyRequests",
-        "Cannot evict pod as it would violate the pod's disruption budget.",
-        json!([{ "reason": "DisruptionBudget", "message": "The disruption budget web is still being processed by the server." }]),
-    );
     let fake = Fake::with([unready("web-1"), unready("web-2")])
         .budgets([budget("web", "web", 1, 0, 2)])
-        .answer("web-1", [unsettled]);
+        .answer("web-1", [budget_refusal(UNSETTLED)]);
     let pass = run(&fake).await;
     assert_eq!(fake.evicted(), ["web-1", "web-2"]);
     assert_eq!(reasons(&pass), [("web-1", "Budget")]);
@@ -139,15 +134,9 @@ async fn stale_budget_is_tested_with_one_ready_pod_per_pass() {
     let mut stale = budget("web", "web", 5, 5, 0);
     stale["metadata"]["generation"] = json!(2);
     let cause = ichor_rules::drain::explain(&serde_json::from_value(stale.clone()).unwrap());
-    let unsettled = status(
-        429,
-        "TooManyRequests",
-        "Cannot evict pod as it would violate the pod's disruption budget.",
-        json!([{ "reason": "DisruptionBudget", "message": "The disruption budget web is still being processed by the server." }]),
-    );
     let fake = Fake::with((0..50).map(|i| pod(&format!("web-{i:02}"), "web")))
         .budgets([stale])
-        .answer("web-00", [unsettled]);
+        .answer("web-00", [budget_refusal(UNSETTLED)]);
     let pass = run(&fake).await;
     assert_eq!(fake.evicted(), ["web-00"]);
     assert!(blocked(&pass).contains(&cause));
@@ -155,19 +144,21 @@ async fn stale_budget_is_tested_with_one_ready_pod_per_pass() {
 
 #[tokio::test]
 async fn deleted_or_replaced_pod_is_not_a_failure() {
-    let gone = status(404, "NotFound", "not found", json!([]));
-    for answer in [gone, uid_conflict()] {
-        let fake = Fake::with([pod("web", "web")]).answer("web", [answer]);
-        let seen = fake.clone();
+    let message = "the UID in the precondition (a) does not match the UID in record (b)";
+    for failure in [
+        Failure::not_found("web"),
+        Failure::new(409, "Conflict", message),
+    ] {
+        let fake = Fake::with([pod("web", "web")]);
+        let api = Api::clone(&fake);
         // The pod disappears as its eviction arrives. The next list decides the outcome.
-        let leaves = tokio::spawn(async move {
-            while seen.evicted().is_empty() {
-                tokio::task::yield_now().await;
-            }
-            seen.world().pods.clear();
+        fake.intercept(move |request| {
+            request.uri().path().ends_with("/eviction").then(|| {
+                api.clear(POD);
+                failure.clone().into()
+            })
         });
         let pass = run(&fake).await;
-        leaves.await.unwrap();
         assert_eq!(pass.outcome, DrainOutcome::Drained);
         assert_eq!((pass.status.total, pass.status.evicted), (1, 1));
     }
@@ -175,11 +166,11 @@ async fn deleted_or_replaced_pod_is_not_a_failure() {
 
 #[tokio::test]
 async fn terminating_namespace_has_its_own_reason() {
-    let terminating = status(
-        403,
-        "Forbidden",
-        "unable to create new content in namespace default because it is being terminated",
-        json!([{ "reason": "NamespaceTerminating", "message": "namespace default is being terminated", "field": "metadata.namespace" }]),
+    let message =
+        "unable to create new content in namespace default because it is being terminated";
+    let terminating = Failure::new(403, "Forbidden", message).caused_by(
+        "NamespaceTerminating",
+        "namespace default is being terminated",
     );
     let fake = Fake::with([pod("web", "web"), pod("x", "x")]).answer("web", [terminating]);
     let pass = run(&fake).await;
@@ -189,7 +180,7 @@ async fn terminating_namespace_has_its_own_reason() {
 
 #[tokio::test]
 async fn other_403_fails_only_that_pod() {
-    let forbidden = status(403, "Forbidden", "pods \"web\" is forbidden: no", json!([]));
+    let forbidden = Failure::new(403, "Forbidden", "pods \"web\" is forbidden: no");
     let fake = Fake::with([pod("web", "web"), pod("x", "x")]).answer("web", [forbidden]);
     let pass = run(&fake).await;
     assert_eq!(reasons(&pass), [("web", "Error")]);
@@ -220,14 +211,10 @@ async fn pod_with_two_pdbs_is_not_evicted_and_both_are_named() {
 #[tokio::test]
 async fn a_failure_in_the_body_of_a_201_is_a_failure() {
     // This is how the API server reports two PodDisruptionBudgets that were not listed yet.
-    let (_, mut body) = status(
-        500,
-        "",
-        "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
-        json!([]),
-    );
-    body["code"] = json!(500);
-    let fake = Fake::with([pod("web", "web")]).answer("web", [(201, body.clone()), (500, body)]);
+    let message = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
+    let Failure(body) = Failure::new(500, "", message);
+    let responses = [201, 500].map(|code| RequestFault::Respond(code, body.to_string()));
+    let fake = Fake::with([pod("web", "web")]).answer("web", responses);
     for _ in 0..2 {
         let pass = run(&fake).await;
         assert_eq!(reasons(&pass), [("web", "SeveralBudgets")]);
@@ -254,12 +241,7 @@ async fn pdb_without_healthy_pods_on_a_dead_node_is_explained_not_bypassed() {
         "{message}"
     );
     assert!(message.contains("delete the pod by force"), "{message}");
-    let deletes = fake
-        .calls()
-        .iter()
-        .filter(|c| c.method == Method::DELETE)
-        .count();
-    assert_eq!(deletes, 0);
+    assert!(fake.requests().iter().all(|r| r.method() != Method::DELETE));
     // A reachable Node gets the normal message.
     assert!(!blocked(&run(&fake).await).contains("unreachable"));
 }

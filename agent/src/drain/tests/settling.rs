@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use http::Method;
+use http::Request;
+use ichor_fake_kubernetes::RequestFault;
+use ichor_fake_kubernetes::resources::POD;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -22,8 +24,8 @@ fn limits(poll: Duration) -> DrainLimits {
     }
 }
 
-fn event(kind: &str, uid: &str) -> Value {
-    json!({ "type": kind, "object": { "kind": "Pod", "apiVersion": "v1", "metadata": { "name": uid, "uid": uid } } })
+fn modify(fake: &Fake, name: &str) {
+    fake.edit(POD, "default", name, |pod| pod["status"] = json!({}));
 }
 
 async fn two_leaving() -> (Fake, DrainPass) {
@@ -36,36 +38,25 @@ async fn two_leaving() -> (Fake, DrainPass) {
 #[tokio::test]
 async fn settle_watches_one_node_and_ends_when_its_last_pod_is_gone() {
     let (fake, pass) = two_leaving().await;
-    fake.world().watch = Some(vec![
-        event("MODIFIED", "uid-a"),
-        event("DELETED", "uid-b"),
-        event("DELETED", "uid-a"),
-    ]);
+    modify(&fake, "a");
+    fake.clear(POD);
     let limits = limits(NEVER);
     timeout(BOUND, settle(&fake.client(), "worker-1", &pass, &limits))
         .await
         .unwrap();
-    let calls = fake.calls();
-    let watch = calls.last().unwrap();
-    assert_eq!(
-        (watch.method.clone(), watch.path.as_str()),
-        (Method::GET, "/api/v1/pods")
-    );
-    assert!(
-        watch.query.contains("spec.nodeName%3Dworker-1"),
-        "{}",
-        watch.query
-    );
-    assert!(watch.query.contains("resourceVersion=7"), "{}", watch.query);
+    let watch = fake.requests().last().unwrap().uri().to_string();
+    assert!(watch.starts_with("/api/v1/pods?"), "{watch}");
+    assert!(watch.contains("spec.nodeName%3Dworker-1"), "{watch}");
+    // The list followed four writes: two pods, the Node and its cordon.
+    assert!(watch.ends_with("resourceVersion=4"), "{watch}");
 }
 
 #[tokio::test]
 async fn settle_ignores_modified_and_unrelated_pods() {
     let (fake, pass) = two_leaving().await;
-    fake.world().watch = Some(vec![
-        event("MODIFIED", "uid-a"),
-        event("DELETED", "uid-daemon"),
-    ]);
+    modify(&fake, "a");
+    fake.put(pod("daemon", "d"));
+    fake.remove(POD, "default", "daemon");
     let limits = limits(NEVER);
     timeout(
         Duration::from_millis(300),
@@ -78,6 +69,7 @@ async fn settle_ignores_modified_and_unrelated_pods() {
 #[tokio::test]
 async fn settle_polls_if_the_watch_fails() {
     let (fake, pass) = two_leaving().await;
+    fake.fail("/pods", RequestFault::Status(403));
     let limits = limits(Duration::from_millis(10));
     timeout(BOUND, settle(&fake.client(), "worker-1", &pass, &limits))
         .await
@@ -93,5 +85,6 @@ async fn settle_does_not_watch_without_terminating_pods() {
     timeout(BOUND, settle(&fake.client(), "worker-1", &pass, &limits))
         .await
         .unwrap();
-    assert!(!fake.calls().iter().any(|c| c.query.contains("watch=true")));
+    let is_watch = |r: &Request<Value>| r.uri().to_string().contains("watch=true");
+    assert!(!fake.requests().iter().any(is_watch));
 }

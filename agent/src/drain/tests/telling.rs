@@ -2,6 +2,8 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
+use ichor_fake_kubernetes::objects::{machine, object, typed};
+use ichor_fake_kubernetes::resources::{ATTACHMENT, CLAIM, EVENT, NODE, POD};
 use serde_json::{Value, json};
 
 use super::fake::{Fake, budget, pod, set};
@@ -65,8 +67,7 @@ async fn since_is_kept_from_pass_to_pass_and_the_total_never_shrinks() {
         (2, 1, 1)
     );
     // Another pod arrives, with `spec.nodeName` set directly.
-    fake.world().budgets[0]["status"]["disruptionsAllowed"] = json!(0);
-    fake.world().pods.push(pod("web-2", "web"));
+    fake.put(pod("web-2", "web"));
     let third = Ask::after(&second).run(&fake).await;
     assert_eq!(
         (
@@ -91,11 +92,17 @@ async fn returning_pods_are_reported_with_their_controller() {
         );
         set(pod, "/spec/terminationGracePeriodSeconds", json!(5))
     };
+    // Without the time of the cordon, the drain evicts such pods again.
+    fake.edit(NODE, "", "worker-1", |node| {
+        node["metadata"]["managedFields"] = json!([])
+    });
     // The drain began at noon. The API server's clock may be slightly ahead.
-    fake.world().pods = vec![made("early", "2026-06-01T12:00:09Z")];
+    fake.clear(POD);
+    fake.put(made("early", "2026-06-01T12:00:09Z"));
     let pass = Ask::after(&first).run(&fake).await;
     assert_eq!(pass.came_back, None);
-    fake.world().pods = vec![made("pinned-2", "2026-06-01T12:00:11Z")];
+    fake.clear(POD);
+    fake.put(made("pinned-2", "2026-06-01T12:00:11Z"));
     let pass = Ask::after(&first).run(&fake).await;
     let told = pass.came_back.as_deref().unwrap();
     for part in ["default/pinned-2", "spec.nodeName", "StatefulSet pinned"] {
@@ -111,17 +118,6 @@ async fn returning_pods_are_reported_with_their_controller() {
         "{}",
         blocked(&pass)
     );
-}
-
-fn machine() -> TalosMachine {
-    let mut machine: TalosMachine = serde_json::from_value(json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-        "metadata": { "name": "worker-1", "namespace": "default", "uid": "m-1", "resourceVersion": "5" },
-        "spec": { "clusterRef": { "name": "demo" }, "role": "worker", "approved": true, "address": "192.0.2.1" },
-    }))
-    .unwrap();
-    machine.metadata.name = Some("worker-1".into());
-    machine
 }
 
 fn long_status(pods: usize) -> DrainStatus {
@@ -164,11 +160,12 @@ fn long_event_note_is_truncated_and_counts_omitted_pods() {
 
 #[tokio::test]
 async fn each_blocked_period_creates_one_event() {
-    let fake = Fake::new();
+    let fake = Fake::with([]);
+    let machine: TalosMachine = typed(machine("worker-1", "worker", 1), json!({}));
     let tell = async |episode: &str, instance: &str| {
         announce_blocked(
             &fake.client(),
-            &machine(),
+            &machine,
             episode,
             "web is blocked",
             instance,
@@ -183,24 +180,22 @@ async fn each_blocked_period_creates_one_event() {
     }
     // After a restart, another instance reports the same episode.
     tell("2026-06-01T12:00:00Z", "agent-2").await;
-    assert_eq!(fake.world().events.len(), 1);
+    assert_eq!(fake.list(EVENT).len(), 1);
     tell("2026-06-01T13:00:00Z", "agent-2").await;
-    assert_eq!(fake.world().events.len(), 2);
+    assert_eq!(fake.list(EVENT).len(), 2);
 
-    let event = fake.world().events[0].clone();
+    let event = fake.list(EVENT).remove(0);
     assert_eq!(event["type"], "Warning");
     assert_eq!(event["reason"], "DrainBlocked");
     assert_eq!(event["metadata"]["namespace"], "default");
     assert_eq!(event["regarding"]["kind"], "TalosMachine");
-    assert_eq!(event["regarding"]["uid"], "m-1");
+    assert_eq!(event["regarding"]["uid"], "uid-worker-1");
     assert!(event["action"].as_str().is_some_and(|a| !a.is_empty()));
 }
 
 fn attachment(name: &str, node: &str, volume: &str) -> Value {
-    json!({
-        "metadata": { "name": name },
-        "spec": { "attacher": "csi", "nodeName": node, "source": { "persistentVolumeName": volume } },
-    })
+    let spec = json!({ "attacher": "csi", "nodeName": node, "source": { "persistentVolumeName": volume } });
+    object(ATTACHMENT, name, json!({ "spec": spec }))
 }
 
 #[tokio::test]
@@ -228,25 +223,18 @@ async fn volumes_of_pods_that_stay_are_not_waited_for() {
         json!("Succeeded"),
     );
     let fake = Fake::with([daemon, skipped, finished]);
-    {
-        let mut world = fake.world();
-        world.attachments = vec![
-            attachment("of-daemon", "worker-1", "pv-daemon"),
-            attachment("of-skipped", "worker-1", "pv-skipped"),
-            attachment("of-job", "worker-1", "pv-job"),
-            attachment("of-gone", "worker-1", "pv-gone"),
-            attachment("elsewhere", "worker-2", "pv-gone"),
-        ];
-        for (claim, volume) in [
-            ("default/of-daemon", "pv-daemon"),
-            ("default/skipped-scratch", "pv-skipped"),
-            ("default/of-job", "pv-job"),
-        ] {
-            world.claims.insert(
-                claim.into(),
-                json!({ "metadata": {}, "spec": { "volumeName": volume } }),
-            );
-        }
+    for name in ["daemon", "skipped", "job", "gone"] {
+        let volume = format!("pv-{name}");
+        fake.put(attachment(&format!("of-{name}"), "worker-1", &volume));
+    }
+    fake.put(attachment("elsewhere", "worker-2", "pv-gone"));
+    for (claim, volume) in [
+        ("of-daemon", "pv-daemon"),
+        ("skipped-scratch", "pv-skipped"),
+        ("of-job", "pv-job"),
+    ] {
+        let spec = json!({ "volumeName": volume });
+        fake.put(object(CLAIM, claim, json!({ "spec": spec })));
     }
     let options = serde_json::from_value(json!({ "skipSelector": "app=skip" })).unwrap();
     let limits = DrainLimits::default();
@@ -255,7 +243,7 @@ async fn volumes_of_pods_that_stay_are_not_waited_for() {
         .unwrap();
     assert_eq!(left, ["of-gone", "of-job"]);
 
-    fake.world().attachments.clear();
+    fake.clear(ATTACHMENT);
     let left = volume_attachments(&fake.client(), "worker-1", &options, &limits)
         .await
         .unwrap();

@@ -1,5 +1,4 @@
-//! Support for the ownership tests: generated cases, an oracle and a mock API server.
+//! Support for the ownership tests: generated cases and an oracle.
 
 pub mod oracle;
-pub mod server;
 pub mod world;

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ichor_fake_kubernetes::objects::{object_in, patched};
+use ichor_fake_kubernetes::resources::{self, CONFIG_MAP, KUSTOMIZATION, RESOURCE_SET, Resource};
+use ichor_fake_kubernetes::{Api, RequestFault};
 use ichor_gitops::tracking::{
     Answer, Answers, ArgoCdMark, FluxKind, FluxMark, INSTALLATION_ID, Next, Question, Subject,
     TRACKING_ID, Tracking, TrackingDecision, decide, track,
 };
+use ichor_k8s::DirectReader;
 use serde_json::{Value, json};
 
 use crate::support::oracle::{self, Expected};
-use crate::support::server::{Served, Server};
-use crate::support::world::{Case, Dice, api_group};
+use crate::support::world::{Case, Dice};
 
 const ARGOCD: &str = "argocd";
 const KUSTOMIZATIONS: &str =
@@ -83,8 +86,7 @@ async fn random_objects_match_the_oracle_over_http() {
     let mut dice = Dice::new(7);
     for number in 0..2000 {
         let case = Case::roll(&mut dice);
-        let server = Server::of(&case);
-        let decision = track(&server.reader(), &case.subject(), ARGOCD).await;
+        let (decision, _) = tracked_on(&case.server(), &case.subject()).await;
         oracle::decide(&case).check(&decision, || format!("case {number}: {case:#?}"));
     }
 }
@@ -122,29 +124,21 @@ const KUSTOMIZE: [(&str, &str); 2] = [
     ("kustomize.toolkit.fluxcd.io/namespace", "flux-system"),
 ];
 
-fn config(data: Value) -> Served {
-    Served::Object(json!({
-        "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": "argocd-cm", "namespace": "argocd"}, "data": data,
-    }))
+fn config(data: Value) -> Value {
+    object_in(CONFIG_MAP, ARGOCD, "argocd-cm", json!({"data": data}))
 }
 
-fn application() -> Served {
-    Served::Object(json!({
-        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
-        "metadata": {"name": "infra", "namespace": "argocd"},
-    }))
+fn application(namespace: &str) -> Value {
+    object_in(resources::APPLICATION, namespace, "infra", json!({}))
 }
 
-fn kustomization(more: Value) -> Served {
-    let mut object = json!({
-        "apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization",
-        "metadata": {"name": "infra", "namespace": "flux-system"}, "spec": {"interval": "5m"},
-    });
-    for (key, value) in more.as_object().unwrap() {
-        object[key] = value.clone();
-    }
-    Served::Object(object)
+/// `fields` are the target of the merge, so that their nulls stay.
+fn kustomization(fields: Value) -> Value {
+    let spec = json!({"spec": {"interval": "5m"}});
+    patched(
+        fields,
+        object_in(KUSTOMIZATION, "flux-system", "infra", spec),
+    )
 }
 
 fn inventory(ids: &[&str]) -> Value {
@@ -155,10 +149,43 @@ fn inventory(ids: &[&str]) -> Value {
     json!({"status": {"inventory": {"entries": entries}}})
 }
 
-async fn tracked(subject: &Subject, served: &[(&str, Served)]) -> (TrackingDecision, Vec<String>) {
-    let server = Server::new(served);
-    let decision = track(&server.reader(), subject, ARGOCD).await;
-    (decision, server.calls())
+/// A server without Flux, unless `objects` include one of its kinds.
+fn server(objects: &[Value]) -> Api {
+    let api = Api::default();
+    api.uninstall(KUSTOMIZATION.group());
+    for object in objects {
+        api.put(object.clone());
+    }
+    api
+}
+
+async fn tracked(subject: &Subject, objects: &[Value]) -> (TrackingDecision, Vec<String>) {
+    tracked_on(&server(objects), subject).await
+}
+
+/// The decision, and the paths that were read for it.
+async fn tracked_on(api: &Api, subject: &Subject) -> (TrackingDecision, Vec<String>) {
+    api.requests().clear();
+    let reader = DirectReader::with_deadline(api.client(), Duration::from_secs(1));
+    let decision = track(&reader, subject, ARGOCD).await;
+    for request in api.requests().iter() {
+        assert_eq!(request.method(), "GET");
+        let query = request.uri().query();
+        assert_eq!(query, None, "a direct read names no version");
+    }
+    (decision, api.paths())
+}
+
+/// The decision while the read of `path` fails.
+async fn tracked_with_fault(
+    subject: &Subject,
+    objects: &[Value],
+    path: &str,
+    fault: &RequestFault,
+) -> TrackingDecision {
+    let api = server(objects);
+    api.fail(path, fault.clone());
+    tracked_on(&api, subject).await.0
 }
 
 fn argocd(decision: &TrackingDecision) -> (String, ArgoCdMark) {
@@ -198,7 +225,7 @@ fn doubt(decision: &TrackingDecision, words: &[&str]) {
 
 #[tokio::test]
 async fn unmarked_object_reads_only_argocd_cm() {
-    for served in [vec![], vec![(CONFIG, config(json!({})))]] {
+    for served in [vec![], vec![config(json!({}))]] {
         let (decision, calls) = tracked(&machine(), &served).await;
         not_tracked(&decision);
         assert_eq!(calls, [CONFIG]);
@@ -207,7 +234,7 @@ async fn unmarked_object_reads_only_argocd_cm() {
 
 #[tokio::test]
 async fn annotated_object_needs_one_read() {
-    let served = [(CONFIG, config(json!({})))];
+    let served = [config(json!({}))];
     let (decision, calls) = tracked(&annotated(OWN_ID), &served).await;
     assert_eq!(
         argocd(&decision),
@@ -235,7 +262,7 @@ async fn copied_annotation_is_ignored() {
         "infra",
         "",
     ] {
-        let (decision, _) = tracked(&annotated(id), &[(CONFIG, config(json!({})))]).await;
+        let (decision, _) = tracked(&annotated(id), &[config(json!({}))]).await;
         not_tracked(&decision);
     }
 }
@@ -246,7 +273,7 @@ async fn without_argocd_cm_only_the_annotation_counts() {
     assert_eq!(argocd(&decision).1, ArgoCdMark::Annotation);
     assert_eq!(calls, [CONFIG]);
     let label = labelled(&[(INSTANCE, "infra")]);
-    let (decision, calls) = tracked(&label, &[(APPLICATION, application())]).await;
+    let (decision, calls) = tracked(&label, &[application(ARGOCD)]).await;
     not_tracked(&decision);
     assert_eq!(calls, [CONFIG]);
 }
@@ -265,9 +292,8 @@ async fn tracking_method_selects_the_mark_and_is_not_cached() {
         ("annotation", false),
         ("annotation+label", false),
     ] {
-        let served = [(
-            CONFIG,
-            config(json!({"application.resourceTrackingMethod": method})),
+        let served = [config(
+            json!({"application.resourceTrackingMethod": method}),
         )];
         let (decision, calls) = tracked(&label, &served).await;
         if by_label {
@@ -293,11 +319,11 @@ async fn tracking_method_selects_the_mark_and_is_not_cached() {
 #[tokio::test]
 async fn without_a_method_a_label_counts_if_its_application_exists() {
     let label = labelled(&[(INSTANCE, "infra")]);
-    let none = [(CONFIG, config(json!({})))];
+    let none = [config(json!({}))];
     let (decision, calls) = tracked(&label, &none).await;
     not_tracked(&decision);
     assert_eq!(calls[..2], [CONFIG, APPLICATION]);
-    let there = [(CONFIG, config(json!({}))), (APPLICATION, application())];
+    let there = [config(json!({})), application(ARGOCD)];
     let (decision, calls) = tracked(&label, &there).await;
     assert_eq!(argocd(&decision).0, "argocd/infra");
     assert_eq!(calls, [CONFIG, APPLICATION]);
@@ -311,13 +337,10 @@ async fn without_a_method_a_label_counts_if_its_application_exists() {
 
 #[tokio::test]
 async fn custom_label_key_replaces_the_default() {
-    let served = [(
-        CONFIG,
-        config(json!({
-            "application.resourceTrackingMethod": "label",
-            "application.instanceLabelKey": "example.com/app",
-        })),
-    )];
+    let served = [config(json!({
+        "application.resourceTrackingMethod": "label",
+        "application.instanceLabelKey": "example.com/app",
+    }))];
     let (decision, _) = tracked(&labelled(&[("example.com/app", "infra")]), &served).await;
     assert_eq!(argocd(&decision).0, "argocd/infra");
     let (decision, _) = tracked(&labelled(&[(INSTANCE, "infra")]), &served).await;
@@ -327,10 +350,10 @@ async fn custom_label_key_replaces_the_default() {
 #[tokio::test]
 async fn application_can_be_outside_the_argocd_namespace() {
     let id = "team-a_infra:ichor.maesh.dev/TalosMachine:default/m1";
-    let (decision, _) = tracked(&annotated(id), &[(CONFIG, config(json!({})))]).await;
+    let (decision, _) = tracked(&annotated(id), &[config(json!({}))]).await;
     assert_eq!(argocd(&decision).0, "team-a/infra");
     let path = "/apis/argoproj.io/v1alpha1/namespaces/team-a/applications/infra";
-    let served = [(CONFIG, config(json!({}))), (path, application())];
+    let served = [config(json!({})), application("team-a")];
     let (decision, calls) = tracked(&labelled(&[(INSTANCE, "team-a_infra")]), &served).await;
     assert_eq!(argocd(&decision).0, "team-a/infra");
     assert_eq!(calls[1], path);
@@ -338,7 +361,7 @@ async fn application_can_be_outside_the_argocd_namespace() {
 
 #[tokio::test]
 async fn different_installation_id_means_another_argocd() {
-    let served = [(CONFIG, config(json!({"installationID": "blue"})))];
+    let served = [config(json!({"installationID": "blue"}))];
     for (id, mark) in [
         (None, ArgoCdMark::Elsewhere),
         (Some("green"), ArgoCdMark::Elsewhere),
@@ -361,19 +384,16 @@ async fn different_installation_id_means_another_argocd() {
 
 #[tokio::test]
 async fn argocd_namespace_is_configurable() {
-    let path = "/api/v1/namespaces/gitops/configmaps/argocd-cm";
-    let server = Server::new(&[(path, config(json!({})))]);
-    let decision = track(&server.reader(), &annotated(OWN_ID), "gitops").await;
+    let api = server(&[object_in(CONFIG_MAP, "gitops", "argocd-cm", json!({}))]);
+    let reader = DirectReader::new(api.client());
+    let decision = track(&reader, &annotated(OWN_ID), "gitops").await;
+    assert_eq!(api.paths(), [CONFIG.replace("/argocd/", "/gitops/")]);
     assert_eq!(argocd(&decision).0, "gitops/infra");
 }
 
 #[tokio::test]
 async fn flux_labels_identify_the_owner() {
-    let (decision, calls) = tracked(
-        &labelled(&KUSTOMIZE),
-        &[(KUSTOMIZATIONS, kustomization(json!({})))],
-    )
-    .await;
+    let (decision, calls) = tracked(&labelled(&KUSTOMIZE), &[kustomization(json!({}))]).await;
     let owner = "flux-system/infra".to_owned();
     assert_eq!(
         flux(&decision),
@@ -382,13 +402,16 @@ async fn flux_labels_identify_the_owner() {
     assert_eq!(calls, [CONFIG, KUSTOMIZATIONS]);
 
     // A missing owner is assumed to be in another cluster, even if Flux is installed here.
-    let group = "/apis/kustomize.toolkit.fluxcd.io";
-    for served in [&[][..], &[(group, Served::Object(api_group("v1")))]] {
-        let (decision, _) = tracked(&labelled(&KUSTOMIZE), served).await;
+    let [absent, installed, unnamed] = [(); 3].map(|()| server(&[]));
+    installed.serve(KUSTOMIZATION);
+    unnamed.serve(KUSTOMIZATION);
+    unnamed.fail(KUSTOMIZATIONS, RequestFault::Status(404));
+    for api in [absent, installed, unnamed] {
+        let (decision, _) = tracked_on(&api, &labelled(&KUSTOMIZE)).await;
         assert_eq!(flux(&decision).2, FluxMark::Elsewhere);
     }
     for half in KUSTOMIZE {
-        let served = [(KUSTOMIZATIONS, kustomization(json!({})))];
+        let served = [kustomization(json!({}))];
         let (decision, calls) = tracked(&labelled(&[half]), &served).await;
         not_tracked(&decision);
         assert_eq!(calls, [CONFIG]);
@@ -406,7 +429,7 @@ async fn inventory_takes_precedence_over_labels() {
         (vec!["default_m1__TalosMachine"], false),
         (vec![], false),
     ] {
-        let served = [(KUSTOMIZATIONS, kustomization(inventory(&ids)))];
+        let served = [kustomization(inventory(&ids))];
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
         if counts {
             assert_eq!(flux(&decision).2, FluxMark::Inventory);
@@ -429,7 +452,7 @@ async fn empty_inventory_lists_nothing_and_missing_inventory_defers_to_labels() 
         (json!({}), true),
         (json!(null), true),
     ] {
-        let served = [(KUSTOMIZATIONS, kustomization(json!({"status": status})))];
+        let served = [kustomization(json!({"status": status}))];
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
         if counts {
             assert_eq!(flux(&decision).2, FluxMark::Labels);
@@ -445,7 +468,7 @@ async fn suspended_or_terminating_owner_still_counts() {
         json!({"spec": {"suspend": true}}),
         json!({"metadata": {"name": "infra", "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
     ] {
-        let served = [(KUSTOMIZATIONS, kustomization(more))];
+        let served = [kustomization(more)];
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
         assert_eq!(flux(&decision).0, FluxKind::Kustomization);
     }
@@ -455,33 +478,36 @@ async fn suspended_or_terminating_owner_still_counts() {
 async fn owner_with_another_api_version_is_found() {
     let older = KUSTOMIZATIONS.replace("/v1/", "/v1beta2/");
     let group = "/apis/kustomize.toolkit.fluxcd.io";
-    let versions = Served::Object(json!({
-        "kind": "APIGroup", "name": "kustomize.toolkit.fluxcd.io",
-        "versions": [{"version": "v1beta2"}], "preferredVersion": {"version": "v1beta2"},
-    }));
-    let served = [
-        (group, versions.clone()),
-        (older.as_str(), kustomization(json!({}))),
-    ];
-    let (decision, calls) = tracked(&labelled(&KUSTOMIZE), &served).await;
+    let api_version = "kustomize.toolkit.fluxcd.io/v1beta2";
+    let resource = Resource {
+        api_version,
+        ..KUSTOMIZATION
+    };
+    let api = server(&[]);
+    api.serve(resource);
+    api.put(object_in(resource, "flux-system", "infra", json!({})));
+    let (decision, calls) = tracked_on(&api, &labelled(&KUSTOMIZE)).await;
     assert_eq!(flux(&decision).0, FluxKind::Kustomization);
     assert_eq!(calls, [CONFIG, KUSTOMIZATIONS, group, older.as_str()]);
 
-    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(group, versions)]).await;
+    api.clear(resource);
+    let (decision, _) = tracked_on(&api, &labelled(&KUSTOMIZE)).await;
     assert_eq!(flux(&decision).2, FluxMark::Elsewhere);
-    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(group, Served::Status(500))]).await;
+    api.intercept(move |request| (request.uri() == group).then_some(RequestFault::Status(500)));
+    let (decision, _) = tracked_on(&api, &labelled(&KUSTOMIZE)).await;
     doubt(&decision, &["Kustomization flux-system/infra", "500"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_read_reports_the_object_and_the_cause() {
+    let body = |text: &str| RequestFault::Respond(200, text.into());
     let faults = [
-        (Served::Status(403), vec!["(403 Forbidden)"]),
-        (Served::Status(500), vec!["(500 InternalError)"]),
-        (Served::Hang, vec!["50ms"]),
-        (Served::Text("<html>"), vec!["expected value"]),
-        (Served::Object(json!([1])), vec!["metadata.name"]),
-        (Served::Object(json!({})), vec!["metadata.name"]),
+        (RequestFault::Status(403), vec!["(403 Forbidden)"]),
+        (RequestFault::Status(500), vec!["(500 InternalError)"]),
+        (RequestFault::Hang, vec!["1s"]),
+        (body("<html>"), vec!["expected value"]),
+        (body("[1]"), vec!["metadata.name"]),
+        (body("{}"), vec!["metadata.name"]),
     ];
     for (fault, words) in faults {
         let named = |read: &'static str| [vec![read], words.clone()].concat();
@@ -490,13 +516,13 @@ async fn failed_read_reports_the_object_and_the_cause() {
             annotated(OWN_ID),
             labelled(&[(INSTANCE, "infra")]),
         ] {
-            let (decision, _) = tracked(&subject, &[(CONFIG, fault.clone())]).await;
+            let decision = tracked_with_fault(&subject, &[], CONFIG, &fault).await;
             doubt(&decision, &named("ConfigMap argocd/argocd-cm"));
         }
-        let served = [(CONFIG, config(json!({}))), (APPLICATION, fault.clone())];
-        let (decision, _) = tracked(&labelled(&[(INSTANCE, "infra")]), &served).await;
+        let (label, served) = (labelled(&[(INSTANCE, "infra")]), [config(json!({}))]);
+        let decision = tracked_with_fault(&label, &served, APPLICATION, &fault).await;
         doubt(&decision, &named("Application argocd/infra"));
-        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(KUSTOMIZATIONS, fault)]).await;
+        let decision = tracked_with_fault(&labelled(&KUSTOMIZE), &[], KUSTOMIZATIONS, &fault).await;
         doubt(&decision, &named("Kustomization flux-system/infra"));
     }
 }
@@ -511,7 +537,7 @@ async fn unexpected_content_makes_ownership_unknown() {
             "\"guess\"",
         ),
     ] {
-        let (decision, _) = tracked(&annotated(OWN_ID), &[(CONFIG, config(data))]).await;
+        let (decision, _) = tracked(&annotated(OWN_ID), &[config(data)]).await;
         doubt(&decision, &["ConfigMap argocd/argocd-cm", word]);
     }
     for status in [
@@ -519,23 +545,20 @@ async fn unexpected_content_makes_ownership_unknown() {
         json!({"inventory": {"entries": {}}}),
         json!({"inventory": {"entries": [{"v": "v1"}]}}),
     ] {
-        let served = [(KUSTOMIZATIONS, kustomization(json!({"status": status})))];
+        let served = [kustomization(json!({"status": status}))];
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
         doubt(&decision, &["Kustomization flux-system/infra", "inventory"]);
     }
     // An object with no tracking label or annotation is untracked under any method.
     let strange = config(json!({"application.resourceTrackingMethod": "guess"}));
-    let (decision, _) = tracked(&machine(), &[(CONFIG, strange)]).await;
+    let (decision, _) = tracked(&machine(), &[strange]).await;
     not_tracked(&decision);
 }
 
 #[tokio::test]
 async fn known_owner_takes_precedence_over_a_failed_read() {
-    let served = [
-        (CONFIG, Served::Status(403)),
-        (KUSTOMIZATIONS, kustomization(json!({}))),
-    ];
-    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+    let (served, fault) = ([kustomization(json!({}))], RequestFault::Status(403));
+    let decision = tracked_with_fault(&labelled(&KUSTOMIZE), &served, CONFIG, &fault).await;
     assert_eq!(flux(&decision).0, FluxKind::Kustomization);
 }
 
@@ -549,10 +572,11 @@ async fn reads_run_concurrently_with_separate_deadlines() {
     }
     tokio::time::pause();
     let before = tokio::time::Instant::now();
-    let server = Server::hanging();
-    let decision = track(&server.reader(), &subject, ARGOCD).await;
+    let api = server(&[]);
+    api.fail("/", RequestFault::Hang);
+    let (decision, calls) = tracked_on(&api, &subject).await;
     doubt(&decision, &["ConfigMap argocd/argocd-cm", "1s"]);
-    assert_eq!(server.calls().len(), 3);
+    assert_eq!(calls.len(), 3);
     assert_eq!(before.elapsed().as_secs(), Duration::from_secs(1).as_secs());
 }
 
@@ -588,11 +612,13 @@ async fn a_resource_set_owns_the_objects_in_its_inventory() {
             "flux-system",
         ),
     ]);
-    let listing = |ids: &[&str]| {
-        let mut set = inventory(ids);
-        set["kind"] = json!("ResourceSet");
-        set["metadata"] = json!({"name": "infra"});
-        [(path, Served::Object(set))]
+    let listing = |ids| {
+        [object_in(
+            RESOURCE_SET,
+            "flux-system",
+            "infra",
+            inventory(ids),
+        )]
     };
     let served = listing(&["default_m1_ichor.maesh.dev_TalosMachine"]);
     let (decision, calls) = tracked(&subject, &served).await;
@@ -611,6 +637,6 @@ async fn a_resource_set_owns_the_objects_in_its_inventory() {
             .contains("resourceset.fluxcd.controlplane.io/name")
     );
 
-    let (decision, _) = tracked(&subject, &[(path, Served::Status(403))]).await;
+    let decision = tracked_with_fault(&subject, &[], path, &RequestFault::Status(403)).await;
     doubt(&decision, &["ResourceSet flux-system/infra", "403"]);
 }

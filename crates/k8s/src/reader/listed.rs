@@ -35,35 +35,27 @@ impl Resource for ListedMachine {
 
 #[cfg(test)]
 mod tests {
-    use kube::client::Body;
+    use ichor_fake_kubernetes::Api;
+    use ichor_fake_kubernetes::objects::{machine, patched};
     use serde_json::json;
 
     use crate::DirectReader;
 
     #[tokio::test]
     async fn machines_of_all_pages_lose_only_their_managed_fields() {
-        let machine = |name: &str| {
-            json!({
-                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-                "metadata": {"name": name, "annotations": {"a": "b"}, "managedFields": [{"manager": "kubectl"}]},
-                "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
-            })
-        };
-        let service = tower::service_fn(move |request: http::Request<Body>| {
-            let path = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default/talosmachines";
-            assert_eq!(request.uri().path(), path);
-            let page = if request.uri().query().unwrap().contains("continue=") {
-                json!({"metadata": {}, "items": [machine("a")]})
-            } else {
-                json!({"metadata": {"continue": "next"}, "items": [machine("b")]})
-            };
-            let response = http::Response::new(Body::from(page.to_string().into_bytes()));
-            std::future::ready(Ok::<_, std::convert::Infallible>(response))
-        });
-        let reader = DirectReader::new(kube::Client::new(service, "default"));
+        let metadata =
+            json!({"annotations": {"a": "b"}, "managedFields": [{"manager": "kubectl"}]});
+        let fields = json!({"metadata": metadata});
+        let stored = ["b", "a"].map(|name| patched(machine(name, "worker", 1), fields.clone()));
+        let api = Api::default();
+        let [b, a] = stored.map(|machine| api.put(machine)["metadata"].clone());
+        api.settings().page_size = Some(1);
+        let reader = DirectReader::new(api.client());
         let machines = reader.machines_of("default", "demo").await.unwrap();
         let listed: Vec<_> = machines.iter().map(|m| json!(m.metadata)).collect();
-        let expected = ["a", "b"].map(|name| json!({"name": name, "annotations": {"a": "b"}}));
+        let expected = [a, b].map(|metadata| patched(metadata, json!({"managedFields": null})));
         assert_eq!(listed, expected);
+        let path = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default/talosmachines";
+        assert_eq!(api.paths(), [path; 2]);
     }
 }

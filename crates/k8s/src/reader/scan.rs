@@ -58,30 +58,29 @@ impl DirectReader {
 
 #[cfg(test)]
 mod tests {
+    use ichor_fake_kubernetes::objects::object;
+    use ichor_fake_kubernetes::resources::POD;
+    use ichor_fake_kubernetes::{Api, Failure};
     use k8s_openapi::api::core::v1::Pod;
-    use kube::client::Body;
     use serde_json::json;
 
     use crate::DirectReader;
 
     #[tokio::test]
     async fn every_page_is_small_and_a_failed_page_fails_the_list() {
-        for (last_status, expected) in [(200, Some("ab")), (410, None)] {
-            let service = tower::service_fn(move |request: http::Request<Body>| {
-                let query: Vec<_> = request.uri().query().unwrap().split('&').collect();
-                assert!(query.contains(&"limit=100"), "{query:?}");
-                let (status, name, token) = if query.contains(&"continue=next") {
-                    (last_status, "b", "")
-                } else {
-                    (200, "a", "next")
-                };
-                let page = json!({"metadata": {"continue": token}, "items": [{"metadata": {"name": name}}]});
-                let body = Body::from(page.to_string().into_bytes());
-                std::future::ready(http::Response::builder().status(status).body(body))
-            });
-            let reader = DirectReader::new(kube::Client::new(service, "default"));
-            let names = reader.select(None, |pod: Pod| pod.metadata.name).await;
-            assert_eq!(names.ok().map(|all| all.concat()).as_deref(), expected);
-        }
+        let names: Vec<_> = (100..201).map(|n| n.to_string()).collect();
+        let api = Api::with_objects(names.iter().map(|name| object(POD, name, json!({}))));
+        let reader = DirectReader::new(api.client());
+        let list = || reader.select(None, |pod: Pod| pod.metadata.name);
+        assert_eq!(list().await.unwrap(), names);
+        assert_eq!(api.requests().len(), 2);
+        api.intercept(|request| {
+            let query = request.uri().query()?;
+            assert!(query.split('&').any(|pair| pair == "limit=100"), "{query}");
+            query
+                .contains("continue=")
+                .then(|| Failure::expired().into())
+        });
+        list().await.unwrap_err();
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
+use ichor_fake_kubernetes::{Failure, RequestFault};
 use ichor_k8s::DirectReader;
 use ichor_rules::deletion::{TargetHealth, declared_count, quorum};
 use ichor_rules::etcd::{
@@ -209,7 +210,7 @@ fn a_finalizer_makes_an_unapproved_control_plane_count() {
 
 #[test]
 fn count_reads_every_page_uncached_for_one_cluster() {
-    // The server returns 400 for a list with a resourceVersion, which a cache could serve, or
+    // `count` rejects a list with a resourceVersion, which a cache could serve, or
     // without a cluster selector. Each page has two machines.
     for n in [0, 1, 2, 3, 5] {
         let counted = count(&control_planes(n), "cp-1", Place::Admission);
@@ -218,62 +219,27 @@ fn count_reads_every_page_uncached_for_one_cluster() {
     }
 }
 
-#[test]
-fn failed_or_partial_list_fails_the_count() {
+#[tokio::test]
+async fn failed_or_partial_list_fails_the_count() {
     // C1, C2: a failed read is an error, never a partial or stale count.
-    let failing = |good_pages: usize| {
-        let (service, mut handle) = tower_test::mock::pair::<
-            http::Request<kube::client::Body>,
-            http::Response<kube::client::Body>,
-        >();
-        tokio::spawn(async move {
-            let mut page = 0;
-            while let Some((_, reply)) = handle.next_request().await {
-                let machine =
-                    support::machine(&control_plane(&format!("cp-{page}")), support::CLUSTER);
-                let (code, body) = if page < good_pages {
-                    (
-                        200,
-                        serde_json::json!({"kind": "TalosMachineList", "apiVersion": "ichor.maesh.dev/v1alpha1",
-                        "metadata": {"continue": "more"}, "items": [machine]}),
-                    )
-                } else {
-                    (
-                        410,
-                        serde_json::json!({"kind": "Status", "apiVersion": "v1", "status": "Failure",
-                        "code": 410, "reason": "Expired", "message": "the continue token is too old"}),
-                    )
-                };
-                page += 1;
-                let body = kube::client::Body::from(serde_json::to_vec(&body).unwrap());
-                reply.send_response(http::Response::builder().status(code).body(body).unwrap());
-            }
-        });
-        DirectReader::new(kube::Client::new(service, support::NAMESPACE))
-    };
     for good_pages in [0, 1, 2] {
-        let error = support::wait(async {
-            let reader = failing(good_pages);
-            reader.machines_of("default", "demo").await
-        })
-        .unwrap_err();
+        let (api, mut pages) = (support::server(&control_planes(5)), 0);
+        api.intercept(move |_| {
+            pages += 1;
+            (pages > good_pages).then(|| Failure::expired().into())
+        });
+        let reader = DirectReader::new(api.client());
+        let error = reader.machines_of("default", "demo").await.unwrap_err();
         assert!(error.to_string().contains("too old"), "{error}");
     }
 }
 
-#[test]
-fn count_times_out_if_the_api_server_hangs() {
-    let error = support::wait(async {
-        // Keep the handle, so that the request hangs without a response.
-        let (service, _handle) = tower_test::mock::pair::<
-            http::Request<kube::client::Body>,
-            http::Response<kube::client::Body>,
-        >();
-        let client = kube::Client::new(service, support::NAMESPACE);
-        let reader = DirectReader::with_deadline(client, std::time::Duration::from_millis(50));
-        reader.machines_of("default", "demo").await
-    })
-    .unwrap_err();
+#[tokio::test(start_paused = true)]
+async fn count_times_out_if_the_api_server_hangs() {
+    let api = support::server(&[]);
+    api.fail("/talosmachines", RequestFault::Hang);
+    let reader = DirectReader::new(api.client());
+    let error = reader.machines_of("default", "demo").await.unwrap_err();
     assert!(
         matches!(error, ichor_k8s::reader::ReadError::Timeout { .. }),
         "{error}"

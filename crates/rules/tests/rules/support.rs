@@ -1,22 +1,20 @@
-//! Test objects, assertions and an in-memory API server that serves lists.
+//! Test objects and assertions.
 
 pub mod etcd;
 
-use std::collections::BTreeMap;
-
-use http::{Request, Response};
 use ichor_api::cluster::Schedulable;
 use ichor_api::common::{Condition, set_condition};
 use ichor_api::conditions::{BlockedReason, JOINED, READY, SCHEDULABLE};
 use ichor_api::machine::{ClusterReference, RemovalStatus, RemovalStepStatus};
 use ichor_api::{ConditionStatus, MachineRole, TalosMachine, TalosMachineSpec, names};
+use ichor_fake_kubernetes::Api;
+use ichor_fake_kubernetes::resources::MACHINE;
 use ichor_k8s::DirectReader;
 use ichor_rules::count::Basis;
 use ichor_rules::{ApprovedControlPlanes, Check, Verdict};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::Client;
-use kube::client::Body;
+use serde_json::json;
 
 use crate::oracle::{Answer, Place, Record, Worker};
 
@@ -212,99 +210,38 @@ pub fn schedulable(word: &str) -> Schedulable {
     serde_json::from_value(serde_json::Value::from(word)).unwrap()
 }
 
-/// Serves list requests for TalosMachines from `machines`, `page` at a time.
-///
-/// Stricter than an API server, it returns 400 for anything but a consistent read of one cluster's
-/// machines. A `resourceVersion` in the query would allow a stale response.
-pub fn list_server(machines: Vec<TalosMachine>, page: usize) -> Client {
-    let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
-    tokio::spawn(async move {
-        while let Some((request, reply)) = handle.next_request().await {
-            let body = list_answer(&machines, page, &request);
-            let code = if body.get("items").is_some() {
-                200
-            } else {
-                400
-            };
-            let response = Response::builder()
-                .status(code)
-                .header("content-type", "application/json")
-                .body(Body::from(serde_json::to_vec(&body).unwrap()))
-                .unwrap();
-            reply.send_response(response);
-        }
-    });
-    Client::new(service, NAMESPACE)
+/// A server that lists the machines of `records`, two per page so that every count exercises paging.
+/// It also holds an approved control plane of another cluster, which must never count.
+pub fn server(records: &[Record]) -> Api {
+    let api = Api::with_objects(records.iter().map(|r| json!(machine(r, CLUSTER))));
+    api.put(json!(machine(
+        &control_plane("of-another-cluster"),
+        "other"
+    )));
+    api.settings().page_size = Some(2);
+    api
 }
 
-fn list_answer(
-    machines: &[TalosMachine],
-    page: usize,
-    request: &Request<Body>,
-) -> serde_json::Value {
-    let refuse = |why: &str| {
-        serde_json::json!({"kind": "Status", "apiVersion": "v1", "status": "Failure",
-            "code": 400, "reason": "BadRequest", "message": why})
-    };
-    if request.method() != http::Method::GET {
-        return refuse("this server can only be listed");
-    }
-    if request.uri().path()
-        != format!("/apis/ichor.maesh.dev/v1alpha1/namespaces/{NAMESPACE}/talosmachines")
-    {
-        return refuse("only TalosMachines of one namespace are served");
-    }
-    let query = request.uri().query().unwrap_or_default();
-    let value = |key: &str| {
-        query
-            .split('&')
-            .filter_map(|pair| pair.split_once('='))
-            .find(|(k, _)| *k == key)
-            .map(|(_, v)| v.replace("%3D", "=").replace("%2C", ","))
-    };
-    if value("resourceVersion").is_some() || value("resourceVersionMatch").is_some() {
-        return refuse("a list at a resourceVersion may be stale");
-    }
-    let selector = value("fieldSelector").unwrap_or_default();
-    let fields: BTreeMap<&str, &str> = selector
-        .split(',')
-        .filter_map(|field| field.split_once('='))
-        .collect();
-    let Some(cluster) = fields.get("spec.clusterRef.name") else {
-        return refuse("the list must name its cluster");
-    };
-    let role = fields.get("spec.role");
-    let of_cluster: Vec<&TalosMachine> = machines
-        .iter()
-        .filter(|m| m.spec.cluster_ref.name == *cluster)
-        .filter(|m| role.is_none_or(|role| m.spec.role.as_str() == *role))
-        .collect();
-    let from: usize = value("continue").map_or(0, |token| token.parse().unwrap());
-    let until = (from + page).min(of_cluster.len());
-    let token = (until < of_cluster.len()).then(|| until.to_string());
-    serde_json::json!({
-        "kind": "TalosMachineList",
-        "apiVersion": "ichor.maesh.dev/v1alpha1",
-        "metadata": {"resourceVersion": "7", "continue": token.unwrap_or_default()},
-        "items": &of_cluster[from..until],
-    })
-}
-
-/// Counts `records` through a [`DirectReader`] and the in-memory server, two per page so that every
-/// count exercises paging. The server also holds an approved control plane of another cluster,
-/// which must never count.
+/// Counts `records` through a [`DirectReader`], which must make consistent reads of one cluster.
 pub fn count(records: &[Record], target: &str, place: Place<'_>) -> ApprovedControlPlanes {
-    wait(async {
-        let mut machines: Vec<_> = records.iter().map(|r| machine(r, CLUSTER)).collect();
-        machines.insert(0, machine(&control_plane("of-another-cluster"), "other"));
-        let reader = DirectReader::new(list_server(machines, 2));
+    let api = server(records);
+    let read = wait(async {
+        let reader = DirectReader::new(api.client());
         let read = reader.machines_with_role(NAMESPACE, CLUSTER, MachineRole::ControlPlane);
-        ichor_rules::count::count(&read.await.unwrap(), target, basis(place))
-    })
+        read.await.unwrap()
+    });
+    for request in api.requests().iter() {
+        assert_eq!(request.method(), "GET");
+        assert_eq!(request.uri().path(), MACHINE.path(NAMESPACE));
+        let query = request.uri().query().unwrap();
+        assert!(!query.contains("resourceVersion"), "may be stale: {query}");
+        assert!(query.contains("spec.clusterRef.name%3Ddemo"), "{query}");
+    }
+    ichor_rules::count::count(&read, target, basis(place))
 }
 
 /// Runs `work` to completion.
-pub fn wait<T>(work: impl Future<Output = T>) -> T {
+fn wait<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()

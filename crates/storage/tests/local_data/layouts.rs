@@ -1,13 +1,15 @@
 //! Layouts in which a healthy status does not mean that another copy exists.
 
+use ichor_fake_kubernetes::resources::{
+    CEPH_CLUSTER, CEPH_FILESYSTEM, CEPH_OBJECT_STORE, CEPH_POOL, LONGHORN_NODE, LONGHORN_REPLICA,
+    LONGHORN_SHARD, LONGHORN_VOLUME, POD,
+};
 use ichor_rules::evacuation::Evacuation;
 use ichor_storage::Answer::{self, Lost, NotChecked, Safe};
 use ichor_storage::local_data;
 use serde_json::{Value, json};
 
-use super::{CEPH, DISKS, REPLICAS, World, ceph_blocks, ceph_status, csi, disks, rook_pod};
-
-const ROOK_PODS: &str = "/api/v1/namespaces/rook-ceph/pods";
+use super::{World, ceph_blocks, ceph_status, csi, disks, rook_pod};
 
 fn answers(world: World) -> Vec<Answer> {
     let seen = world.seen();
@@ -23,9 +25,8 @@ fn daemon(app: &str, id: &str, node: &str, ready: &str) -> Value {
 
 fn ceph(volumes: &[Value]) -> World {
     World::new(volumes)
-        .with("/apis/ceph.rook.io", json!({}))
-        .with(CEPH, json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}, "status": {"ceph": ceph_status(0)}}]))
-        .with(ROOK_PODS, json!([daemon("osd", "7", "worker-1", "True"), daemon("osd", "8", "worker-2", "True"), daemon("osd", "9", "worker-3", "True")]))
+        .with(CEPH_CLUSTER, json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}, "status": {"ceph": ceph_status(0)}}]))
+        .with(POD, json!([daemon("osd", "7", "worker-1", "True"), daemon("osd", "8", "worker-2", "True"), daemon("osd", "9", "worker-3", "True")]))
 }
 
 #[test]
@@ -33,34 +34,31 @@ fn only_declared_pools_that_span_hosts_are_safe() {
     let mut volume = csi("db", "rook-ceph.rbd.csi.ceph.com", &[]);
     volume["spec"]["csi"]["volumeAttributes"] = json!({"pool": "p"});
     let size = |size: u8| json!({"replicated": {"size": size}});
-    for (plural, name, spec, expected) in [
-        ("cephblockpools", "p", size(3), Safe),
+    for (resource, name, spec, expected) in [
+        (CEPH_POOL, "p", size(3), Safe),
         (
-            "cephblockpools",
+            CEPH_POOL,
             "p",
             json!({"replicated": {"size": 0}, "erasureCoded": {"dataChunks": 1, "codingChunks": 1}}),
             Safe,
         ),
-        ("cephblockpools", "other", size(3), NotChecked),
-        ("cephblockpools", "other", size(1), Lost),
+        (CEPH_POOL, "other", size(3), NotChecked),
+        (CEPH_POOL, "other", size(1), Lost),
         (
-            "cephblockpools",
+            CEPH_POOL,
             "p",
             json!({"failureDomain": "osd", "replicated": {"size": 3}}),
             Lost,
         ),
         (
-            "cephfilesystems",
+            CEPH_FILESYSTEM,
             "f",
             json!({"metadataPool": size(3), "dataPools": [size(3), size(1)]}),
             Lost,
         ),
-        ("cephobjectstores", "o", json!({"dataPool": size(1)}), Lost),
+        (CEPH_OBJECT_STORE, "o", json!({"dataPool": size(1)}), Lost),
     ] {
-        let world = |pools| {
-            ceph(std::slice::from_ref(&volume))
-                .with(&format!("/apis/ceph.rook.io/v1/{plural}"), pools)
-        };
+        let world = |pools| ceph(std::slice::from_ref(&volume)).with(resource, pools);
         let pools = json!([{"metadata": {"namespace": "rook-ceph", "name": name}, "spec": spec}]);
         // The two other hosts cannot take three copies.
         let moves = (expected == Lost).then(|| {
@@ -81,7 +79,7 @@ fn only_declared_pools_that_span_hosts_are_safe() {
 
 fn pool(spec: &Value) -> World {
     let pools = json!([{"metadata": {"namespace": "rook-ceph", "name": "p"}, "spec": spec}]);
-    ceph(&[]).with("/apis/ceph.rook.io/v1/cephblockpools", pools)
+    ceph(&[]).with(CEPH_POOL, pools)
 }
 
 #[test]
@@ -146,7 +144,7 @@ fn a_host_counts_while_its_node_exists() {
             daemon("osd", "9", "worker-3", "True"),
             other
         ]);
-        let world = pool(&json!({"replicated": {"size": 2}})).with(ROOK_PODS, osds);
+        let world = pool(&json!({"replicated": {"size": 2}})).with(POD, osds);
         assert_eq!(world.seen().pools.is_empty(), fits, "{other}");
     }
 }
@@ -157,7 +155,7 @@ fn the_consent_for_redundancy_and_that_for_data_are_separate() {
     let mut status = ceph_status(0);
     status["details"] = json!({"PG_DEGRADED": {"message": "degraded"}});
     let cluster = json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}, "status": {"ceph": status}}]);
-    let mut seen = pool(&spec).with(CEPH, cluster).seen();
+    let mut seen = pool(&spec).with(CEPH_CLUSTER, cluster).seen();
     for (accepted, passes) in [
         ("rook-ceph/rook,rook-ceph/p", false),
         ("rook-ceph/p:redundancy", false),
@@ -178,23 +176,29 @@ fn the_consent_for_redundancy_and_that_for_data_are_separate() {
 #[test]
 fn a_store_without_volumes_is_found_by_its_own_objects() {
     let alone = ceph(&[])
-        .with(ROOK_PODS, json!([daemon("osd", "7", "worker-1", "True")]))
+        .with(POD, json!([daemon("osd", "7", "worker-1", "True")]))
         .seen();
     assert_eq!(
         (&*alone.kept[0].claim, alone.evacuations),
         ("rook-ceph/rook", vec![Evacuation::Nowhere])
     );
-    assert_eq!(answers(ceph(&[]).with(CEPH, 403.into())), [NotChecked]);
     assert_eq!(
-        ceph(&[]).with(CEPH, 500.into()).kept(),
+        answers(ceph(&[]).with(CEPH_CLUSTER, 403.into())),
+        [NotChecked]
+    );
+    assert_eq!(
+        ceph(&[]).with(CEPH_CLUSTER, 500.into()).kept(),
         ["cephclusters.ceph.rook.io"]
     );
 
     let replica = json!({"metadata": {"namespace": "work"}, "spec": {"volumeName": "v", "nodeID": "worker-1", "healthyAt": "t"}});
     let longhorn = || {
         World::new(&[])
-            .with("/apis/longhorn.io", json!({}))
-            .with(REPLICAS, json!([replica]))
+            .with(
+                LONGHORN_NODE,
+                disks("worker-2", "True", "2026-01-02T00:00:00Z"),
+            )
+            .with(LONGHORN_REPLICA, json!([replica]))
     };
     assert_eq!(longhorn().kept(), ["work/v"]);
     assert_eq!(
@@ -207,7 +211,7 @@ fn a_store_without_volumes_is_found_by_its_own_objects() {
     let mut closed = disks("worker-2", "True", "2026-01-02T00:00:00Z");
     closed[0]["spec"] = json!({"allowScheduling": false});
     assert_eq!(
-        longhorn().with(DISKS, closed).seen().evacuations,
+        longhorn().with(LONGHORN_NODE, closed).seen().evacuations,
         [Evacuation::Nowhere]
     );
 }
@@ -243,10 +247,10 @@ fn an_erasure_coded_longhorn_volume_needs_its_data_chunks_elsewhere() {
     for (state, expected) in [("normal", Safe), ("failed", Lost)] {
         let shard = |node, state| json!({"spec": {"shardGroupName": "db", "nodeID": node, "diskUUID": node}, "status": {"state": state}});
         let volume = json!({"kind": "Volume", "metadata": {"name": "db"}, "spec": {"dataLayout": {"type": "sharded", "dataChunks": 2}}});
-        let world = World::new(&[csi("db", "driver.longhorn.io", &[])])
-            .with("/apis/longhorn.io/v1beta2/volumes", json!([volume]))
+        let world = World::longhorn()
+            .with(LONGHORN_VOLUME, json!([volume]))
             .with(
-                "/apis/longhorn.io/v1beta2/shards",
+                LONGHORN_SHARD,
                 json!([
                     shard("worker-1", "normal"),
                     shard("worker-2", "normal"),

@@ -4,30 +4,20 @@
 
 mod layouts;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-
-use http::{Request, Response};
 use ichor_api::conditions::BlockedReason;
+use ichor_fake_kubernetes::objects::patched;
+use ichor_fake_kubernetes::resources::{
+    CEPH_CLUSTER, DISK_POOL, LONGHORN_NODE, LONGHORN_REPLICA, NODE, POD, Resource, VOLUME,
+};
+use ichor_fake_kubernetes::{Api, RequestFault, items};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::Verdict;
 use ichor_storage::{Seen, cannot_tell, local_data, read};
 use jiff::{SignedDuration, Timestamp};
-use kube::Client;
-use kube::client::Body;
 use serde_json::{Value, json};
 
-const VOLUMES: &str = "/api/v1/persistentvolumes";
-const PODS: &str = "/api/v1/namespaces/work/pods";
-const DISKS: &str = "/apis/longhorn.io/v1beta2/nodes";
-const NODES: &str = "/api/v1/nodes";
-const REPLICAS: &str = "/apis/longhorn.io/v1beta2/replicas";
-const CEPH: &str = "/apis/ceph.rook.io/v1/cephclusters";
-const POOLS: &str = "/apis/openebs.io/v1beta2/diskpools";
-
-/// The response for each path: the items of a list, an object, or a status code.
-struct World(BTreeMap<String, Value>);
+struct World(Api);
 
 impl World {
     /// Node worker-1, and these volumes.
@@ -35,48 +25,41 @@ impl World {
         let node = json!({"metadata": {"name": "worker-1", "labels": {
             "kubernetes.io/hostname": "rack-7", "storage/id": "seven",
             "topology.kubernetes.io/zone": "fsn1"}}});
-        Self(BTreeMap::new())
-            .with(DISKS, disks("worker-2", "True", "2026-01-02T00:00:00Z"))
-            .with(
-                NODES,
-                json!([node, {"metadata": {"name": "worker-2"}, "status": ready("True")}]),
-            )
-            .with(VOLUMES, json!(volumes))
-            .with(PODS, json!([]))
+        let nodes = json!([node, {"metadata": {"name": "worker-2"}, "status": ready("True")}]);
+        let world = Self(Api::default()).with(NODE, nodes);
+        world.with(VOLUME, json!(volumes))
     }
 
-    fn with(mut self, path: &str, value: Value) -> Self {
-        self.0.insert(path.to_owned(), value);
+    /// Longhorn with a ready disk on worker-2, and the volume `db`.
+    fn longhorn() -> Self {
+        let disks = disks("worker-2", "True", "2026-01-02T00:00:00Z");
+        Self::new(&[csi("db", "driver.longhorn.io", &[])]).with(LONGHORN_NODE, disks)
+    }
+
+    /// Replaces the objects of one kind with a list, or makes its list fail with a status code.
+    fn with(self, resource: Resource, objects: Value) -> Self {
+        self.0.serve(resource);
+        self.0.clear(resource);
+        for (index, object) in items(&objects).iter().enumerate() {
+            let defaults = json!({"apiVersion": resource.api_version, "kind": resource.kind,
+                "metadata": {"name": format!("object-{index}")}});
+            self.0.put(patched(defaults, object.clone()));
+        }
+        if let Some(code) = objects.as_u64() {
+            let path = format!("{}/{}", resource.api_version, resource.plural);
+            self.0
+                .fail(&path, RequestFault::Status(code.try_into().unwrap()));
+        }
         self
     }
 
     /// The result of the read, and the paths that it requested.
-    fn read(self) -> (Result<Seen, ReadError>, Vec<String>) {
-        let calls = Arc::new(Mutex::new(Vec::new()));
-        let noted = calls.clone();
-        let service = tower::service_fn(move |request: Request<Body>| {
-            let uri = request.uri();
-            noted.lock().unwrap().push(uri.path().to_owned());
-            let (code, body) = answer(self.0.get(uri.path()), uri.query().unwrap_or_default());
-            let response = Response::builder().status(code).body(Body::from(body));
-            async move { Ok::<_, tower::BoxError>(response.unwrap()) }
-        });
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .build()
-            .unwrap();
-        let seen = runtime.block_on(async {
-            let reader = DirectReader::new(Client::new(service, "default"));
-            let identity = json!({"hardwareUUID": "abc", "formerNodeNames": ["former"]});
-            read(
-                &reader,
-                "worker-1",
-                &serde_json::from_value(identity).unwrap(),
-            )
-            .await
-        });
-        let calls = calls.lock().unwrap().clone();
-        (seen, calls)
+    #[tokio::main(flavor = "current_thread")]
+    async fn read(self) -> (Result<Seen, ReadError>, Vec<String>) {
+        let reader = DirectReader::new(self.0.client());
+        let identity = json!({"hardwareUUID": "abc", "formerNodeNames": ["former"]});
+        let identity = serde_json::from_value(identity).unwrap();
+        (read(&reader, "worker-1", &identity).await, self.0.paths())
     }
 
     fn seen(self) -> Seen {
@@ -95,47 +78,14 @@ fn ready(status: &str) -> Value {
     json!({"conditions": [{"type": "Ready", "status": status}]})
 }
 
-fn answer(at: Option<&Value>, query: &str) -> (u16, Vec<u8>) {
-    let status = |code: u64| {
-        json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code,
-            "reason": "", "message": "as staged"})
-    };
-    let (code, body) = match at {
-        None => (404, status(404)),
-        Some(Value::Number(code)) => (code.as_u64().unwrap(), status(code.as_u64().unwrap())),
-        Some(Value::Array(items)) => {
-            let from: usize = query
-                .split('&')
-                .find_map(|pair| pair.strip_prefix("continue="))
-                .map_or(0, |token| token.parse().unwrap());
-            let until = items.len().min(from + 1000);
-            let more = if until < items.len() {
-                until.to_string()
-            } else {
-                String::new()
-            };
-            (
-                200,
-                json!({"kind": "List", "apiVersion": "v1", "metadata": {"continue": more},
-                    "items": items[from..until]}),
-            )
-        }
-        Some(object) => (200, object.clone()),
-    };
-    (u16::try_from(code).unwrap(), body.to_string().into_bytes())
-}
-
 /// A volume bound to claim `work/NAME`.
 fn volume(name: &str, spec: Value) -> Value {
-    let mut volume = json!({
+    let volume = json!({
         "metadata": {"name": format!("pv-{name}")},
         "spec": {"claimRef": {"namespace": "work", "name": name}},
         "status": {"phase": "Bound"},
     });
-    for (key, value) in spec.as_object().unwrap() {
-        volume["spec"][key] = value.clone();
-    }
-    volume
+    patched(volume, json!({"spec": spec}))
 }
 
 /// A node affinity that matches any of `terms`, each a label and its values.
@@ -205,7 +155,7 @@ fn volume_is_local_if_only_this_node_can_access_it() {
     ]);
     assert_eq!(
         world.kept(),
-        ["by-hostname", "by-a-label", "topolvm", "openebs", "of-two"]
+        ["by-a-label", "by-hostname", "of-two", "openebs", "topolvm"]
             .map(|name| format!("work/{name}"))
     );
 }
@@ -215,7 +165,7 @@ fn host_path_without_affinity_is_local_to_its_pods_node() {
     let path = json!({"hostPath": {"path": "/var/data"}});
     let volumes = [volume("here", path.clone()), volume("there", path)];
     let pods = json!([pod("a", "here", "worker-1"), pod("b", "there", "worker-2")]);
-    assert_eq!(World::new(&volumes).with(PODS, pods).kept(), ["work/here"]);
+    assert_eq!(World::new(&volumes).with(POD, pods).kept(), ["work/here"]);
 }
 
 #[test]
@@ -244,7 +194,7 @@ fn local_data_blocks_until_its_loss_is_accepted_by_name() {
         pod("db-0", "db", "worker-1"),
         pod("db-1", "other", "worker-1")
     ]);
-    let mut seen = World::new(&volumes).with(PODS, pods).seen();
+    let mut seen = World::new(&volumes).with(POD, pods).seen();
     let check = local_data("worker-1", &seen, "");
     assert_eq!(check.verdict, Verdict::Wait);
     assert_eq!(check.reason, Some(BlockedReason::LocalData));
@@ -283,12 +233,8 @@ fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
     let (at, no) = ("2026-01-01T00:00:00Z", "");
     let here = replica("worker-1", at, no);
     let check = |replicas: &[&Value]| {
-        let world = World::new(&[csi("db", "driver.longhorn.io", &[])]);
-        local_data(
-            "worker-1",
-            &world.with(REPLICAS, json!(replicas)).seen(),
-            "",
-        )
+        let world = World::longhorn().with(LONGHORN_REPLICA, json!(replicas));
+        local_data("worker-1", &world.seen(), "")
     };
     assert!(check(&[&here, &replica("worker-2", at, no)]).passes());
     assert!(check(&[&replica("worker-2", at, no)]).passes());
@@ -317,11 +263,8 @@ fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
             "status": {"ceph": {"health": "HEALTH_WARN", "details": details,
                 "lastChecked": Timestamp::now().to_string()}}});
         let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
-            .with(CEPH, json!([cluster]))
-            .with(
-                "/api/v1/namespaces/rook-ceph/pods",
-                json!([disk, rook_pod("osd", "worker-3", "True")]),
-            );
+            .with(CEPH_CLUSTER, json!([cluster]))
+            .with(POD, json!([disk, rook_pod("osd", "worker-3", "True")]));
         local_data("worker-1", &world.seen(), "")
     };
     let runs = || disk("worker-1".into(), "rack-7");
@@ -343,13 +286,10 @@ fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
     // The Rook operator is down.
     let silent = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
         .with(
-            CEPH,
+            CEPH_CLUSTER,
             json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}}]),
         )
-        .with(
-            "/api/v1/namespaces/rook-ceph/pods",
-            json!([runs(), rook_pod("osd", "worker-3", "True")]),
-        );
+        .with(POD, json!([runs(), rook_pod("osd", "worker-3", "True")]));
     assert!(!local_data("worker-1", &silent.seen(), "").passes());
 }
 
@@ -363,8 +303,7 @@ fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
         let mut volumes = ["one", "three"].map(|n| csi(n, "io.openebs.csi-mayastor", &[]));
         volumes[0]["spec"]["csi"]["volumeAttributes"] = json!({"repl": "1"});
         volumes[1]["spec"]["csi"]["volumeAttributes"] = json!({"repl": "3"});
-        let world = World::new(&volumes).with("/api/v1/namespaces/openebs/pods", json!([]));
-        world.with(POOLS, json!(pools)).kept()
+        World::new(&volumes).with(DISK_POOL, json!(pools)).kept()
     };
     let other = pool("worker-2", 9, "Online");
     assert_eq!(
@@ -383,20 +322,29 @@ fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
 
 #[test]
 fn missing_store_is_not_an_error_and_failing_store_is_reported() {
-    let world = || World::new(&[csi("db", "driver.longhorn.io", &[])]);
+    let world = World::longhorn;
     assert_eq!(world().kept(), ["work/db"]);
+    let uninstalled = world();
+    uninstalled.0.uninstall("longhorn.io");
+    assert_eq!(uninstalled.kept(), ["work/db"]);
     // Served in another version only.
-    let group = json!({"versions": [{"version": "v1"}], "preferredVersion": {"version": "v1"}});
     let replica = json!({"spec": {"volumeName": "db", "nodeID": "worker-1", "healthyAt": "x"}});
-    let newer = world()
-        .with("/apis/longhorn.io", group)
-        .with("/apis/longhorn.io/v1/replicas", json!([replica]));
-    let seen = newer.seen();
-    assert_eq!(seen, world().with(REPLICAS, json!([replica])).seen());
+    let newer = world();
+    newer.0.uninstall("longhorn.io");
+    let [nodes, replicas] = [LONGHORN_NODE, LONGHORN_REPLICA].map(|resource| Resource {
+        api_version: "longhorn.io/v1",
+        ..resource
+    });
+    let newer = newer.with(nodes, disks("worker-2", "True", "2026-01-02T00:00:00Z"));
+    let seen = newer.with(replicas, json!([replica])).seen();
+    assert_eq!(
+        seen,
+        world().with(LONGHORN_REPLICA, json!([replica])).seen()
+    );
     assert_ne!(seen, world().seen());
-    let forbidden = world().with(REPLICAS, 403.into()).seen();
+    let forbidden = world().with(LONGHORN_REPLICA, 403.into()).seen();
     assert!(forbidden.kept.is_empty(), "{forbidden:?}");
-    let failing = world().with(REPLICAS, 503.into()).seen();
+    let failing = world().with(LONGHORN_REPLICA, 503.into()).seen();
     for check in [
         cannot_tell("worker-1", &forbidden),
         local_data("worker-1", &failing, ""),
@@ -408,23 +356,24 @@ fn missing_store_is_not_an_error_and_failing_store_is_reported() {
 
 #[test]
 fn missing_permission_is_reported_and_api_failure_is_an_error() {
-    let seen = World::new(&[]).with(VOLUMES, 403.into()).seen();
+    let seen = World::new(&[]).with(VOLUME, 403.into()).seen();
     assert!(seen.unseen[0].contains("persistentvolumes"), "{seen:?}");
     let blind = local_data("worker-1", &seen, "");
     insta::assert_snapshot!(format!("{blind}\n{}", cannot_tell("worker-1", &seen)));
-    let (failed, _) = World::new(&[]).with(VOLUMES, 500.into()).read();
+    let (failed, _) = World::new(&[]).with(VOLUME, 500.into()).read();
     assert!(failed.is_err());
 }
 
 #[test]
-fn volumes_are_listed_with_one_call_per_thousand() {
+fn volumes_are_listed_with_one_call_per_hundred() {
     let (_, calls) = World::new(&[]).read();
+    let (list, nodes) = ("/api/v1/persistentvolumes", "/api/v1/nodes");
     let groups = [
         "/apis/longhorn.io",
         "/apis/ceph.rook.io",
         "/apis/openebs.io",
     ];
-    assert_eq!(calls, [&[VOLUMES], &groups[..]].concat());
+    assert_eq!(calls, [&[list], &groups[..]].concat());
     let volumes: Vec<Value> = (0..2500)
         .map(|i| local(&i.to_string(), &[("kubernetes.io/hostname", &["worker-2"])]))
         .collect();
@@ -434,7 +383,7 @@ fn volumes_are_listed_with_one_call_per_thousand() {
         (seen.kept.len(), seen.unseen.len(), seen.others.len()),
         (0, 0, 2500)
     );
-    assert_eq!(calls, [&[VOLUMES; 3], &groups[..], &[NODES]].concat());
+    assert_eq!(calls, [&[list; 25], &groups[..], &[nodes]].concat());
 }
 
 /// A Rook pod of `app` on `node`, with the Ready condition `status`.
@@ -452,8 +401,8 @@ fn ceph_blocks(spec: Value, status: Value, pods: &[Value]) -> bool {
     let cluster = json!({"metadata": {"namespace": "rook-ceph", "name": "rook"},
         "spec": spec, "status": {"ceph": status}});
     let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
-        .with(CEPH, json!([cluster]))
-        .with("/api/v1/namespaces/rook-ceph/pods", json!(pods));
+        .with(CEPH_CLUSTER, json!([cluster]))
+        .with(POD, json!(pods));
     world.kept().contains(&"rook-ceph/rook".to_owned())
 }
 
@@ -494,9 +443,8 @@ fn mayastor_keeps(attributes: Value, here: Value, other: Value) -> Vec<String> {
     let mut volume = csi("db", "io.openebs.csi-mayastor", &[]);
     volume["spec"]["csi"]["volumeAttributes"] = attributes;
     World::new(&[volume])
-        .with("/api/v1/namespaces/openebs/pods", json!([]))
         .with(
-            POOLS,
+            DISK_POOL,
             json!([pool("worker-1", here), pool("worker-2", other)]),
         )
         .kept()
@@ -534,8 +482,9 @@ fn a_longhorn_replica_counts_only_on_a_ready_node() {
     let replicas = ["worker-1", "worker-2"]
         .map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "diskID": node, "healthyAt": "x"}}));
     let world = |nodes: Value| {
-        let world = World::new(&[csi("db", "driver.longhorn.io", &[])]);
-        world.with(REPLICAS, json!(replicas)).with(NODES, nodes)
+        World::longhorn()
+            .with(LONGHORN_REPLICA, json!(replicas))
+            .with(NODE, nodes)
     };
     assert_eq!(world(json!([])).kept(), ["work/db"]);
     let unready = json!([{"metadata": {"name": "worker-2"}, "status": ready("Unknown")}]);
@@ -545,16 +494,16 @@ fn a_longhorn_replica_counts_only_on_a_ready_node() {
 
 #[test]
 fn a_bound_volume_that_its_store_does_not_report_blocks() {
-    for (driver, path, store) in [
-        ("driver.longhorn.io", REPLICAS, "Longhorn"),
-        ("io.openebs.csi-mayastor", POOLS, "Mayastor"),
+    for (driver, resource, store) in [
+        ("driver.longhorn.io", LONGHORN_REPLICA, "Longhorn"),
+        ("io.openebs.csi-mayastor", DISK_POOL, "Mayastor"),
     ] {
         let mut released = csi("old", driver, &[]);
         released["status"]["phase"] = "Released".into();
         released["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
         let volumes = [csi("db", driver, &[]), released];
         for response in [json!([]), json!(404)] {
-            let seen = World::new(&volumes).with(path, response).seen();
+            let seen = World::new(&volumes).with(resource, response).seen();
             let check = local_data("worker-1", &seen, "");
             assert_eq!(check.reason, Some(BlockedReason::LocalData));
             assert!(check.message.contains(store), "{check}");
@@ -587,8 +536,7 @@ fn disks(uuid: &str, status: &str, since: &str) -> Value {
 #[test]
 fn a_longhorn_replica_counts_only_on_a_disk_that_is_ready_in_this_installation() {
     let replicas = ["worker-1", "worker-2"].map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "diskID": node, "healthyAt": "x"}}));
-    let world =
-        || World::new(&[csi("db", "driver.longhorn.io", &[])]).with(REPLICAS, json!(replicas));
+    let world = || World::longhorn().with(LONGHORN_REPLICA, json!(replicas));
     assert_eq!(world().seen().volumes()[0].other_copies, ["worker-2"]);
     let manager = |status: &str, minutes| {
         let mut hosts = disks("worker-2", "True", "2026-01-02T00:00:00Z");
@@ -597,7 +545,10 @@ fn a_longhorn_replica_counts_only_on_a_disk_that_is_ready_in_this_installation()
             json!([{"type": "Ready", "status": status, "lastTransitionTime": since.to_string()}]);
         hosts
     };
-    assert_eq!(world().with(DISKS, manager("True", 3)).kept(), [""; 0]);
+    assert_eq!(
+        world().with(LONGHORN_NODE, manager("True", 3)).kept(),
+        [""; 0]
+    );
     for reported in [
         disks("new", "True", "2026-01-02T00:00:00Z"),
         disks("worker-2", "False", "2026-01-02T00:00:00Z"),
@@ -606,9 +557,9 @@ fn a_longhorn_replica_counts_only_on_a_disk_that_is_ready_in_this_installation()
         json!([]),
         json!(503),
     ] {
-        assert_eq!(world().with(DISKS, reported).kept(), ["work/db"]);
+        assert_eq!(world().with(LONGHORN_NODE, reported).kept(), ["work/db"]);
     }
-    let forbidden = world().with(DISKS, 403.into()).seen();
+    let forbidden = world().with(LONGHORN_NODE, 403.into()).seen();
     assert_eq!((forbidden.unseen.len(), forbidden.volumes().len()), (1, 0));
 }
 
@@ -618,7 +569,7 @@ fn volumes_of_earlier_node_names_are_local() {
         .map(|name| local(name, &[("kubernetes.io/hostname", &[name])]));
     let nodes = [("stale", "ABC"), ("other", "DEF")].map(|(name, uuid)| json!({"metadata": {"name": name}, "status": {"nodeInfo": {"systemUUID": uuid}}}));
     assert_eq!(
-        World::new(&volumes).with(NODES, json!(nodes)).kept(),
+        World::new(&volumes).with(NODE, json!(nodes)).kept(),
         ["work/former", "work/stale"]
     );
 }
@@ -628,10 +579,13 @@ fn a_rook_volume_without_a_ceph_cluster_or_any_osd_pod_blocks() {
     let world = || World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])]);
     assert_eq!(world().kept(), ["work/db"]);
     let cluster = |spec: Value| json!([{"metadata": {"namespace": "work"}, "spec": spec}]);
-    assert_eq!(world().with(CEPH, cluster(json!({}))).kept(), ["work/db"]);
+    assert_eq!(
+        world().with(CEPH_CLUSTER, cluster(json!({}))).kept(),
+        ["work/db"]
+    );
     assert_eq!(
         world()
-            .with(CEPH, cluster(json!({"external": {"enable": true}})))
+            .with(CEPH_CLUSTER, cluster(json!({"external": {"enable": true}})))
             .kept(),
         [""; 0]
     );

@@ -4,16 +4,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{Request, Response};
+use http::Request;
 use http_body_util::BodyExt as _;
 use ichor_bed::assets::own_program;
 use ichor_bed::bed::{Bed, BedOptions, objects};
 use ichor_bed::error::{BedError, Result};
+use ichor_fake_kubernetes::Api;
+use ichor_fake_kubernetes::objects::object_in;
+use ichor_fake_kubernetes::resources::CONFIG_MAP;
 use ichor_webhook::metrics::Metrics;
 use ichor_webhook::users::GITOPS;
 use ichor_webhook::{Judge, Users, WebhookConfig, router};
 use kube::Client;
-use kube::client::Body;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
@@ -44,36 +46,12 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// A mock API server that has Argo CD but no Applications, and denies every access review.
+/// An API server that has Argo CD but no Applications, and denies every access review.
 fn stand_in() -> Client {
-    let service = tower::service_fn(|request: Request<Body>| async move {
-        let path = request.uri().path();
-        let (code, answer) = if path.ends_with("/subjectaccessreviews") {
-            (
-                201,
-                json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {}, "status": {"allowed": false}}),
-            )
-        } else if path.ends_with("/argocd-cm") {
-            (
-                200,
-                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": {"application.resourceTrackingMethod": "annotation"}}),
-            )
-        } else if path.ends_with("/talosconfigpatches") {
-            (
-                200,
-                json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatchList", "metadata": {}, "items": []}),
-            )
-        } else {
-            (
-                404,
-                json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404, "reason": "NotFound"}),
-            )
-        };
-        Response::builder()
-            .status(code)
-            .body(Body::from(answer.to_string().into_bytes()))
-    });
-    Client::new(service, "default")
+    let data = json!({"data": {"application.resourceTrackingMethod": "annotation"}});
+    let api = Api::with_objects([object_in(CONFIG_MAP, "argocd", "argocd-cm", data)]);
+    api.settings().records_requests = false;
+    api.client()
 }
 
 fn review(user: &str) -> String {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_fake_kubernetes::resources::WEBHOOKS;
 use ichor_webhook::metrics::Metrics;
 use ichor_webhook::tls::Certificates;
 use ichor_webhook::tls::authority::Lifetimes;
@@ -20,9 +21,6 @@ use serde_json::{Value, json};
 use super::FakeApi;
 
 pub const NAME: &str = "ichor-webhook.ichor-system.svc";
-pub const SECRET: &str = "/api/v1/namespaces/ichor-system/secrets/ichor-webhook-tls";
-pub const CONFIGURATION: &str =
-    "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor";
 
 pub fn config() -> WebhookConfig {
     let users = Users::new("ichor-system", "ichor-agent", "", "");
@@ -49,14 +47,14 @@ pub fn configuration() -> Value {
 
 pub fn api() -> FakeApi {
     let api = FakeApi::demo();
-    api.put(CONFIGURATION, configuration());
+    api.put(configuration());
     api
 }
 
 /// The published CA bundle of each webhook.
 pub fn bundles(api: &FakeApi) -> Vec<Option<Vec<u8>>> {
     use base64::Engine as _;
-    let configuration = api.get(CONFIGURATION).expect("the configuration");
+    let configuration = api.get(WEBHOOKS, "", "ichor").expect("the configuration");
     let webhooks = configuration["webhooks"]
         .as_array()
         .expect("webhooks")

@@ -1,10 +1,13 @@
 //! Generates an object with its Argo CD and Flux surroundings. A case keeps its structured inputs,
 //! so the oracle shares no parsing with the code under test.
 
+use ichor_fake_kubernetes::objects::patched;
+use ichor_fake_kubernetes::resources::{
+    APPLICATION, CONFIG_MAP, HELM_RELEASE, KUSTOMIZATION, Resource,
+};
+use ichor_fake_kubernetes::{Api, RequestFault};
 use ichor_gitops::tracking::{Answer, FluxKind, Question, Subject};
 use serde_json::{Value, json};
-
-use super::server::Served;
 
 /// A SplitMix64 generator, so that the cases are reproducible.
 pub struct Dice(u64);
@@ -424,67 +427,37 @@ impl Case {
         }
     }
 
-    /// The objects of this case, by API path.
-    pub fn served(&self) -> Vec<(String, Served)> {
-        let mut served = Vec::new();
-        let mut put = |path: String, state: State, object: Value| {
-            let what = match state {
-                State::There => Served::Object(object),
-                State::Missing => return,
-                State::Forbidden => Served::Status(403),
-                State::Broken => Served::Status(500),
-                State::Garbage => Served::Text("}{"),
-            };
-            served.push((path, what));
+    /// A server with the objects of this case.
+    pub fn server(&self) -> Api {
+        let api = Api::default();
+        api.serve(HELM_RELEASE);
+        let put = |resource: Resource, namespace: &str, state: State, object: Value| {
+            let identity =
+                json!({"apiVersion": resource.api_version, "metadata": {"namespace": namespace}});
+            match state {
+                State::There => drop(api.put(patched(object, identity))),
+                State::Missing => {}
+                State::Forbidden => api.fail(resource.plural, RequestFault::Status(403)),
+                State::Broken => api.fail(resource.plural, RequestFault::Status(500)),
+                State::Garbage => {
+                    api.fail(resource.plural, RequestFault::Respond(200, "}{".into()));
+                }
+            }
         };
-        put(
-            "/api/v1/namespaces/argocd/configmaps/argocd-cm".into(),
-            self.config,
-            self.config_map(),
-        );
-        for named in [&self.usual_label, &self.custom_label]
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        put(CONFIG_MAP, "argocd", self.config, self.config_map());
+        let labels = [&self.usual_label, &self.custom_label];
+        for named in labels.into_iter().flatten().flatten() {
+            let object = json!({"kind": "Application", "metadata": {"name": named.name}});
             let namespace = named.namespace.unwrap_or("argocd");
-            put(
-                format!(
-                    "/apis/argoproj.io/v1alpha1/namespaces/{namespace}/applications/{}",
-                    named.name
-                ),
-                self.applications,
-                json!({"kind": "Application", "metadata": {"name": named.name}}),
-            );
+            put(APPLICATION, namespace, self.applications, object);
         }
-        for (kind, path, flux) in [
-            (
-                FluxKind::Kustomization,
-                "kustomize.toolkit.fluxcd.io/v1",
-                &self.kustomization,
-            ),
-            (
-                FluxKind::HelmRelease,
-                "helm.toolkit.fluxcd.io/v2",
-                &self.helm_release,
-            ),
+        for (kind, resource, flux) in [
+            (FluxKind::Kustomization, KUSTOMIZATION, &self.kustomization),
+            (FluxKind::HelmRelease, HELM_RELEASE, &self.helm_release),
         ] {
-            let (group, version) = path.split_once('/').unwrap();
-            let group = format!("/apis/{group}");
-            put(group, State::There, api_group(version));
-            let plural = format!("{}s", kind.as_str().to_lowercase());
-            put(
-                format!("/apis/{path}/namespaces/{OWNERS_NAMESPACE}/{plural}/{OWNER}"),
-                flux.state,
-                flux.object(self, kind),
-            );
+            let object = flux.object(self, kind);
+            put(resource, OWNERS_NAMESPACE, flux.state, object);
         }
-        served
+        api
     }
-}
-
-/// The discovery document of an API group with one version.
-pub fn api_group(version: &str) -> Value {
-    let version = json!({"version": version});
-    json!({"kind": "APIGroup", "versions": [version], "preferredVersion": version})
 }
