@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod dependencies;
+mod fakes;
 mod first_run;
 mod layers;
 mod proof;
