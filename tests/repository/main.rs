@@ -7,4 +7,7 @@ mod fakes;
 mod first_run;
 mod layers;
 mod proof;
+mod reasons;
+mod sources;
 mod tiers;
+mod variants;

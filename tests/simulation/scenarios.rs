@@ -3,6 +3,7 @@
 
 mod addresses;
 mod admission;
+mod advice;
 mod agent_nodes;
 mod agreement;
 mod alerts;

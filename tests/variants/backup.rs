@@ -1,39 +1,18 @@
 //! Backups of real etcd databases to an S3 server.
+//!
+//! Needs the playground: a shell runs its printed commands against real etcd and an S3 server.
 
 mod faults;
 mod rules;
 mod store;
 
-use ichor_api::ConditionStatus::True;
 use ichor_api::TalosOperationStatus;
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{BACKED_UP, FAILED};
-use ichor_bed::backups::Backups;
-use ichor_test_env::{BED, with_env};
-use serde_json::json;
+use ichor_api::conditions::FAILED;
 
 fn failure(status: &TalosOperationStatus) -> &str {
     let failed = find_condition(&status.conditions, FAILED);
     &failed.unwrap_or_else(|| panic!("{status:?}")).reason
-}
-
-#[test]
-fn the_schedule_repeats_and_replaces_the_oldest_backup() {
-    with_env(&BED, async |env| {
-        let backups = Backups::enable(env.bed).await.unwrap();
-        backups
-            .patch(json!({"schedule": "* * * * *", "keep": 1}))
-            .await
-            .unwrap();
-        env.until_cluster(BACKED_UP, True, "Verified").await;
-        let first = env.cluster().await.last_backup().unwrap().key.clone();
-        let replaced = async || match backups.s3.keys() {
-            keys if keys.len() == 2 && keys[0] > first => Ok(()),
-            keys => Err(keys.join(", ")),
-        };
-        env.wait("the second backup", replaced).await;
-        backups.disable().await.unwrap();
-    });
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! Tests the behavior of the test cluster that other tests rely on.
+//!
+//! Needs kube-apiserver: the subject is the test cluster itself, with its controllers and its proxy.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;

@@ -1,4 +1,6 @@
 //! Tests the `playground` command and the manual's playground steps.
+//!
+//! Needs the playground: the subject is that program and its child processes.
 
 use std::path::Path;
 

@@ -1,5 +1,7 @@
 //! `check` refuses what a real API server and the webhook refuse from a GitOps account, and nothing else.
 //! It may pass only an empty field, which it lists as not checked because client-side apply accepts it.
+//!
+//! Needs kube-apiserver: its schemas and server-side apply are the reference for `check`.
 
 use std::path::Path;
 

@@ -2,6 +2,8 @@
 //!
 //! Each test brings the machines into a situation, replaces the objects with those in
 //! `tests/releases`, and starts a new agent on them.
+//!
+//! Needs kube-apiserver: it applies the current schemas and defaults to the stored objects.
 
 mod migrated;
 pub mod previous;

@@ -1,4 +1,6 @@
 //! Fills a real etcd, and follows the advice of `doctor`.
+//!
+//! Needs etcd: the sizes, the quota and the defragmentation are those of a real database.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

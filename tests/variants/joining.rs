@@ -1,15 +1,12 @@
-//! Joining and replacing machines: the configuration is applied once, and only with permission.
-
-mod patches;
+//! Tests that a join sends no configuration to the wrong server.
+//!
+//! Needs kube-apiserver: it is the real TLS and HTTP/2 server that is not Talos.
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::{JOINING, READY};
-use ichor_bed::shared::SharedBed;
-use ichor_test_env::joining::{fingerprint, given, in_order};
-use ichor_test_env::{TestEnv, with_env};
+use ichor_test_env::joining::{fingerprint, given};
+use ichor_test_env::{BED, TestEnv, with_env};
 use serde_json::json;
-
-static BED: SharedBed = SharedBed::new(ichor_test_env::options);
 
 async fn until_joining(env: &TestEnv, reason: &str) -> String {
     env.until_machine(&env.spare, &format!("be Joining/{reason}"), |m| {
@@ -19,31 +16,6 @@ async fn until_joining(env: &TestEnv, reason: &str) -> String {
         }
     })
     .await
-}
-
-#[test]
-fn replace_without_a_spare_wipes_and_rejoins_the_same_machine() {
-    with_env(&BED, async |env| {
-        let before = env.machine("worker-1").await;
-        let line = "kubectl ichor replace worker-1";
-        let ran = env.types(line, "worker-1\ny\n", "").await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-        in_order(env, "Reset of worker-1", "ApplyConfiguration of worker-1");
-        let now = env.machine("worker-1").await;
-        assert_ne!(now.metadata.uid, before.metadata.uid);
-        assert_ne!(now.identity().node_id, before.identity().node_id);
-        assert_eq!(
-            now.identity().hardware_uuid,
-            before.identity().hardware_uuid
-        );
-        assert_eq!(now.spec.address, before.spec.address);
-        // Repeat the command, as after a lost connection.
-        let again = ["ichor", "replace", "worker-1", "--yes"];
-        let again = env.kubectl(&again).await;
-        assert_eq!(again.code, 0, "{again:?}");
-        assert!(!env.machine("worker-1").await.is_being_deleted());
-        assert_eq!(env.calls_of("Reset").len(), 1);
-    });
 }
 
 #[test]

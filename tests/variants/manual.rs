@@ -1,5 +1,7 @@
 //! Runs the manual's `console` blocks on playgrounds, and compares their output.
 //! `docs/development/testing.md` describes the markup.
+//!
+//! Needs kubectl: a shell runs each command as a reader would.
 
 pub mod terminal;
 

@@ -1,4 +1,6 @@
 //! Applying an export, or running `make deploy` again, must lose no setting.
+//!
+//! Needs kubectl: its client-side and server-side apply decide which fields remain.
 
 use std::process::Command;
 

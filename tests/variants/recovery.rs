@@ -1,4 +1,6 @@
 //! `ichor-agent restore` against simulated Talos machines and real etcd.
+//!
+//! Needs etcd: kube-apiserver must serve the restored data.
 
 mod bump;
 mod discarded_cluster;

@@ -1,4 +1,4 @@
-//! Tests complete removals, and the rules that block one from starting.
+//! Tests the removals that the simulation cannot run.
 
-mod order;
-mod refusals;
+mod etcd;
+mod prompt;

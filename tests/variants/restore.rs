@@ -1,4 +1,6 @@
 //! After an etcd restore, pending work needs fresh consent.
+//!
+//! Needs kube-apiserver: it restarts on a restored etcd, and prunes the fields that a CRD's schema lacks.
 
 use ichor_api::ConditionStatus;
 use ichor_bed::bed::{AgentPlacement, BedOptions, EtcdMode};

@@ -1,4 +1,6 @@
 //! `ichor-agent rotate-ca` on simulated machines, with a fault at every call.
+//!
+//! Needs ichor-agent: `rotate-ca` runs as a process that is killed, and verifies real TLS connections.
 
 mod printed_steps;
 

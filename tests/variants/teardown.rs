@@ -1,5 +1,4 @@
-//! Tests the deletion of a cluster or its namespace, and abandoned removals.
+//! Tests the deletion of a cluster or its namespace.
 
-mod abandoned;
 mod cluster;
 mod namespace;

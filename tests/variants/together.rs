@@ -1,5 +1,7 @@
 //! Tests concurrent operations while the API server uses the managed etcd, so that a loss of quorum
 //! fails the test.
+//!
+//! Needs etcd: kube-apiserver stores its data in the members that leave, reboot and freeze.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,5 +1,7 @@
 //! Undoes each kind of change to a patch in Git, at each phase and in each way.
 //! The expected state comes from the simulated machines and the repository, never from Ichor's records.
+//!
+//! Needs Git: each undo is a commit that a sync applies.
 
 use ichor_api::TalosHistory;
 use ichor_bed::bed::objects::CLUSTER;

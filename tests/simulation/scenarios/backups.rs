@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use super::operations::cancel;
+use super::scenario_with;
 use super::steps::{assert_mentions, condition, etcd_leader, on_workers, prints, without_workers};
 use crate::api::resources::{CLUSTER, OPERATION, SECRET};
 use crate::api::{Stored, User, text};
 use crate::clock;
-use crate::world::{BucketFault, SNAPSHOT, World};
+use crate::world::{BucketFault, SNAPSHOT, Topology, World};
 
 use http::Method;
+use ichor_agent::Settings;
 use ichor_api::names;
+use ichor_bed::sim::SimOptions;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -238,5 +241,65 @@ fn backups_that_lost_their_manifests_obey_keep_and_each_deletion_is_reported() {
                 "{index}"
             );
         }
+    });
+}
+
+#[test]
+fn a_full_spool_fails_the_backup() {
+    let small = |_: &mut SimOptions, settings: &mut Settings| settings.backup_spool_mib = 1;
+    scenario_with(Topology::Single, small, async |world| {
+        make_prunable(world).await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, vec![0; 2 << 20]).unwrap();
+        world
+            .machine("cp-1")
+            .replace_snapshot(Some(file.path().to_owned()));
+        assert_fails(world, "SpoolUnavailable").await;
+    });
+}
+
+#[test]
+fn pruning_waits_until_a_restore_is_acknowledged_and_then_follows_the_schedule() {
+    on_workers(0, async |world| {
+        make_prunable(world).await;
+        let record = json!({"restoreDetection": {"raftIndex": 1_000_000_000}});
+        world.edit(CLUSTER, "demo", json!({"status": record}));
+        condition(
+            world,
+            CLUSTER,
+            "demo",
+            ["Restored", "True", "RaftIndexDecreased"],
+            "",
+        )
+        .await;
+        let before = world.bucket.keys();
+        take(world).await;
+        assert!(world.bucket.keys().starts_with(&before));
+
+        world.types("kubectl ichor resume tcl/demo").await;
+        condition(
+            world,
+            CLUSTER,
+            "demo",
+            ["Restored", "False", "Acknowledged"],
+            "",
+        )
+        .await;
+        take(world).await;
+        assert!(world.bucket.keys().iter().all(|key| !before.contains(key)));
+
+        // Scheduled backups are counted apart from a user's.
+        let manual = world.bucket.keys();
+        world.edit_cluster(json!({"backup": {"schedule": "* * * * *"}}));
+        for _ in 0..2 {
+            let last = world.bucket.keys().pop().unwrap();
+            let is_replaced = || {
+                let mut keys = world.bucket.keys();
+                keys.retain(|key| !manual.contains(key));
+                keys.len() == 2 && keys[0] > last
+            };
+            world.until(5, "the backup is replaced", is_replaced).await;
+        }
+        backed_up(world, "True", "Verified").await;
     });
 }

@@ -4,14 +4,16 @@ mod credentials;
 mod duplicates;
 mod members;
 
-use ichor_api::names;
+use ichor_api::{TalosMachine, names};
 use ichor_talos::Stage;
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
+use super::advice::{advised, advises_edit, resolve};
 use super::operations::most_cordoned;
-use super::steps::{assert_mentions, on_workers, unlocked};
-use crate::api::items;
-use crate::api::resources::MACHINE;
+use super::steps::{assert_mentions, on_workers, prints, recreated, unlocked};
+use crate::api::resources::{MACHINE, NODE};
+use crate::api::{User, items};
 use crate::cases::procedures::remove;
 use crate::scenarios::steps::{
     FORWARDER, assert_unchanged, blocked, changes, cordoned, healthy, identity, manifest, ready,
@@ -91,9 +93,15 @@ fn missing_hardware_uuid_is_reported_and_blocks_the_removal() {
         world.edit(MACHINE, "worker-1", unrecorded);
         let message = ready(world, "worker-1", "True", "NoHardwareUUID").await;
         assert!(message.contains("talosctl -n"), "{message}");
+        let write = format!(
+            "talosctl -n {} meta write 0x0f \"$(uuidgen)\"",
+            machine.address()
+        );
+        assert_eq!(advised(world, "worker-1", "NoHardwareUUID").await, write);
         remove(world, "worker-1");
         let message = blocked(world, "worker-1", "NoHardwareUUID").await;
         assert!(message.contains("meta write 0x0f"), "{message}");
+        assert_eq!(advised(world, "worker-1", "NoHardwareUUID").await, write);
         cordoned(world, "worker-1", false).await;
         assert_unchanged(world);
         // Simulate `talosctl meta write`.
@@ -105,7 +113,7 @@ fn missing_hardware_uuid_is_reported_and_blocks_the_removal() {
 
 #[test]
 fn steps_forged_before_a_removal_are_discarded() {
-    with_workers(async |world| {
+    on_workers(3, async |world| {
         let then = "2001-01-01T00:00:00Z";
         let step = |name| json!({"name": name, "startedAt": then, "finishedAt": then});
         let steps = ["Lock", "Check", "Drain", "LeaveEtcd", "Reset", "Confirm"].map(step);
@@ -126,6 +134,26 @@ fn steps_forged_before_a_removal_are_discarded() {
         remove(world, "worker-1");
         world.gone(MACHINE, "worker-1").await;
         assert_eq!(changes(world), ["Reset of worker-1"]);
+
+        // Only an administrator can write a status, and nonsense in it skips no step either.
+        let nonsense = json!({"status": {
+            "removal": {"step": "Dance", "steps": [step("Dance")]},
+            "drain": {"total": -5, "remaining": 99, "pods": []},
+            "conditions": [{
+                "type": "Removal", "status": "True", "reason": "Finish", "message": "done",
+                "lastTransitionTime": then,
+            }],
+        }});
+        let editor: Api<TalosMachine> =
+            Api::namespaced(world.api.client_of(User::Editor, || true), "default");
+        let (params, patch) = (PatchParams::default(), Patch::Merge(&nonsense));
+        let refusal = editor.patch_status("worker-2", &params, &patch).await;
+        assert_mentions(&refusal.unwrap_err().to_string(), &["forbidden"]);
+        world.edit(MACHINE, "worker-2", nonsense);
+        remove(world, "worker-2");
+        world.gone(MACHINE, "worker-2").await;
+        assert_eq!(changes(world)[1..], ["Reset of worker-2"]);
+        assert_eq!(world.machine("worker-2").now().stage, Stage::Maintenance);
     });
 }
 
@@ -172,6 +200,7 @@ fn identity_mismatch_blocks_the_removal_until_the_address_is_corrected() {
             &blocked(world, "worker-1", "IdentityMismatch").await,
             &[&two.hardware_uuid, "spec.address"],
         );
+        advises_edit(world, "worker-1", "IdentityMismatch").await;
         unlocked(world).await;
         assert_eq!(most_cordoned(world), 0);
         assert_eq!(
@@ -188,5 +217,42 @@ fn identity_mismatch_blocks_the_removal_until_the_address_is_corrected() {
         world.gone(MACHINE, "worker-1").await;
         assert_eq!(changes(world), ["Reset of worker-1"]);
         healthy(world, "worker-2").await;
+    });
+}
+
+#[test]
+fn wrong_node_name_is_detected() {
+    on_workers(3, async |world| {
+        let rename = |node: Option<&str>| {
+            let patch = json!({"spec": {"nodeName": node}});
+            format!("kubectl patch tm worker-1 -p '{patch}'")
+        };
+        let parts = ["denied", "spec.nodeName", "TalosMachine worker-2"];
+        prints(world, &rename(Some("worker-2")), 1, &parts).await;
+
+        // No TalosMachine claims this Node, so only the Talos API reveals the mismatch.
+        unmanage(world, "worker-3");
+        world.types(&rename(Some("worker-3"))).await;
+        assert_mentions(
+            &ready(world, "worker-1", "False", "IdentityMismatch").await,
+            &["spec.nodeName", "worker-1"],
+        );
+        remove(world, "worker-1");
+        assert_mentions(
+            &blocked(world, "worker-1", "NodeUnknown").await,
+            &["spec.nodeName"],
+        );
+        let before = world.object(MACHINE, "worker-1").unwrap();
+        assert_mentions(
+            &resolve(world, "worker-1", "NodeUnknown").await,
+            &["ichor cancel"],
+        );
+        recreated(world, &before).await;
+        advises_edit(world, "worker-1", "IdentityMismatch").await;
+        world.types(&rename(None)).await;
+        healthy(world, "worker-1").await;
+        assert!(world.object(NODE, "worker-3").is_some());
+        assert_eq!(most_cordoned(world), 0);
+        assert_unchanged(world);
     });
 }

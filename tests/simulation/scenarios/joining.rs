@@ -12,9 +12,10 @@ use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 
 use super::configuration::fixture::status;
-use super::steps::{assert_mentions, joined, on_workers, prints};
-use crate::api::resources::MACHINE;
+use super::steps::{assert_mentions, healthy, joined, manifest, on_workers, prints};
+use crate::api::resources::{MACHINE, NODE};
 use crate::api::text;
+use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::steps::{changes, unlocked, voters, without_workers};
 use crate::world::World;
@@ -214,5 +215,19 @@ fn join_requires_the_approve_verb_and_a_matching_fingerprint() {
         is_denied(json!({"address": "127.0.0.99"})).await;
         joined(world, "cp-4").await;
         assert_eq!(world.calls("ApplyConfiguration"), ["cp-4"]);
+    });
+}
+
+#[test]
+fn a_wiped_worker_joins_under_a_new_name() {
+    on_workers(2, async |world| {
+        remove(world, "worker-2");
+        world.gone(MACHINE, "worker-2").await;
+        let mut spec = manifest(world, "worker-2");
+        (spec["nodeName"], spec["join"]) = ("renamed".into(), "Any".into());
+        world.create(MACHINE, "renamed", spec);
+        healthy(world, "renamed").await;
+        assert!(world.object(NODE, "renamed").is_some());
+        assert!(world.object(NODE, "worker-2").is_none());
     });
 }

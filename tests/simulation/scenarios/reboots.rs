@@ -6,7 +6,9 @@ use ichor_api::names;
 use serde_json::{Value, json};
 
 use super::operations::{cancel, rebooted, stops_after, until_complete, until_message};
-use super::steps::{changes, delete, etcd_leader, is_cordoned, on_workers, protect, store};
+use super::steps::{
+    changes, delete, etcd_leader, is_cordoned, on_workers, protect, store, talosctl,
+};
 use crate::api::resources::{ATTACHMENT, DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
 use crate::api::{RequestFault, items, text};
 use crate::cases::procedures::{reboot, remove};
@@ -147,10 +149,15 @@ fn cordoned_control_plane_blocks_disruption_of_another() {
     });
 }
 
-/// The machine returns as other hardware, does not return, or returns wiped.
+/// The machine returns as other hardware, does not return, returns wiped, or returns as a learner.
 #[test]
 fn abnormal_reboot_pauses_the_rollout_until_resumed() {
-    for part in ["00000000beef", "NodeUnreachable", "IdentityMismatch"] {
+    for part in [
+        "00000000beef",
+        "NodeUnreachable",
+        "IdentityMismatch",
+        "promoted",
+    ] {
         without_workers(async |world| {
             let machine = world.machine("cp-1");
             roll(world, "rolling", json!({"machines": ["cp-1", "cp-2"]}));
@@ -158,6 +165,14 @@ fn abnormal_reboot_pauses_the_rollout_until_resumed() {
             clock::seconds(1).await;
             if part == "00000000beef" {
                 machine.tell_hardware_uuid(Some("00000000-0000-0000-0000-00000000beef"));
+            } else if part == "promoted" {
+                machine.hold_learner(true);
+                // Otherwise the rollout can find the machine healthy before it has left etcd.
+                machine.hold_api_server(true);
+                clock::minutes(2).await;
+                talosctl(world, "cp-1", "etcd leave").await;
+                machine.hold_api_server(false);
+                machine.power_cycle().await;
             } else {
                 world.cut_power("cp-1").await;
             }

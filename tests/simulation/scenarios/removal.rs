@@ -10,8 +10,10 @@ mod storage;
 mod unread_node;
 
 use ichor_agent::Settings;
+use ichor_api::{TalosMachine, TalosMachineStatus, names};
 use ichor_bed::sim::{SimOptions, TalosVersion};
 use ichor_talos::Stage;
+use serde_json::json;
 
 use super::scenario_with;
 use super::steps::{
@@ -184,4 +186,21 @@ async fn approve_spare_in_maintenance(world: &World) {
     world.machine_with("cp-4", "Ready", "Maintenance").await;
     assert_eq!(machine(world, "cp-4").condition("Ready")["status"], "False");
     stays("the cluster is Ready", || world.cluster().is_ready()).await;
+}
+
+/// Deletes a machine through admission, and returns its last status. Another controller's finalizer
+/// keeps that readable, and must outlast the agent's.
+async fn status_after_removal(world: &World, name: &str) -> TalosMachineStatus {
+    let set_finalizers =
+        |list| world.edit(MACHINE, name, json!({"metadata": {"finalizers": list}}));
+    set_finalizers(json!([names::MACHINE_FINALIZER, "example.org/reader"]));
+    world.annotate(MACHINE, name, names::ALLOW_DELETE, "true");
+    world.types(&format!("kubectl delete tm {name}")).await;
+    let is_released =
+        || machine(world, name)["metadata"]["finalizers"] == json!(["example.org/reader"]);
+    world.until(30, "the agent releases it", is_released).await;
+    let released: TalosMachine = serde_json::from_str(machine(world, name).json()).unwrap();
+    set_finalizers(json!(null));
+    world.gone(MACHINE, name).await;
+    released.status.unwrap()
 }

@@ -270,6 +270,12 @@ pub fn free(world: &World, node: &str) {
 
 /// Waits until a canceled removal has replaced `old` with an equivalent object that is Ready.
 pub async fn managed_again(world: &World, old: &Stored) {
+    recreated(world, old).await;
+    world.machine_with(old.name(), "Ready", "Healthy").await;
+}
+
+/// Like [`managed_again`], for an object that need not become Ready.
+pub async fn recreated(world: &World, old: &Stored) {
     let identity = |machine: &Stored| machine["status"]["identity"].clone();
     let is_new = || {
         let found = world.object(MACHINE, old.name());
@@ -287,7 +293,6 @@ pub async fn managed_again(world: &World, old: &Stored) {
     for annotation in [names::ALLOW_DELETE, names::CANCEL_REMOVAL] {
         assert!(new["metadata"]["annotations"][annotation].is_null());
     }
-    world.machine_with(old.name(), "Ready", "Healthy").await;
 }
 
 /// Runs `test` on the smallest cluster with this many workers. The agents run on its control plane.
@@ -446,4 +451,12 @@ pub fn orphan_osd(world: &World) {
 pub async fn advises(world: &World, view: &str, command: &str) {
     let output = world.run_command(&format!("kubectl ichor {view}")).await;
     assert_mentions(&output.stdout, &[command]);
+}
+
+/// Runs talosctl on one machine.
+pub async fn talosctl(world: &World, name: &str, arguments: &str) {
+    let address = world.machine(name).address();
+    world
+        .types(&format!("talosctl -n {address} {arguments}"))
+        .await;
 }

@@ -7,6 +7,7 @@ use ichor_api::names;
 use ichor_talos::Stage;
 use serde_json::{Value, json};
 
+use super::advice::resolve;
 use super::operations::most_cordoned;
 use super::steps::prints;
 use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, NODE, POD};
@@ -193,7 +194,7 @@ fn duplicate_cluster_runs_no_disruptive_operation() {
         assert!(message.contains("default/demo"), "{message}");
         assert_unchanged(world);
 
-        delete_cluster(world, "twin");
+        resolve(world, "twin", "DuplicateCluster").await;
         world.gone(CLUSTER, "twin").await;
         world.gone(MACHINE, "twin-worker-1").await;
         assert_unchanged(world);

@@ -248,7 +248,10 @@ impl World {
                 let pairs = arguments
                     .iter()
                     .filter(|word| !word.starts_with('-'))
-                    .filter_map(|word| word.split_once('='));
+                    .filter_map(|word| match word.split_once('=') {
+                        Some((key, value)) => Some((key, Some(value))),
+                        None => Some((word.strip_suffix('-')?, None)),
+                    });
                 json!({"metadata": {"annotations": pairs.collect::<Value>()}})
             }
             _ => return None,
@@ -318,6 +321,12 @@ impl World {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Forgets the violations of an invariant that the scenario's user has broken on purpose.
+    pub fn excuse(&self, invariant: Invariant) {
+        let mut violations = self.violations.lock().unwrap();
+        violations.retain(|found| found.invariant != invariant);
     }
 
     /// Sends a reset, or else an etcd leave. The machine need not be under removal, and the

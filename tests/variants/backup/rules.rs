@@ -1,4 +1,6 @@
 //! Behaviors of real stores. Under each, a backup succeeds or its failure names the cause.
+//!
+//! Needs an S3 server: the errors come from signed requests, checksums and separate permissions.
 
 use http::Method;
 use ichor_api::ConditionStatus::{False, True};

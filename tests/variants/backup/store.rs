@@ -1,4 +1,6 @@
 //! The S3 client against a server, without a cluster.
+//!
+//! Needs an S3 server: the timeouts depend on real socket buffers.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! A cluster that an earlier release's plugin imported, and whose values its agent adopted.
+//!
+//! Needs kube-apiserver: it applies the current schemas and defaults to the stored objects.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

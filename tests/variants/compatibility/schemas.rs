@@ -1,4 +1,6 @@
 //! The fixtures are objects that their releases could have stored.
+//!
+//! Needs kube-apiserver: it validates each object with its release's CRDs.
 
 use std::collections::BTreeMap;
 use std::fs;

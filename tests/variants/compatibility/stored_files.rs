@@ -1,4 +1,6 @@
 //! The current release opens the backups and the restore journals of earlier releases.
+//!
+//! Needs etcd: it must start from the restored data.
 
 mod journals;
 

@@ -1,6 +1,8 @@
 //! The current agent finishes the upgrades and rollouts of 2a6af6d, and keeps its holds.
 //!
 //! The fixtures contain versions and hashes, so each test starts a new bed.
+//!
+//! Needs kube-apiserver: it applies the current schemas and defaults to the stored objects.
 
 use ichor_api::operation::OperationPhase;
 use ichor_api::{ConditionStatus, TalosOperation};

@@ -1,4 +1,6 @@
 //! The previous release's plugin works with the current agent, and the reverse.
+//!
+//! Needs the previous release: its plugin and its agent run as processes.
 
 use std::path::{Path, PathBuf};
 

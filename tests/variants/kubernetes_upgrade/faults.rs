@@ -1,4 +1,6 @@
 //! Kubernetes upgrades with crashes, removed resources and stalled workloads.
+//!
+//! Needs kube-controller-manager: it rolls out the manifests, which the agent applies server-side.
 
 use ichor_api::kubernetes::{KubernetesStep, UnappliedReason};
 use ichor_api::operation::OperationPhase;

@@ -1,4 +1,6 @@
 //! Compares Ichor's revision bump with etcdutl's, for each storage version that it is used on.
+//!
+//! Needs etcdutl: its result is the reference, and etcd must accept both databases.
 
 use std::path::{Path, PathBuf};
 

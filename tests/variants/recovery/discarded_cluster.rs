@@ -1,4 +1,6 @@
 //! `why` leads from two etcd clusters, after a restore, back to one.
+//!
+//! Needs etcd: the old and the restored members form two clusters with their own data.
 
 use ichor_api::ConditionStatus::{False, True};
 use ichor_api::conditions::{HEALTHY, READY};

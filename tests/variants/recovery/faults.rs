@@ -1,4 +1,6 @@
 //! Restores that are interrupted, or that meet one of Talos' and etcd's pitfalls.
+//!
+//! Needs etcd: each test checks the restored data, and most kill the `restore` process.
 
 use ichor_bed::sim::{Fault, TalosVersion};
 use ichor_talos::ApplyMode;

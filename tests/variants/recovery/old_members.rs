@@ -1,4 +1,6 @@
 //! The control planes that were offline during a restore return with their old data.
+//!
+//! Needs etcd: the old and the restored members form two clusters with their own data.
 
 use ichor_api::ConditionStatus::{False, True};
 use ichor_api::conditions::READY;

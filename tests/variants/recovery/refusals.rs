@@ -1,4 +1,6 @@
 //! Bad input and missing consent stop a restore before any machine is changed.
+//!
+//! Needs ichor-agent: `restore` runs as a process, with a terminal, an S3 server and real etcd data.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
 //! The files, buckets and machines that people have in an emergency, and the state directory.
+//!
+//! Needs etcd: `restore` reads real snapshots and database files, also from an S3 server.
 
 use std::fs;
 

@@ -1,4 +1,6 @@
 //! Pastes the steps that `rotate-ca` prints, on a workstation that knows two clusters.
+//!
+//! Needs kubectl: a shell runs the printed steps.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
 //! Tests of TalosCluster deletion.
+//!
+//! Needs kube-controller-manager: it collects garbage, and kube-apiserver enforces the CRD's rules.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::READY;
@@ -6,9 +8,9 @@ use ichor_api::{ConditionStatus, names};
 use ichor_bed::controlplane::users::Context;
 use ichor_bed::secrets::MARK;
 use ichor_test_env::{BED, TestEnv, with_env};
-use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use kube::{Api, Resource as _};
 use serde_json::json;
 
 /// Sets allow-delete and deletes the cluster.
@@ -34,6 +36,21 @@ async fn all_gone(env: &TestEnv) {
         }
     })
     .await;
+}
+
+/// Waits until the cluster is blocked for `reason`, and returns the command that `why` prints.
+async fn advised(env: &TestEnv, reason: &str) -> String {
+    env.until_cluster(READY, ConditionStatus::False, reason)
+        .await;
+    let why = env.kubectl(&["ichor", "why"]).await.stdout;
+    assert!(why.starts_with(&format!("demo: {reason}")), "{why}");
+    let command = why.lines().find_map(|line| line.strip_prefix("  "));
+    command.expect(&why).to_owned()
+}
+
+async fn resolve(env: &TestEnv, reason: &str) {
+    let ran = env.types(&advised(env, reason).await, "", "false").await;
+    assert_eq!(ran.code, 0, "{ran:?}");
 }
 
 async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
@@ -86,6 +103,7 @@ fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
             ("value", MARK.to_owned(), "current-context"),
             ("kubeconfig", with(&exec), "`exec`"),
             ("kubeconfig", with(file), "`tokenFile`"),
+            ("kubeconfig", with("token: wrong"), "cannot verify"),
         ] {
             put(&secrets, key, &text).await;
             env.wait(cause, async || {
@@ -98,6 +116,7 @@ fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
             .await;
         }
         assert!(!ran.exists());
+        advised(env, "KubernetesUnreachable").await;
         put(&secrets, "kubeconfig", &good).await;
         let message = env
             .until_cluster(READY, ConditionStatus::False, "OwnCluster")
@@ -117,14 +136,36 @@ fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
             }
         })
         .await;
-        // Apply the fix that the message suggests.
-        env.patch_cluster(json!({"spec": {"deletionPolicy": "Orphan"}}))
-            .await;
+        resolve(env, "OwnCluster").await;
         all_gone(env).await;
         assert_eq!(env.changing_calls(), [""; 0]);
         secrets
             .delete("own-cluster", &DeleteParams::default())
             .await
             .unwrap();
+    });
+}
+
+#[test]
+fn why_resolves_a_cascading_deletion_without_allow_delete() {
+    with_env(&BED, async |env| {
+        let owners: Api<ConfigMap> = Api::default_namespaced(env.admin.clone());
+        let owner = serde_json::from_value(json!({"metadata": {"name": "owner"}})).unwrap();
+        let owner = owners.create(&PostParams::default(), &owner).await.unwrap();
+        let owner = owner.controller_owner_ref(&()).unwrap();
+        // Adding an owner reference requires allow-delete.
+        for metadata in [
+            json!({"annotations": {names::ALLOW_DELETE: "true"}}),
+            json!({"ownerReferences": [owner]}),
+            json!({"annotations": {names::ALLOW_DELETE: null}}),
+        ] {
+            env.patch_cluster(json!({"metadata": metadata})).await;
+        }
+        owners
+            .delete("owner", &DeleteParams::default())
+            .await
+            .unwrap();
+        resolve(env, "Held").await;
+        all_gone(env).await;
     });
 }

@@ -1,4 +1,6 @@
 //! Tests that delete a cluster's namespace.
+//!
+//! Needs kube-controller-manager: its namespace controller deletes the objects.
 
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_test_env::{BED, TestEnv, denied, with_env};

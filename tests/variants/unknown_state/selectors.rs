@@ -1,4 +1,6 @@
 //! Compares the parser of `spec.drain.skipSelector` with the API server's, on fuzzed selectors.
+//!
+//! Needs kube-apiserver: its parser is the reference.
 
 use ichor_rules::drain::LabelQuery;
 use ichor_test_env::{BED, WORK, with_env};

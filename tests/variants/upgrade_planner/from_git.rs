@@ -1,4 +1,6 @@
 //! One commit raises both versions and changes the configuration.
+//!
+//! Needs Git: a sync applies the commit, while real controllers keep a Deployment available.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

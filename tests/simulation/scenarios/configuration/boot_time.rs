@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::fixture::{changes, on_cluster, status, until_unlocked};
 use super::{
-    CONTROL_PLANES, SYSCTL, create, create_from_secret, delete, document, example, having, machine,
-    until, until_not_applied, until_unpatched,
+    CONTROL_PLANES, SYSCTL, create, create_from_secret, delete, document, entries, example, having,
+    machine, until, until_not_applied, until_unpatched,
 };
 use crate::api::resources::PATCH;
 use crate::api::{User, items};
@@ -16,7 +16,8 @@ use crate::clock;
 use crate::scenarios::operations::{most_cordoned, rebooted};
 use crate::scenarios::scenario;
 use crate::scenarios::steps::advises;
-use crate::scenarios::steps::{assert_mentions, assert_unchanged, on_workers};
+use crate::scenarios::steps::{assert_mentions, assert_unchanged, cordoned, on_workers};
+use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
 
@@ -264,5 +265,35 @@ fn admission_rejects_values_that_etcd_cannot_parse() {
                 .unwrap_err();
             assert_mentions(&refusal.to_string(), &["denied", name]);
         }
+    });
+}
+
+#[test]
+fn after_a_power_cycle_the_revert_survives_crashes_and_reboots_once() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        create(
+            world,
+            "etcd",
+            "controlplane",
+            &ETCD.replace("etcd.log", "breaks-whole-boot"),
+        );
+        until(world, "etcd", "RebootPending").await;
+        let canary = having(world, "BOOT_")[0];
+        world.machine(canary).power_cycle().await;
+        world.stop_at("configure-after-call").await;
+        world.start_agents(BySamePod);
+        world.stop_at("reboot-after-call").await;
+        world.start_agents(ByAnotherPod);
+        let is_reverted = || {
+            status(world, canary)["bootFailure"]["reverted"] == true
+                && entries(world, canary).is_empty()
+        };
+        world.until(30, "the boot is reverted", is_reverted).await;
+        cordoned(world, canary, false).await;
+        until_unlocked(world).await;
+        assert_eq!(world.calls("Reboot"), [canary]);
+        assert_eq!(world.calls("ApplyConfiguration"), [canary; 2]);
+        delete(world, "etcd");
+        until_unpatched(world).await;
     });
 }

@@ -10,7 +10,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_bed::sim::TalosVersion;
 use ichor_machine_config::patch_text::documents;
 use ichor_talos::ApplyMode;
-use ichor_test_inputs::patches::{End, Template, fill, round};
+use ichor_test_inputs::patches::{End, ON_CONTROL_PLANES, ON_WORKERS, Template, fill, round};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -43,7 +43,17 @@ struct Run<'w> {
     applied: Cell<usize>,
 }
 
-impl Run<'_> {
+impl<'w> Run<'w> {
+    fn new(world: &'w World, size: Size) -> Self {
+        Self {
+            world,
+            patches: Api::namespaced(world.api.client(), "default"),
+            size,
+            changes: Cell::default(),
+            applied: Cell::default(),
+        }
+    }
+
     /// Changes the patches of `machines` in each round, and then deletes them.
     async fn write(&self, target: &str, machines: &[&str], rounds: usize, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
@@ -216,13 +226,7 @@ async fn play(world: &World, seed: u64, size: Size) -> usize {
         .collect();
     let all = workers.iter().map(String::as_str).chain(CONTROL_PLANES);
     let before: Vec<_> = all.map(|name| (name, configuration(world, name))).collect();
-    let run = Run {
-        world,
-        patches: Api::namespaced(world.api.client(), "default"),
-        size,
-        changes: Cell::default(),
-        applied: Cell::default(),
-    };
+    let run = Run::new(world, size);
     let on_workers = workers
         .iter()
         .zip(seed * 100..)
@@ -299,5 +303,35 @@ fn random_patches_lose_no_machine() {
     });
     println!(
         "proof: {changes:?} changes of patches, with crashes of the agents: no machine was lost"
+    );
+}
+
+/// While the agents crash, a revert of a valid patch is correct, so the random runs accept it.
+#[test]
+fn no_valid_patch_is_reverted_while_the_agents_are_undisturbed() {
+    let size = Size {
+        workers: 1,
+        patches_per_machine: 1,
+        rounds: 1,
+    };
+    on_cluster(
+        Topology::AllPurpose,
+        size.workers,
+        TalosVersion::V1_14,
+        async |world| {
+            let run = Run::new(world, size);
+            let on_worker = ON_WORKERS.iter().map(|change| (&["worker-1"][..], change));
+            let on_others = ON_CONTROL_PLANES
+                .iter()
+                .map(|change| (&CONTROL_PLANES[..], change));
+            for (index, (machines, change)) in on_worker.chain(on_others).enumerate() {
+                if change.0 == End::Runs {
+                    let is_applied = run
+                        .change(&format!("valid-{index}"), machines, change)
+                        .await;
+                    assert!(is_applied, "reverted: {change:?}");
+                }
+            }
+        },
     );
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::api::resources::{CLUSTER, MACHINE, SECRET};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::advice::advised;
 use crate::scenarios::steps::{
     assert_unchanged, changes, condition, crash_agents, delete, put_secret, unlocked, with_workers,
 };
@@ -55,6 +56,12 @@ fn invalid_credentials_block_a_removal_and_report_the_cause() {
             clock::minutes(1).await;
             let why = world.run_command("kubectl ichor why worker-1").await.stdout;
             assert_eq!(why.lines().last(), Some("  kubectl ichor doctor"), "{why}");
+            if data.is_none() {
+                for name in ["demo", "worker-2"] {
+                    let command = advised(world, name, "CredentialsInvalid").await;
+                    assert_eq!(command, "kubectl ichor doctor");
+                }
+            }
             assert_unchanged(world);
             unlocked(world).await;
         }

@@ -120,7 +120,27 @@ fn replace_deletes_nothing_until_the_machine_can_rejoin() {
                 "disk: /dev/vda, image: 'installer:v1.11.0'",
             )),
         );
+        let before = world.object(MACHINE, "worker-2").unwrap();
+        let output = world
+            .run_on_terminal(&["replace", "worker-2"], "worker-2\ny\n")
+            .await;
+        assert_eq!(output.code, 0, "{output:?}");
+        let after = world.object(MACHINE, "worker-2").unwrap();
+        for (field, is_kept) in [
+            ("/metadata/uid", false),
+            ("/status/identity/nodeID", false),
+            ("/status/identity/hardwareUUID", true),
+            ("/spec/address", true),
+        ] {
+            assert_eq!(
+                after.pointer(field).unwrap() == before.pointer(field).unwrap(),
+                is_kept,
+                "{field}"
+            );
+        }
+        // Repeat the command, as after a lost connection.
         world.types("kubectl ichor replace worker-2").await;
+        assert!(!world.object(MACHINE, "worker-2").unwrap().is_deleted());
         assert_eq!(
             changes(world),
             ["Reset of worker-2", "ApplyConfiguration of worker-2"]

@@ -4,12 +4,16 @@ use ichor_bed::secrets::MARK;
 use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 
+use super::discover_spare;
 use crate::api::items;
 use crate::api::resources::{MACHINE, NODE, PATCH};
 use crate::cases::procedures::remove;
+use crate::clock;
 use crate::scenarios::steps::{
-    condition, delete, healthy, manifest, on_workers, put_secret, unlocked, with_workers,
+    condition, delete, healthy, joined, manifest, on_workers, prints, put_secret, unlocked,
+    with_workers, without_workers,
 };
+use crate::world::Resumed::BySamePod;
 use crate::world::World;
 
 const WORKER: &str = "worker-2";
@@ -369,5 +373,73 @@ fn the_only_healthy_worker_starts_with_its_imported_settings() {
                 .contains("proxy.example")
         );
         assert_eq!(world.calls("ApplyConfiguration"), [WORKER]);
+    });
+}
+
+#[test]
+fn after_a_crash_a_control_plane_has_only_proven_values_and_the_clusters_installer() {
+    without_workers(async |world| {
+        let reboot = async |name| {
+            world
+                .machine_with(name, "ConfigApplied", "RebootPending")
+                .await;
+            world
+                .types(&format!("kubectl ichor reboot {name} -w"))
+                .await;
+        };
+        // The safety checks recognize a useful reboot by `BOOT_`.
+        let etcd = |name, machines: &[&str], argument| {
+            let patch = format!("cluster: {{etcd: {{extraArgs: {{{argument}}}}}}}");
+            world.create(
+                PATCH,
+                name,
+                json!({"target": {"machines": machines}, "patch": patch}),
+            );
+        };
+        let node = world.machine("cp-4");
+        node.disk_replaced();
+        discover_spare(world).await;
+        etcd(
+            "proven",
+            &["cp-3", "cp-4"],
+            "log-outputs: /var/log/BOOT_proven",
+        );
+        etcd("unproven", &["cp-4"], "heartbeat-interval: 200");
+        reboot("cp-3").await;
+        let installer =
+            json!({"target": {"machines": ["cp-4"]}, "repository": "registry.example/installer"});
+        world.edit_cluster(
+            json!({"upgrades": {"installers": [installer]}, "rollout": {"paused": true}}),
+        );
+
+        world.edit(
+            MACHINE,
+            "cp-4",
+            json!({"spec": {"approved": true, "join": "Any"}}),
+        );
+        world.stop_at("join-after-call").await;
+        clock::seconds(1).await;
+        let parts = [
+            "BOOT_proven",
+            "registry.example/installer:v1.14.1",
+            "heartbeat",
+        ];
+        assert_eq!(
+            parts.map(|part| node.config().contains(part)),
+            [true, true, false]
+        );
+        world.edit_cluster(json!({"upgrades": null, "rollout": null}));
+        world.start_agents(BySamePod);
+        joined(world, "cp-4").await;
+        reports(world, "proven", "Applied").await;
+
+        // The other value cannot be staged among four control planes, so the removal must not wait for it.
+        prints(world, "kubectl ichor replace cp-3 --with cp-4", 4, &[]).await;
+        assert_eq!(world.calls("Reset"), ["cp-3"]);
+        reports(world, "unproven", "RebootPending").await;
+        delete(world, PATCH, "unproven");
+        world.machine_with("cp-4", "ConfigApplied", "Applied").await;
+        tokio::join!(unpatch(world, "proven"), reboot("cp-4"));
+        assert!(!node.config().contains("BOOT_proven"));
     });
 }

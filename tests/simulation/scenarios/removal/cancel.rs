@@ -6,6 +6,7 @@ use ichor_agent::Settings;
 use ichor_api::names;
 use ichor_api::names::{ALLOW_DELETE, CANCEL_REMOVAL, CONTINUE_REMOVAL};
 use ichor_bed::sim::SimOptions;
+use ichor_talos::Stage;
 use serde_json::{Value, json};
 
 use super::{
@@ -14,8 +15,8 @@ use super::{
 };
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
-use crate::scenarios::steps::advises;
-use crate::scenarios::steps::assert_unchanged;
+use crate::scenarios::steps::{advises, assert_unchanged, prints};
+use crate::world::Resumed::BySamePod;
 
 #[test]
 fn canceled_removal_preserves_an_external_cordon() {
@@ -122,5 +123,25 @@ fn cancel_before_the_leave_restores_the_node() {
         unlocked(world).await;
         assert_eq!(marks(), [false; 3]);
         assert_unchanged(world);
+    });
+}
+
+#[test]
+fn removal_cannot_be_canceled_after_the_etcd_leave() {
+    removal(0, async |world| {
+        join_spare(world).await;
+        remove(world, "cp-3");
+        world.stop_at("after-leave-confirmed").await;
+        prints(world, "kubectl ichor remove cp-3 --cancel", 3, &[]).await;
+        // Admission allows these annotations, but the agent ignores them.
+        world.annotate(MACHINE, "cp-3", CANCEL_REMOVAL, "true");
+        world.annotate(MACHINE, "cp-3", ALLOW_DELETE, Value::Null);
+        world.start_agents(BySamePod);
+        world.gone(MACHINE, "cp-3").await;
+        assert_eq!(
+            changes(world),
+            ["EtcdLeaveCluster of cp-3", "Reset of cp-3"]
+        );
+        assert_eq!(world.machine("cp-3").now().stage, Stage::Maintenance);
     });
 }

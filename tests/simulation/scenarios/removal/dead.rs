@@ -19,6 +19,7 @@ use crate::api::resources::{CLUSTER, LEASE, MACHINE, NODE, POD};
 use crate::api::{RequestFault, text};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::advice::{advised, explained, resolve};
 use crate::scenarios::steps::advises;
 use crate::world::{Partial, World};
 
@@ -218,6 +219,7 @@ fn unreachable_talos_api_on_a_ready_node_blocks_without_the_lock() {
             &blocked(world, "cp-3", "NodeUnreachable").await,
             &["unreachable"],
         );
+        explained(world, "cp-3", "NodeUnreachable").await;
         advises(world, "why", "ichor cancel").await;
         unlocked(world).await;
         let transitions = || Some(world.object(LEASE, LOCK)?["spec"]["leaseTransitions"].clone());
@@ -274,5 +276,26 @@ fn unreachable_node_is_removed_through_a_peer_and_waits_for_skip_reset() {
             .until(2, "the record is gone", || not_wiped(world).is_empty())
             .await;
         assert_eq!(changes(world), ["EtcdRemoveMemberByID of cp-1"]);
+    });
+}
+
+#[test]
+fn why_releases_a_dead_worker_and_wipes_it_when_it_returns() {
+    removal(1, async |world| {
+        world.cut_power("worker-1").await;
+        world
+            .machine_with("worker-1", "NodeReady", "KubeletNotReady")
+            .await;
+        world
+            .types(&advised(world, "worker-1", "NodeUnreachable").await)
+            .await;
+        resolve(world, "worker-1", "SkipResetNeeded").await;
+        world.gone(MACHINE, "worker-1").await;
+        world.restore_power("worker-1").await;
+        cluster_is(world, "Healthy", "False", "NotWipedSeenAgain").await;
+        world
+            .types(&advised(world, "worker-1", "SeenAgain").await)
+            .await;
+        cluster_is(world, "Healthy", "True", "AllHealthy").await;
     });
 }

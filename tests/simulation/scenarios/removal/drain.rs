@@ -5,11 +5,11 @@ use serde_json::json;
 
 use super::{
     assert_mentions, blocked, blocked_saying, changes, cluster_is, delete, free, holder,
-    is_cordoned, join_spare, machine, removal, remove_blocked, run_pod, stays, uncordoned,
-    unlocked,
+    is_cordoned, join_spare, machine, removal, remove_blocked, run_pod, status_after_removal,
+    stays, uncordoned, unlocked,
 };
 use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, POD};
-use crate::api::text;
+use crate::api::{items, text};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::configuration::fixture::status;
@@ -218,12 +218,37 @@ fn nothing_is_sent_to_talos_while_a_pdb_blocks() {
 fn worker_is_drained_and_reset_without_an_etcd_leave() {
     removal(1, async |world| {
         run_pod(world, "web", "worker-1", json!({})).await;
-        remove(world, "worker-1");
-        world.reach("call-Reset", "worker-1").await;
-        assert!(world.object(POD, "web").is_none());
-        world.gone(MACHINE, "worker-1").await;
+        let (status, ()) = tokio::join!(status_after_removal(world, "worker-1"), async {
+            world.reach("call-Reset", "worker-1").await;
+            assert!(world.object(POD, "web").is_none());
+        });
         assert_eq!(changes(world), ["Reset of worker-1"]);
         assert_eq!(world.machine("worker-1").now().stage, Stage::Maintenance);
         unlocked(world).await;
+
+        let removal = status.removal.unwrap();
+        let finished = removal
+            .steps
+            .iter()
+            .filter(|step| step.finished_at.is_some());
+        let finished: Vec<_> = finished.map(|step| step.name.as_str()).collect();
+        assert_eq!(finished, ["Lock", "Check", "Drain", "Reset", "Confirm"]);
+        assert_eq!((removal.confirmed, removal.not_wiped), (Some(true), false));
+        assert_eq!(removal.wiped, ["STATE", "EPHEMERAL"]);
+        assert_eq!(removal.requested_by.as_deref(), Some("admin"));
+
+        // The cluster's status and the Events outlive the object.
+        let cluster = world.cluster();
+        let ended = items(&cluster["status"]["removals"]).last().unwrap();
+        assert_eq!(
+            ["machine", "outcome", "requestedBy"].map(|key| &ended[key]),
+            ["worker-1", "Wiped", "admin"]
+        );
+        clock::seconds(10).await;
+        let mut events = world.api.list(EVENT);
+        events.retain(|event| event.name().ends_with(text(&ended["uid"])));
+        let mut reasons: Vec<_> = events.iter().map(|event| text(&event["reason"])).collect();
+        reasons.sort_unstable();
+        assert_eq!(reasons, ["RemovalFinished", "RemovalStarted", "Wiped"]);
     });
 }

@@ -11,14 +11,16 @@ use serde_json::json;
 
 use super::{
     approve_spare_in_maintenance, assert_mentions, blocked, blocked_saying, changes, cluster_is,
-    join_spare, machine, managed_again, members, removal, removal_with, uncordoned, unlocked,
+    free, join_spare, machine, managed_again, members, removal, removal_with, remove_blocked,
+    uncordoned, unlocked,
 };
-use crate::api::RequestFault;
 use crate::api::resources::MACHINE;
+use crate::api::{RequestFault, items};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::advice::{advised, explained, resolve};
 use crate::scenarios::operations::most_cordoned;
-use crate::scenarios::steps::{assert_unchanged, prints};
+use crate::scenarios::steps::{self, assert_unchanged, prints};
 use crate::world::World;
 
 /// Asserts that the blocked removal holds no lock and has changed nothing, including etcd's leader.
@@ -43,7 +45,12 @@ fn approved_non_voter_does_not_count_toward_the_declared_count() {
         nothing_is_begun(world, "cp-1").await;
         world.machine("cp-4").join().await.unwrap();
         world.gone(MACHINE, "cp-1").await;
-        assert_eq!(world.calls("Reset"), ["cp-1"]);
+        // cp-1 leads etcd.
+        let calls = ["EtcdForfeitLeadership", "EtcdLeaveCluster", "Reset"];
+        assert_eq!(
+            steps::changes(world),
+            calls.map(|method| format!("{method} of cp-1"))
+        );
     });
 }
 
@@ -104,6 +111,7 @@ fn slow_final_check_blocks_the_removal() {
             &blocked(world, "worker-1", "ReadsTooSlow").await,
             &["Kubernetes API"],
         );
+        explained(world, "worker-1", "ReadsTooSlow").await;
         assert_eq!(changes(world), [""; 0]);
         world.api.intercept(|_| None);
         world.gone(MACHINE, "worker-1").await;
@@ -194,5 +202,83 @@ fn removal_below_the_declared_count_waits_for_a_fourth_control_plane() {
         join_spare(world).await;
         world.gone(MACHINE, "cp-3").await;
         assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+    });
+}
+
+#[test]
+fn deleting_the_last_worker_requires_override() {
+    removal(1, async |world| {
+        world.edit_cluster(json!({"schedulable": "false"}));
+        world.annotate(MACHINE, "worker-1", names::ALLOW_DELETE, "true");
+        let delete = "kubectl delete tm worker-1";
+        prints(
+            world,
+            &format!("{delete} --context editor"),
+            1,
+            &["denied", "[rule: last-worker]"],
+        )
+        .await;
+        world.types(delete).await;
+        world.gone(MACHINE, "worker-1").await;
+        let cluster = world.cluster();
+        let mut overrides = items(&cluster["status"]["overrides"]).iter();
+        assert!(overrides.any(|entry| entry["name"] == "worker-1" && entry["user"] == "admin"));
+    });
+}
+
+#[test]
+fn last_worker_removal_is_blocked_until_waived_with_override() {
+    removal(1, async |world| {
+        remove_blocked(world, "worker-1").await;
+        world.edit_cluster(json!({"schedulable": "false"}));
+        assert_mentions(
+            &blocked(world, "worker-1", "LastWorker").await,
+            &[names::ALLOW_LAST_WORKER],
+        );
+        nothing_is_begun(world, "worker-1").await;
+        free(world, "worker-1");
+        let waive = advised(world, "worker-1", "LastWorker").await;
+        prints(
+            world,
+            &format!("{waive} --context editor"),
+            1,
+            &["denied", "override"],
+        )
+        .await;
+        resolve(world, "worker-1", "LastWorker").await;
+        world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+#[test]
+fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
+    let six = |options: &mut SimOptions, _: &mut Settings| options.control_planes = 6;
+    removal_with(0, six, async |world| {
+        let old = ["cp-1", "cp-2", "cp-3"];
+        for name in old {
+            world.annotate(MACHINE, name, names::ALLOW_DELETE, "true");
+        }
+        let deletions = old.map(|name| format!("kubectl delete tm {name}"));
+        futures::future::join_all(deletions.iter().map(|line| world.types(line))).await;
+        for name in old {
+            world.gone(MACHINE, name).await;
+        }
+        assert_eq!(members(world).await, ["cp-4", "cp-5", "cp-6"]);
+        cluster_is(world, "Healthy", "True", "AllHealthy").await;
+
+        // A fourth removal would leave two voters.
+        remove(world, "cp-4");
+        assert_mentions(
+            &blocked(world, "cp-4", "BelowDeclaredCount").await,
+            &["spec.controlPlane.count is 3"],
+        );
+        let wiped = world.calls("Reset");
+        let expected = wiped.iter().flat_map(|name| {
+            [
+                format!("EtcdLeaveCluster of {name}"),
+                format!("Reset of {name}"),
+            ]
+        });
+        assert_eq!((wiped.len(), changes(world)), (3, expected.collect()));
     });
 }

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use ichor_agent::Settings;
 use ichor_api::names::{ACCEPT_REJOIN, SKIP_RESET};
-use ichor_bed::sim::{AfterWipe, SimOptions};
+use ichor_bed::sim::{AfterWipe, SimOptions, TalosVersion};
 use ichor_talos::Stage;
 use serde_json::json;
 
 use super::{
     approve_spare_in_maintenance, assert_mentions, blocked, changes, cluster_is, join_spare,
-    machine, members, not_wiped, removal, removal_with, stays, uncordoned, unlocked,
+    machine, managed_again, members, not_wiped, removal, removal_with, status_after_removal, stays,
+    uncordoned, unlocked,
 };
 use crate::api::resources::{MACHINE, NODE};
 use crate::cases::procedures::remove;
 use crate::clock;
-use crate::scenarios::steps::advises;
-use crate::scenarios::steps::on_workers;
+use crate::scenarios::advice::{advised, advises_edit, explained, resolve};
+use crate::scenarios::steps::{self, on_workers, protect, talosctl};
 use crate::world::Resumed::BySamePod;
 use crate::world::World;
 
@@ -25,13 +26,6 @@ const RESET: &str = "reset --graceful=false --reboot --system-labels-to-wipe STA
 fn short_wipe_wait(_: &mut SimOptions, settings: &mut Settings) {
     settings.power_off_wait = Duration::from_mins(2);
     settings.wipe_wait = Duration::from_mins(4);
-}
-
-async fn talosctl(world: &World, name: &str, arguments: &str) {
-    let address = world.machine(name).address();
-    world
-        .types(&format!("talosctl -n {address} {arguments}"))
-        .await;
 }
 
 /// Removes a machine, and returns when it has just accepted its reset.
@@ -85,7 +79,10 @@ fn accept_rejoin_releases_a_rejoined_worker_for_adoption() {
         remove_until_reset(world, "worker-1").await;
         node.set_platform_config(true);
         blocked(world, "worker-1", "Rejoined").await;
-        world.annotate(MACHINE, "worker-1", ACCEPT_REJOIN, "true");
+        assert_mentions(
+            &resolve(world, "worker-1", "Rejoined").await,
+            &[ACCEPT_REJOIN],
+        );
         world.gone(MACHINE, "worker-1").await;
         uncordoned(world, "worker-1").await;
         world.declare("worker-1", true);
@@ -108,7 +105,7 @@ fn wipe_is_confirmed_at_the_new_address_after_a_static_one_is_lost() {
         remove(world, "worker-1");
         let message = blocked(world, "worker-1", "AwaitingWipe").await;
         assert_mentions(&message, &["spec.address"]);
-        advises(world, "why", "kubectl edit tm worker-1").await;
+        advises_edit(world, "worker-1", "AwaitingWipe").await;
         assert!(!message.contains("skip-reset"), "{message}");
         unlocked(world).await;
         world.edit(MACHINE, "worker-1", json!({"spec": {"address": elsewhere}}));
@@ -136,6 +133,10 @@ fn machine_with_a_broken_disk_is_released_as_the_message_suggests() {
         let message = blocked(world, "worker-1", "NoPartitions").await;
         assert_mentions(&message, &["get volumestatus"]);
         assert_eq!(message.matches("skip-reset").count(), 2, "{message}");
+        assert_mentions(
+            &advised(world, "worker-1", "NoPartitions").await,
+            &[&format!("annotate tm worker-1 {SKIP_RESET}=true")],
+        );
         unlocked(world).await;
         world.cut_power("worker-1").await;
         world.gone(MACHINE, "worker-1").await;
@@ -222,30 +223,35 @@ async fn reboot_after_the_leave(world: &World) {
         .await;
     world.start_agents(BySamePod);
     blocked(world, "cp-3", "Rejoining").await;
+    explained(world, "cp-3", "Rejoining").await;
     unlocked(world).await;
 }
 
 #[test]
 fn node_that_reboots_between_leave_and_reset_leaves_again() {
-    removal(0, async |world| {
-        reboot_after_the_leave(world).await;
-        world.stop_agents();
-        world.machine("cp-3").etcd_start();
-        world
-            .until(2, "cp-3 votes", || world.is_healthy(world.machine("cp-3")))
-            .await;
-        world.start_agents(BySamePod);
-        world.gone(MACHINE, "cp-3").await;
-        assert_eq!(
-            changes(world),
-            [
-                "EtcdLeaveCluster of cp-3",
-                "EtcdLeaveCluster of cp-3",
-                "Reset of cp-3"
-            ]
-        );
-        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
-    });
+    // Talos 1.13 has no resource for the boot ID.
+    for version in [TalosVersion::V1_13, TalosVersion::V1_14] {
+        let with_version = |options: &mut SimOptions, _: &mut Settings| options.version = version;
+        removal_with(0, with_version, async |world| {
+            reboot_after_the_leave(world).await;
+            world.stop_agents();
+            world.machine("cp-3").etcd_start();
+            world
+                .until(2, "cp-3 votes", || world.is_healthy(world.machine("cp-3")))
+                .await;
+            world.start_agents(BySamePod);
+            world.gone(MACHINE, "cp-3").await;
+            assert_eq!(
+                changes(world),
+                [
+                    "EtcdLeaveCluster of cp-3",
+                    "EtcdLeaveCluster of cp-3",
+                    "Reset of cp-3"
+                ]
+            );
+            assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+        });
+    }
 }
 
 /// A learner cannot leave through its own machine.
@@ -265,5 +271,48 @@ fn node_that_rejoins_as_a_learner_is_removed_through_a_peer() {
             ]
         );
         assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+    });
+}
+
+#[test]
+fn removal_of_a_rejoined_machine_can_be_canceled_until_it_leaves_again() {
+    removal(0, async |world| {
+        reboot_after_the_leave(world).await;
+        world.stop_agents();
+        world.machine("cp-3").etcd_start();
+        let votes = || world.is_healthy(world.machine("cp-3"));
+        world.until(2, "cp-3 votes", votes).await;
+        protect(world, "cp-3").await;
+        world.start_agents(BySamePod);
+        blocked(world, "cp-3", "DrainFailed").await;
+        let before = machine(world, "cp-3");
+        let parsed: ichor_api::TalosMachine = serde_json::from_str(before.json()).unwrap();
+        let record = parsed.removal().unwrap();
+        assert!(record.left_member_id.is_none() && record.leave_boot_id.is_none());
+
+        world.types("kubectl ichor remove cp-3 --cancel").await;
+        managed_again(world, &before).await;
+        unlocked(world).await;
+        uncordoned(world, "cp-3").await;
+        assert_eq!(changes(world), ["EtcdLeaveCluster of cp-3"]);
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-3", "cp-4"]);
+    });
+}
+
+#[test]
+fn platform_configured_machine_is_reset_without_a_reboot() {
+    on_workers(2, async |world| {
+        let node = world.machine("worker-1");
+        node.set_platform_config(true);
+        let (status, ()) = tokio::join!(status_after_removal(world, "worker-1"), async {
+            // The agent that saw the services stop exits before the machine has been off long enough.
+            world.stop_at("reset-after-services-stopped").await;
+            world.start_agents(BySamePod);
+        });
+        assert_eq!(steps::changes(world), ["Reset of worker-1"]);
+        assert_eq!(world.recorded_calls()[0].request["reboot"], false);
+        let removal = status.removal.unwrap();
+        assert_eq!((removal.confirmed, removal.not_wiped), (Some(false), false));
+        assert!(!node.now().powered);
     });
 }

@@ -47,7 +47,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use serde_json::json;
 
-pub use commands::{Ran, leave as leave_by_hand, path, reset as reset_by_hand, talosctl};
+pub use commands::{Ran, path, reset as reset_by_hand, talosctl};
 pub use history::{Histories, History};
 pub use objects::denied;
 pub use pods::WORK;

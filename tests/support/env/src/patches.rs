@@ -23,13 +23,6 @@ pub fn patch(name: &str, role: &str, text: &str) -> TalosConfigPatch {
     .unwrap()
 }
 
-/// A patch for one machine.
-pub fn patch_for(name: &str, machine: &str, text: &str) -> TalosConfigPatch {
-    let mut patch = patch(name, "worker", text);
-    (patch.spec.target.role, patch.spec.target.machines) = (None, Some(vec![machine.to_owned()]));
-    patch
-}
-
 /// Waits until the patch's `Ready` condition has `reason`, and returns its message.
 pub async fn until(env: &TestEnv, name: &str, reason: &str) -> String {
     let check = |patch: &TalosConfigPatch| {

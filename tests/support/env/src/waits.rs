@@ -64,22 +64,6 @@ impl TestEnv {
         .await
     }
 
-    /// Waits until the removal of `name` has reached `step`, even if it has moved on since.
-    pub async fn moves(&self, name: &str, step: &str) -> String {
-        self.removal_was(name, ConditionStatus::True, step).await
-    }
-
-    /// Waits until the removal of `name` has been blocked for `reason`, even if only briefly.
-    pub async fn stood(&self, name: &str, reason: &str) -> String {
-        self.removal_was(name, ConditionStatus::False, reason).await
-    }
-
-    async fn removal_was(&self, name: &str, status: ConditionStatus, reason: &str) -> String {
-        let what = format!("{name} to have been {REMOVAL}={}/{reason}", status.as_str());
-        let check = |m: &TalosMachine| match_condition(m.condition(REMOVAL), status, reason);
-        self.history.machines.ever(self, name, &what, check).await
-    }
-
     /// Waits until a machine condition has this status and reason, and returns its message.
     pub async fn until_condition(
         &self,

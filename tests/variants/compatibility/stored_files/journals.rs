@@ -1,4 +1,6 @@
 //! The current release continues an interrupted `rotate-ca` or `defrag` of an earlier release.
+//!
+//! Needs ichor-agent: its workstation commands run as processes that read the journals.
 
 use std::fs;
 use std::path::Path;

@@ -1,11 +1,12 @@
-//! Tests invalid and manually edited objects.
+//! Tests objects whose names and fields have the maximum length.
+//!
+//! Needs kube-apiserver: it enforces the limits of the CRDs' schemas on every status that the agent writes.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::READY;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{ConditionStatus, TalosCluster, names};
 use ichor_test_env::identity::objects::{cluster, worker};
-use ichor_test_env::{BED, denied, with_env};
-use kube::Api;
+use ichor_test_env::{BED, with_env};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
@@ -101,37 +102,5 @@ fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
         })
         .await;
         assert_eq!(env.changing_calls(), [""; 0]);
-    });
-}
-
-#[test]
-fn forged_status_skips_no_removal_step() {
-    with_env(&BED, async |env| {
-        let editor: Api<TalosMachine> =
-            Api::default_namespaced(env.bed.client("editor").await.unwrap());
-        let wild = Patch::Merge(json!({"status": {
-            "removal": {"step": "Dance", "steps": [
-                {"name": "Dance", "startedAt": "2001-01-01T00:00:00Z", "finishedAt": "2001-01-01T00:00:00Z"},
-            ]},
-            "drain": {"total": -5, "remaining": 99, "pods": []},
-            "conditions": [{
-                "type": "Removal", "status": "True", "reason": "Finish", "message": "done",
-                "lastTransitionTime": "2001-01-01T00:00:00Z",
-            }],
-        }}));
-        let params = PatchParams::default();
-        denied(editor.patch_status("worker-1", &params, &wild).await);
-        env.machines()
-            .patch_status("worker-1", &params, &wild)
-            .await
-            .unwrap();
-        env.delete("worker-1").await;
-        env.gone("worker-1").await;
-        // No step was skipped.
-        assert_eq!(env.changing_calls(), ["Reset of worker-1"]);
-        assert_eq!(
-            env.machine_of("worker-1").now().stage,
-            ichor_talos::Stage::Maintenance
-        );
     });
 }

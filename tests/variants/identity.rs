@@ -1,4 +1,0 @@
-//! Tests unexpected machines and manually edited objects.
-
-mod objects;
-mod who;
