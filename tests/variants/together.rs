@@ -3,8 +3,6 @@
 //!
 //! Needs etcd: kube-apiserver stores its data in the members that leave, reboot and freeze.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ichor_api::conditions::REMOVAL;
@@ -13,6 +11,7 @@ use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, na
 use ichor_bed::bed::objects::NAMESPACE;
 use ichor_bed::bed::{Bed, BedOptions, EtcdMode};
 use ichor_bed::wait;
+use ichor_bed::writes::Writes;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
@@ -45,68 +44,23 @@ fn on_bed(options: BedOptions, test: impl AsyncFnOnce(&Bed)) {
     });
 }
 
-/// Writes to the API every 20 ms and counts the writes that fail twice in a row. One failure is
-/// tolerated because the connection may be to the departing member.
-struct Writes {
-    stop: Arc<AtomicBool>,
-    failed: Arc<AtomicU64>,
-    done: Arc<AtomicU64>,
-    task: tokio::task::JoinHandle<()>,
+async fn start_writes(bed: &Bed) -> Writes {
+    let client = bed.client("admin").await.unwrap();
+    Writes::with_timeout(client, Duration::from_millis(20), Duration::from_secs(5))
 }
 
-impl Writes {
-    async fn start(bed: &Bed) -> Self {
-        let api: Api<ConfigMap> = Api::namespaced(bed.client("admin").await.unwrap(), NAMESPACE);
-        let map = ConfigMap {
-            metadata: ObjectMeta {
-                name: Some("written".into()),
-                ..ObjectMeta::default()
-            },
-            ..ConfigMap::default()
-        };
-        api.create(&PostParams::default(), &map).await.unwrap();
-        let stop = Arc::new(AtomicBool::new(false));
-        let [failed, done] = [(); 2].map(|()| Arc::new(AtomicU64::new(0)));
-        let task = tokio::spawn({
-            let (stop, failed, done) = (stop.clone(), failed.clone(), done.clone());
-            async move {
-                let mut n = 0;
-                while !stop.load(Ordering::Relaxed) {
-                    n += 1;
-                    let patch = Patch::Merge(json!({"data": {"n": format!("{n}")}}));
-                    let params = PatchParams::default();
-                    let write = async || {
-                        let one = api.patch("written", &params, &patch);
-                        matches!(
-                            tokio::time::timeout(Duration::from_secs(5), one).await,
-                            Ok(Ok(_))
-                        )
-                    };
-                    if write().await || write().await {
-                        done.fetch_add(1, Ordering::Relaxed);
-                    } else {
-                        failed.fetch_add(1, Ordering::Relaxed);
-                    }
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            }
-        });
-        Self {
-            stop,
-            failed,
-            done,
-            task,
-        }
-    }
+/// Asserts that no write has failed twice in a row, and returns the number of writes.
+async fn assert_no_failure(writes: Writes) -> usize {
+    let tally = writes.finish().await.unwrap();
+    assert!(tally.failed.is_empty(), "quorum was lost: {tally:?}");
+    tally.total
+}
 
-    async fn end(self) -> (u64, u64) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.await.unwrap();
-        (
-            self.done.load(Ordering::Relaxed),
-            self.failed.load(Ordering::Relaxed),
-        )
-    }
+async fn declare_three_control_planes(client: &kube::Client) {
+    let clusters: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
+    let three = Patch::Merge(json!({"spec": {"controlPlane": {"count": 3}}}));
+    let params = PatchParams::default();
+    clusters.patch("demo", &params, &three).await.unwrap();
 }
 
 fn machines(client: &kube::Client) -> Api<TalosMachine> {
@@ -225,7 +179,7 @@ fn once_each(bed: &Bed) {
 
 async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
     let client = bed.client("admin").await.unwrap();
-    let writes = Writes::start(bed).await;
+    let writes = start_writes(bed).await;
     let admitted = delete_all(&client, targets).await;
     assert!(admitted.len() > stays, "{admitted:?}");
     // At most `stays` machines remain, each blocked with a reason.
@@ -238,12 +192,8 @@ async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
             })
     })
     .await;
-    let (done, failed) = writes.end().await;
+    let done = assert_no_failure(writes).await;
     assert!(done > 20, "only {done} writes were made");
-    assert_eq!(
-        failed, 0,
-        "{failed} of {done} writes failed: quorum was lost on the way"
-    );
     assert_eq!(voters(bed).await, left);
     once_each(bed);
 }
@@ -268,12 +218,7 @@ fn two_concurrent_removals_are_serialized_without_api_downtime() {
 fn three_concurrent_removals_with_two_leaders_keep_quorum() {
     on_bed(options(5, 2), async |bed| {
         let client = bed.client("admin").await.unwrap();
-        let cluster: Api<ichor_api::TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
-        let three = Patch::Merge(json!({"spec": {"controlPlane": {"count": 3}}}));
-        cluster
-            .patch("demo", &PatchParams::default(), &three)
-            .await
-            .unwrap();
+        declare_three_control_planes(&client).await;
         several(bed, &["cp-1", "cp-2", "cp-3"], 1, 3).await;
     });
 }
@@ -306,12 +251,7 @@ fn five_concurrent_removals_keep_quorum() {
     for agents in [1, 2] {
         on_bed(options(5, agents), async |bed| {
             let client = bed.client("admin").await.unwrap();
-            let cluster: Api<ichor_api::TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
-            let three = Patch::Merge(json!({"spec": {"controlPlane": {"count": 3}}}));
-            cluster
-                .patch("demo", &PatchParams::default(), &three)
-                .await
-                .unwrap();
+            declare_three_control_planes(&client).await;
             without_admission(&client).await;
             several(bed, &["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"], 3, 3).await;
         });
@@ -324,7 +264,7 @@ fn a_rolling_reboot_of_every_machine_fails_no_write() {
     options.workers = 5;
     on_bed(options, async |bed| {
         let client = bed.client("admin").await.unwrap();
-        let writes = Writes::start(bed).await;
+        let writes = start_writes(bed).await;
         let api: Api<TalosOperation> = Api::namespaced(client, NAMESPACE);
         for role in ["worker", "controlplane"] {
             let operation = json!({
@@ -348,8 +288,7 @@ fn a_rolling_reboot_of_every_machine_fails_no_write() {
         })
         .await
         .unwrap();
-        let (done, failed) = writes.end().await;
-        assert_eq!(failed, 0, "of {done} writes");
+        let done = assert_no_failure(writes).await;
         let mut rebooted = 0;
         for node in bed.nodes() {
             let calls = bed.calls(Some(&node.name)).unwrap();
@@ -367,7 +306,7 @@ fn cluster_wide_patch_reboots_only_control_planes_and_fails_no_write() {
     options.workers = 5;
     on_bed(options, async |bed| {
         let client = bed.client("admin").await.unwrap();
-        let writes = Writes::start(bed).await;
+        let writes = start_writes(bed).await;
         let by_itself =
             json!({"spec": {"configuration": {"settle": "1s", "reboots": "Automatic"}}});
         let clusters: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
@@ -393,8 +332,7 @@ fn cluster_wide_patch_reboots_only_control_planes_and_fails_no_write() {
         })
         .await
         .unwrap();
-        let (done, failed) = writes.end().await;
-        assert_eq!(failed, 0, "of {done} writes");
+        let done = assert_no_failure(writes).await;
         for node in bed.nodes() {
             let now = bed.node(&node.name).unwrap().active_config();
             assert!(
@@ -416,7 +354,7 @@ fn replacing_every_control_plane_fails_no_write_and_never_leaves_fewer_than_thre
     on_bed(options(3, 1), async |bed| {
         let client = bed.client("admin").await.unwrap();
         let api = machines(&client);
-        let writes = Writes::start(bed).await;
+        let writes = start_writes(bed).await;
         // Each removed machine is declared again and replaces the next one.
         for (old, new) in [("cp-1", "cp-4"), ("cp-2", "cp-1"), ("cp-3", "cp-2")] {
             let waits = wait::until(SOON, "the new one to be seen", async || {
@@ -444,8 +382,7 @@ fn replacing_every_control_plane_fails_no_write_and_never_leaves_fewer_than_thre
             };
             assert!(ran.status.success(), "{ran:?}");
         }
-        let (done, failed) = writes.end().await;
-        assert_eq!(failed, 0, "of {done} writes");
+        let done = assert_no_failure(writes).await;
         assert_eq!(voters(bed).await, 3);
         once_each(bed);
         println!("proof: 3 control planes replaced one after the other, {done} writes: 0 failed");
@@ -474,12 +411,7 @@ async fn wait_adopted(client: &kube::Client, name: &str) {
 /// of four is not. Returns whether the API still accepts writes afterwards.
 async fn frozen_before_the_last_check(bed: &Bed) -> bool {
     let client = bed.client("admin").await.unwrap();
-    let cluster: Api<ichor_api::TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
-    let three = Patch::Merge(json!({"spec": {"controlPlane": {"count": 3}}}));
-    cluster
-        .patch("demo", &PatchParams::default(), &three)
-        .await
-        .unwrap();
+    declare_three_control_planes(&client).await;
     let leader = leader(bed).await;
     let mut others = ["cp-1", "cp-2", "cp-3", "cp-4", "cp-5"]
         .into_iter()

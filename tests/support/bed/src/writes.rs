@@ -32,7 +32,13 @@ pub struct Tally {
 impl Writes {
     /// Writes once in each `period`.
     pub fn start(client: Client, period: Duration) -> Self {
+        Self::with_timeout(client, period, Duration::MAX)
+    }
+
+    /// Like [`Self::start`], but an attempt that takes longer than `limit` fails.
+    pub fn with_timeout(client: Client, period: Duration, limit: Duration) -> Self {
         let api: Api<ConfigMap> = Api::namespaced(client, NAMESPACE);
+        let params = PatchParams::apply("writes");
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
@@ -44,12 +50,10 @@ impl Writes {
                     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "writes"}, "data": {"n": tally.total.to_string()}}),
                 );
                 for errors in [&mut tally.retried, &mut tally.failed] {
-                    match api
-                        .patch("writes", &PatchParams::apply("writes"), &patch)
-                        .await
-                    {
-                        Ok(_) => break,
-                        Err(error) => errors.push(error.to_string()),
+                    match tokio::time::timeout(limit, api.patch("writes", &params, &patch)).await {
+                        Ok(Ok(_)) => break,
+                        Ok(Err(error)) => errors.push(error.to_string()),
+                        Err(elapsed) => errors.push(elapsed.to_string()),
                     }
                 }
                 next.await;
