@@ -203,14 +203,8 @@ impl UpgradeComponents<'_> {
                 })
                 .await?;
                 ctx.wake(machine);
-                if orders.components == Component::ALL {
-                    Box::pin(refresh::statuses(
-                        ctx,
-                        Some(&stored),
-                        subject.cluster.as_ref(),
-                    ))
-                    .await;
-                }
+                let cluster = subject.cluster.as_ref();
+                Box::pin(refresh::statuses(ctx, Some(&stored), cluster)).await;
                 outcome = Outcome::Done;
                 Report::Complete(format!("the components are ready with {version}"))
             }
