@@ -73,7 +73,9 @@ PROGRAMS := $(CARGO) build --workspace --locked --bin ichor-agent --bin kubectl-
 TESTS := $(CARGO) test --workspace --locked
 # Binaries named *_proof belong to `make proof`.
 CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/tools/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
-UNIT := --lib --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+# Only the simulation needs an optimized agent. Its unit tests compile in a third of the time without.
+LIBS := --lib --config profile.dev.package.ichor-agent.opt-level=0
+UNIT := --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
 WITH_PROGRAMS := ICHOR_AGENT="$(CURDIR)/target/debug/ichor-agent" KUBECTL_ICHOR="$(CURDIR)/target/debug/kubectl-ichor"
 TIMES := $(CURDIR)/target/e2e-times.txt
 STARTS := $(CURDIR)/target/e2e-beds.txt
@@ -89,10 +91,13 @@ programs: control-plane
 # Compiles all tiers together, which keeps every core busy.
 build:
 	$(TESTS) --no-run $(UNIT) --test talos-api --test simulation --test e2e
+	$(TESTS) --no-run $(LIBS)
 	@$(MAKE) --no-print-directory programs
 
 unit:
-	$(TESTS) --no-fail-fast $(UNIT) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
+	{ status=0; for targets in "$(LIBS)" "$(UNIT)"; do \
+		$(TESTS) --no-fail-fast $$targets -- --test-threads=6 $(FILTER) $(TEST_FLAGS) || status=1; \
+	done; exit $$status; } $(REPORT)
 	$(TESTS) --doc -- $(FILTER)
 
 talos-api: control-plane
@@ -156,9 +161,11 @@ bench: control-plane
 crds:
 	UPDATE=1 $(TESTS) --test crds
 
+GENERATORS := reference_is_current reference_page_is_current the_charts_files_are_current the_schema_files_are_current
 generate: crds
 	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- reference_is_current reference_page_is_current the_charts_files_are_current the_schema_files_are_current
+	UPDATE=1 $(TESTS) $(LIBS) -- $(GENERATORS)
+	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- $(GENERATORS)
 
 install:
 	@deploy/install.sh

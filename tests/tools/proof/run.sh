@@ -14,7 +14,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 results=${ICHOR_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ichor}/proof
 # The lab needs root, and another user may own the checkout.
 git=(git -c "safe.directory=$PWD")
-tests=("${CARGO:-cargo}" test --workspace --locked)
 
 die() { echo "error: $*" >&2; exit 2; }
 rows() { awk -v shard="${1:-}" 'NF && !/^#/ && (shard == "" || $1 == shard)' tests/tools/proof/shards.txt; }
@@ -62,10 +61,15 @@ fingerprint() { { inputs "$1"; rows "$1" | tr -s ' '; } | sha256sum | cut -c1-16
 # state SHARD FINGERPRINT: prints the last result on these inputs.
 state() { grep -s " $2 " "$results/$1" | tail -n 1 | cut -d ' ' -f 1 || echo 'not run'; }
 
-selector() { if [ "$1" = lib ]; then echo --lib; else echo "--test=$1"; fi; }
+# cargo_test BINARY [ARGUMENT...]: builds the libraries' tests as the Makefile does.
+cargo_test() {
+  local selector=("--test=$1")
+  [ "$1" != lib ] || selector=(--lib --config profile.dev.package.ichor-agent.opt-level=0)
+  "${CARGO:-cargo}" test --workspace --locked "${selector[@]}" "${@:2}"
+}
 
 # list BINARY [FLAG...]: builds a test binary, and prints the names of its tests.
-list() { "${tests[@]}" --quiet "$(selector "$1")" -- --list "${@:2}" | sed -n 's/: test$//p'; }
+list() { cargo_test "$1" --quiet -- --list "${@:2}" | sed -n 's/: test$//p'; }
 
 # provide VARIABLE COMMAND...: exports the path that a build script prints.
 provide() {
@@ -124,7 +128,7 @@ check_coverage() {
 execute() {
   local needs binary pattern variables selected flags started seconds=0 code=0
   # With one of these, a shard would pass after it ran only a part, or rewrote its expected results.
-  unset ICHOR_CASE ICHOR_CASES ICHOR_SEED ICHOR_PAGE ICHOR_PART ICHOR_CAPTURE UPDATE
+  unset ICHOR_CASE ICHOR_CASES ICHOR_SEED ICHOR_JOURNALS ICHOR_PAGE ICHOR_PART ICHOR_CAPTURE UPDATE
   ICHOR_SHARD_PAGES=$(files | inputs "$1" | cut -c 67- | grep '[.]md$' || true)
   export ICHOR_SHARD_PAGES
   while read -r _ needs binary pattern variables <&3; do
@@ -140,9 +144,10 @@ execute() {
     *) flags=() ;;
     esac
     started=$SECONDS
-    # shellcheck disable=SC2086 # The column has several words.
-    env $variables "${tests[@]}" --no-fail-fast "$(selector "$binary")" -- \
-      --include-ignored --show-output "${flags[@]}" --exact "${selected[@]}" || code=1
+    (
+      for variable in $variables; do export "${variable?}"; done
+      cargo_test "$binary" --no-fail-fast -- --include-ignored --show-output "${flags[@]}" --exact "${selected[@]}"
+    ) || code=1
     echo $((seconds += SECONDS - started)) >"$results/$1.seconds"
   done 3< <(rows "$1")
   return $code
