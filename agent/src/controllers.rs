@@ -49,15 +49,18 @@ pub(crate) type Ended = Result<Action, PassError>;
 
 /// Runs one reconcile. A panic becomes an error and does not affect other objects.
 pub(crate) fn pass(
+    ctx: Arc<Context>,
     work: impl Future<Output = Result<Option<Duration>, PassError>> + Send + 'static,
 ) -> BoxFuture<'static, Ended> {
-    AssertUnwindSafe(work)
-        .catch_unwind()
-        .map(|ended| {
-            let again = ended.unwrap_or(Err(PassError::Panicked))?;
-            Ok(again.map_or_else(Action::await_change, Action::requeue))
-        })
-        .boxed()
+    Box::pin(async move {
+        let ended = AssertUnwindSafe(work).catch_unwind().await;
+        // kube collects the reconciles that have returned in a random order. Returning one at a
+        // time lets a simulation repeat.
+        let _turn = ctx.returning.lock().await;
+        tokio::task::yield_now().await;
+        let again = ended.unwrap_or(Err(PassError::Panicked))?;
+        Ok(again.map_or_else(Action::await_change, Action::requeue))
+    })
 }
 
 fn reconcile_machine(
@@ -65,7 +68,7 @@ fn reconcile_machine(
     ctx: Arc<Context>,
     state: Arc<machine::State>,
 ) -> BoxFuture<'static, Ended> {
-    pass(async move {
+    pass(ctx.clone(), async move {
         // Allocate the large future only when its turn has come.
         let work = async { Box::pin(machine::reconcile(&ctx, &state, &machine)).await };
         state.pacing.run(work).await
@@ -77,7 +80,7 @@ fn reconcile_cluster(
     ctx: Arc<Context>,
     state: Arc<cluster::State>,
 ) -> BoxFuture<'static, Ended> {
-    pass(async move {
+    pass(ctx.clone(), async move {
         let result = cluster::reconcile(&ctx, &state, &cluster).await;
         if let (Err(_), Some(namespace), Some(name)) =
             (&result, &cluster.metadata.namespace, &cluster.metadata.name)

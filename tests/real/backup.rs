@@ -267,6 +267,7 @@ async fn back_up_and_restore(env: &TestEnv, directory: &Path, config: &Config) {
     assert_eq!(keys().await, expected);
     let mut object = store.reader(&key).await.unwrap();
     let mut file = File::create(directory.join("backup.snap.zst.age")).unwrap();
+    #[allow(clippy::disallowed_methods, reason = "no simulation runs this")]
     tokio::task::spawn_blocking(move || std::io::copy(&mut object, &mut file))
         .await
         .unwrap()

@@ -5,7 +5,6 @@ pub mod procedures;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use rand::SeedableRng as _;
@@ -15,6 +14,7 @@ use rand::seq::SliceRandom as _;
 use self::disturbances::Disturbance;
 use self::procedures::Request;
 use crate::clock::{self, simulate};
+use crate::seed::{self, in_parallel};
 use crate::world::{Intervention, Topology};
 
 /// Shortly before the procedure is requested.
@@ -153,24 +153,10 @@ impl Case {
     }
 }
 
-/// Maps `items` on all cores.
-pub fn in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let (queue, results) = (
-        Mutex::new(items.iter().enumerate()),
-        Mutex::new(BTreeMap::new()),
-    );
-    let next = || queue.lock().unwrap().next();
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().unwrap().get() {
-            scope.spawn(|| {
-                while let Some((index, item)) = next() {
-                    let result = map(item);
-                    results.lock().unwrap().insert(index, result);
-                }
-            });
-        }
-    });
-    results.into_inner().unwrap().into_values().collect()
+pub fn journal_of(case: &str) -> String {
+    let outcome = Case::parse(case).run();
+    assert_eq!(outcome.violations, [""; 0], "{}", outcome.journal);
+    outcome.journal
 }
 
 /// Runs each procedure undisturbed to find its phases, and returns all cases.
@@ -222,11 +208,6 @@ fn check(cases: &[Case]) {
         }
         if cases.len() == 1 {
             println!("{}", outcome.journal);
-        } else if let Ok(directory) = std::env::var("ICHOR_JOURNALS")
-            && !outcome.violations.is_empty()
-        {
-            let name = case.name().replace('/', "_");
-            std::fs::write(format!("{directory}/{name}"), &outcome.journal).unwrap();
         }
         (!outcome.commands.is_empty(), outcome.violations)
     });
@@ -260,7 +241,8 @@ fn check(cases: &[Case]) {
     }
     assert!(
         failures.is_empty(),
-        "{failures:#?}\nTo rerun a case: make simulation CASE=NAME"
+        "{failures:#?}\nTo rerun a case: make simulation ICHOR_SEED={} CASE=NAME",
+        seed::current()
     );
 }
 

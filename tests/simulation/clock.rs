@@ -4,7 +4,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use tokio::runtime::RngSeed;
 use tokio::time::Instant;
+
+use crate::{journal, seed};
 
 /// Monday, 4 January 2021, 00:00 UTC. In the past, so that code which reads the host's clock fails
 /// today instead of on some later day.
@@ -16,9 +19,13 @@ thread_local! {
 }
 
 /// Runs `test` on a new thread with a paused clock, which advances whenever all tasks wait.
+/// The same seed gives the same run.
 pub fn simulate<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
     let run = || {
+        fastrand::seed(seed::current());
+        ichor_clock::blocking::stop_tasks_meanwhile();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.rng_seed(RngSeed::from_bytes(&seed::current().to_le_bytes()));
         let runtime = runtime.enable_all().start_paused(true).build().unwrap();
         let logs = tracing_subscriber::fmt()
             .with_env_filter(std::env::var("RUST_LOG").unwrap_or("off".into()))
@@ -28,14 +35,28 @@ pub fn simulate<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
         tokio::task::LocalSet::new().block_on(&runtime, async {
             STARTED.set(Some(Instant::now()));
             ichor_clock::set_source(now);
+            let _ending = Ending;
             test().await
         })
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(64 << 20);
-        let ended = thread.spawn_scoped(scope, run).unwrap().join();
+        let ended = seed::spawn(scope, run).join();
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+/// Saves the journal, and prints how to repeat a run that has failed.
+struct Ending;
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        let (thread, seed) = (std::thread::current(), seed::current());
+        let test = thread.name().unwrap();
+        journal::save(test);
+        if std::thread::panicking() {
+            println!("To repeat this run: make simulation ICHOR_SEED={seed} FILTER={test}");
+        }
+    }
 }
 
 /// The monotonic time since the simulation began.

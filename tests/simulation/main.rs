@@ -3,10 +3,17 @@
 //! `docs/development/testing.md` describes the tier, and how to run one case.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 
+#[cfg(not(tokio_unstable))]
+compile_error!(
+    "RUSTFLAGS replaces the flags in .cargo/config.toml. Add `--cfg tokio_unstable` to it"
+);
+
 mod api;
 mod cases;
 mod clock;
+mod journal;
 mod scenarios;
+mod seed;
 mod world;
 
 /// The system's allocator would take an eighth of the run time.

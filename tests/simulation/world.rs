@@ -22,7 +22,6 @@ mod untidy;
 mod virtual_ip;
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -44,7 +43,7 @@ pub use self::saved::SavedWorld;
 pub use self::virtual_ip::VIRTUAL_IP;
 use crate::api::resources::{CLUSTER, LEASE, MACHINE, OPERATION, PATCH, Resource};
 use crate::api::{Api, Change, Stored, User, merge};
-use crate::clock;
+use crate::{clock, journal, seed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topology {
@@ -153,7 +152,6 @@ pub struct World {
     calls: Mutex<std::collections::HashMap<String, usize>>,
     snapshots: AtomicUsize,
     pulls: AtomicUsize,
-    journal: Mutex<String>,
     violations: Mutex<Vec<Violation>>,
     writes: Mutex<Vec<Change>>,
 }
@@ -180,6 +178,8 @@ impl World {
                     .all(|m| m.is_ready() && !m["status"]["installer"].is_null())
         };
         world.until(5, "the cluster is adopted", is_healthy).await;
+        // Work then begins at any point between two of the agent's regular checks.
+        tokio::time::sleep(seed::milliseconds(0..=30_000)).await;
         world
     }
 
@@ -214,14 +214,15 @@ impl World {
             calls: Mutex::default(),
             snapshots: AtomicUsize::default(),
             pulls: AtomicUsize::default(),
-            journal: Mutex::default(),
             violations: Mutex::default(),
         });
-        world.api.settings().latency = Some(|| Duration::from_millis(2));
+        world.api.settings().latency = Some(|| seed::milliseconds(1..=3));
         world.api.settings().records_requests = false;
         let (writes, calls) = (Arc::downgrade(&world), Arc::downgrade(&world));
         world.api.observe(move |change| {
             let world = writes.upgrade().unwrap();
+            let object = change.new.as_ref().or(change.old.as_ref()).unwrap();
+            journal::count((change.resource.kind, object.name()));
             if change.resource != LEASE {
                 world.writes.lock().unwrap().push(change.clone());
             }
@@ -236,6 +237,7 @@ impl World {
         });
         world.sim.observe_calls(Box::new(move |call| {
             if let Some(world) = calls.upgrade() {
+                journal::count((&call.method, &call.node));
                 if CHANGING.contains(&call.method.as_str()) {
                     world.changing.lock().unwrap().push(call.clone());
                 }
@@ -412,20 +414,14 @@ impl World {
     }
 
     /// Adds a line to the record that a failure prints.
+    #[allow(clippy::unused_self, reason = "a thread has one world")]
     pub fn note(&self, line: impl std::fmt::Display) {
-        let seconds = clock::elapsed().as_secs();
-        tracing::info!("{line}");
-        writeln!(
-            self.journal.lock().unwrap(),
-            "{:4}:{:02} {line}",
-            seconds / 60,
-            seconds % 60
-        )
-        .unwrap();
+        journal::note(line);
     }
 
+    #[allow(clippy::unused_self, reason = "a thread has one world")]
     pub fn journal(&self) -> String {
-        self.journal.lock().unwrap().clone()
+        journal::text()
     }
 
     pub fn violate(&self, invariant: Invariant, detail: impl Into<String>) {

@@ -76,7 +76,7 @@ pub(super) async fn run(ctx: Context, state: State) {
         .run(
             |cluster, ctx| {
                 let state = state.clone();
-                pass(async move {
+                pass(ctx.clone(), async move {
                     let work = Box::pin(reconcile(&ctx, &state, &cluster));
                     ctx.stopping
                         .run_until_cancelled(work)

@@ -7,7 +7,7 @@ mod removal;
 mod reporter;
 mod status;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 
 use futures::StreamExt;
@@ -44,10 +44,10 @@ pub async fn run(ctx: &Context) {
         .default_backoff()
         .ready_chunks(1000)
         .boxed();
-    let mut found: HashMap<String, TalosConfigPatch> = HashMap::new();
-    let mut listed = HashMap::new();
+    let mut found: BTreeMap<String, TalosConfigPatch> = BTreeMap::new();
+    let mut listed = BTreeMap::new();
     // When each patch was marked for an urgent deletion.
-    let mut marked_at = HashMap::new();
+    let mut marked_at = BTreeMap::new();
     // The UIDs of the patches that were last parsed with their status.
     let mut with_status: BTreeSet<String> = BTreeSet::new();
     let mut reporter = Reporter::default();

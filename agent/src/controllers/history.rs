@@ -8,10 +8,9 @@ use ichor_api::history::{TalosHistorySpec, TalosHistoryStatus};
 use ichor_api::{TalosCluster, TalosHistory, TalosOperation};
 use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_diagnosis::{Group, group_all};
-use kube::runtime::reflector::Store;
 use kube::{Api, Resource as _, ResourceExt as _};
 
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, in_order};
 use crate::runtime::table::locked;
 use crate::runtime::{errors, time};
 use crate::status::params;
@@ -45,10 +44,11 @@ pub async fn run(ctx: &Context) {
         if machines.wait_until_ready().await.is_err() {
             return;
         }
-        let clusters = cache.clusters.get().map_or_else(Vec::new, Store::state);
-        let operations = cache.operations.get().map_or_else(Vec::new, Store::state);
+        let clusters = in_order(&cache.clusters);
+        let operations = in_order(&cache.operations);
         let ended = std::mem::take(&mut *locked(&cache.ended_operations));
-        let (mut machines, patches) = (machines.state(), locked(&cache.patch_summaries).clone());
+        let mut machines = in_order(&cache.machines);
+        let patches = locked(&cache.patch_summaries).clone();
         for joining in std::mem::take(&mut *locked(&cache.ended_joins)) {
             machines.retain(|machine| machine.metadata.uid != joining.metadata.uid);
             machines.push(joining);

@@ -170,7 +170,7 @@ pub async fn run(
         .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(
-            |operation, ctx| pass(reconcile(operation, ctx, state.clone())),
+            |operation, ctx| pass(ctx.clone(), reconcile(operation, ctx, state.clone())),
             on_error::<TalosOperation>,
             Arc::new(ctx.clone()),
         );

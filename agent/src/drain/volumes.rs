@@ -1,6 +1,6 @@
 //! Finds the volumes that are still attached to a drained Node.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use ichor_api::common::DrainOptions;
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, SkipReason, claims_of, classify};
@@ -52,9 +52,9 @@ async fn kept_volumes(
     node: &str,
     policy: &DrainPolicy,
     limits: &DrainLimits,
-) -> Result<HashSet<String>, DrainError> {
+) -> Result<BTreeSet<String>, DrainError> {
     let (pods, _) = pods_on(client, node, limits.read).await?;
-    let mut kept = HashSet::new();
+    let mut kept = BTreeSet::new();
     for (namespace, claim) in pods
         .iter()
         .filter(|pod| stays(pod, policy))
@@ -62,7 +62,7 @@ async fn kept_volumes(
             let namespace = pod.metadata.namespace.clone().unwrap_or_default();
             claims_of(pod).map(move |claim| (namespace.clone(), claim))
         })
-        .collect::<HashSet<_>>()
+        .collect::<BTreeSet<_>>()
     {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
         let what = || format!("read PersistentVolumeClaim {namespace}/{claim}");

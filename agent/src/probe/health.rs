@@ -164,7 +164,7 @@ async fn run(managed: &Client, cluster: &TalosCluster, check: &HealthCheck) -> R
             object.metadata.managed_fields = None;
             let (expression, is_own) = (expression.clone(), waits_for(cluster, check, &object));
             // An expensive expression must not delay the renewal of Leases.
-            let passes = tokio::task::spawn_blocking(move || expression.evaluate(&json!(object)));
+            let passes = ichor_clock::blocking::spawn(move || expression.evaluate(&json!(object)));
             if !passes.await.map_err(|_| Failure::Unfinished)?? {
                 return Err(if is_own {
                     Failure::Cycle

@@ -1,6 +1,6 @@
 //! Holds the watched objects of one cluster, and reads its Nodes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ichor_api::conditions::BlockedReason;
@@ -33,7 +33,7 @@ pub enum Reads {
 /// The machines of one cluster, by name.
 #[derive(Default)]
 pub struct Survey {
-    machines: HashMap<String, Arc<TalosMachine>>,
+    machines: BTreeMap<String, Arc<TalosMachine>>,
     pub(super) live: Live,
     operations: Vec<Arc<TalosOperation>>,
     /// The machines that are rebooting. No decision depends on their Nodes' health.

@@ -13,10 +13,10 @@ use ichor_lock::LockManager;
 use ichor_talos::client::ClientOptions;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::{CallError, TalosClient};
-use tokio::sync::RwLock;
+use tokio::sync::{Mutex, RwLock};
 use tokio_util::task::TaskTracker;
 
-pub use self::cache::Cache;
+pub use self::cache::{Cache, in_order};
 use self::intents::OwnIntents;
 use self::wakers::Wakers;
 pub use self::wakers::Wakes;
@@ -54,6 +54,10 @@ pub struct Inner {
     pub key: tokio::sync::OnceCell<Key>,
     /// This process's container, once its pod has reported it.
     pub container_id: std::sync::OnceLock<String>,
+    /// One backup runs at a time, which bounds the agent's memory and disk use.
+    pub spool: Mutex<()>,
+    /// Held by a reconcile that is about to return.
+    pub returning: Mutex<()>,
     /// By namespace and name, because a change is admitted before its TalosCluster is read.
     barriers: Table<RwLock<()>>,
     tables: Tables,
@@ -103,6 +107,8 @@ impl Context {
             wakers,
             key: tokio::sync::OnceCell::new(),
             container_id: std::sync::OnceLock::new(),
+            spool: Mutex::default(),
+            returning: Mutex::default(),
             tables,
         };
         (Self(Arc::new(inner)), receivers)

@@ -1,6 +1,6 @@
 //! Keeps state for each object between reconciles. The state is lost when leadership ends.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::settings::Settings;
@@ -11,7 +11,7 @@ pub struct Table<T>(Arc<Rows<T>>);
 struct Rows<T> {
     settings: Settings,
     new: fn(&Settings) -> T,
-    values: Mutex<HashMap<String, Arc<T>>>,
+    values: Mutex<BTreeMap<String, Arc<T>>>,
 }
 
 impl<T> Clone for Table<T> {

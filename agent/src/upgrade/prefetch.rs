@@ -1,7 +1,7 @@
 //! Pulls the images of the next Kubernetes upgrade while a Talos upgrade runs. Failures are left to
 //! the preflight of the Kubernetes upgrade, which pulls the same images again.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase::{Complete, Pending};
@@ -18,7 +18,7 @@ use crate::runtime::context::Context;
 
 /// The one attempt for each control plane. A worker needs only two small images.
 #[derive(Default)]
-pub struct Prefetch(HashMap<String, Slot<Pull>>);
+pub struct Prefetch(BTreeMap<String, Slot<Pull>>);
 
 impl Prefetch {
     /// Starts a pull on one idle control plane, if another machine is rebooting.

@@ -13,10 +13,10 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Weak};
 
 use bytes::{Buf as _, Bytes};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use ring::digest::{Context, Digest, SHA256};
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::layers::{self, Identities, Recipients};
 use crate::snapshot::{self, Hasher, Summary};
@@ -60,7 +60,7 @@ pub struct Prepared {
     /// The size of the object.
     pub size: u64,
     object: Arc<File>,
-    decoded: JoinHandle<Result<Decoded, Error>>,
+    decoded: BoxFuture<'static, Result<Decoded, Error>>,
 }
 
 /// The result of decoding the spooled object.
@@ -81,15 +81,15 @@ pub async fn prepare(
     let (database, object) = (EncryptedFile::new(spool.create()?)?, spool.create()?);
     let (to_verify, unverified) = mpsc::channel(QUEUE);
     let (to_pack, unpacked) = mpsc::channel(QUEUE);
-    let verified = joined(spawn_blocking(move || verify(unverified, database)));
-    let packed = async {
-        let packing = spawn_blocking(move || pack(unpacked, &recipients, object));
-        let object = Arc::new(joined(packing).await?);
+    let verified = on_thread(move || verify(unverified, database));
+    let packed = on_thread(move || pack(unpacked, &recipients, object));
+    let received = distribute(stream, [to_verify, to_pack]).await;
+    let packed = packed.await.map(|object| {
+        let object = Arc::new(object);
         let file = Arc::downgrade(&object);
-        Ok::<_, Error>((object, spawn_blocking(move || decode(file, &key))))
-    };
-    let (received, packed, summary) =
-        tokio::join!(distribute(stream, [to_verify, to_pack]), packed, verified);
+        (object, on_thread(move || decode(file, &key)))
+    });
+    let summary = verified.await;
     // Either of the first two failures also makes the snapshot look incomplete.
     received.map_err(Error::Stream)?;
     let (object, decoded) = packed?;
@@ -202,13 +202,13 @@ impl Prepared {
             .await?;
         // One more byte reveals an object that is too long.
         let mut download = store.read_back(key).await?.take(self.size + 1);
-        let stored = joined(spawn_blocking(move || hash_download(&mut download))).await?;
+        let stored = on_thread(move || hash_download(&mut download)).await?;
         self.compare(stored).await
     }
 
     /// Checks that an object with the hash `stored` decodes to the verified snapshot.
     async fn compare(self, stored: Digest) -> Result<(), Error> {
-        let decoded = joined(self.decoded).await?;
+        let decoded = self.decoded.await?;
         // The decoder needs the file until it has finished.
         drop(self.object);
         let is_same =
@@ -217,8 +217,12 @@ impl Prepared {
     }
 }
 
-async fn joined<T>(thread: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
-    thread.await.map_err(io::Error::other)?
+/// Starts `work` on another thread.
+fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> BoxFuture<'static, Result<T, Error>> {
+    let thread = ichor_clock::blocking::spawn(work);
+    Box::pin(async { thread.await.map_err(io::Error::other)? })
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! The wall clock, which a simulation can replace. Safety timers use the monotonic clock instead.
+//! The wall clock and the timing of threads, which a simulation can replace. Safety timers use the
+//! monotonic clock instead.
+
+pub mod blocking;
 
 use std::cell::Cell;
 

@@ -4,8 +4,9 @@ use serde_json::json;
 
 use super::scenario;
 use crate::api::resources::{DAEMON_SET, NODE, OPERATION};
-use crate::cases::{in_parallel, procedures};
+use crate::cases::procedures;
 use crate::clock;
+use crate::seed::in_parallel;
 use crate::world::{Topology, World, workload};
 
 #[derive(Clone, Copy, Debug)]

@@ -244,9 +244,9 @@ async fn merge_at_random(world: &World, seed: u64) {
 
 #[test]
 fn every_restart_and_reboot_after_a_merge_was_announced() {
-    for seed in 0..if is_long() { 40 } else { 2 } {
+    crate::seed::for_each(0..if is_long() { 40 } else { 2 }, |seed| {
         on_cluster(AllPurpose, 2, V1_14, async |world| {
             merge_at_random(world, seed).await;
         });
-    }
+    });
 }

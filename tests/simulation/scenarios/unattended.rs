@@ -16,9 +16,9 @@ use crate::cases::disturbances::Disturbance::{
     ApiOutage, LeaderCrash, LeaderEviction, LeaderPowerCut, LostResponse, PeerDeath, PeerPowerCut,
     PowerCut,
 };
-use crate::cases::in_parallel;
 use crate::cases::procedures::Request;
 use crate::clock;
+use crate::seed;
 use crate::world::{Topology, World};
 
 const WEEK: Duration = Duration::from_hours(7 * 24);
@@ -231,7 +231,6 @@ fn an_untidy_year_needs_a_person_only_for_bad_changes_and_a_dead_machine() {
 fn run_randomly(seed: u64) {
     let topology = [Topology::AllPurpose, Topology::Dedicated][usize::from(seed.is_multiple_of(2))];
     scenario(topology, async |world| {
-        world.note(format_args!("to rerun this test, set ICHOR_SEED={seed}"));
         let mut random = StdRng::seed_from_u64(seed);
         let mut requests = Request::ALL.to_vec();
         let replaces = [Request::ReplaceControlPlane, Request::ReplaceWorker];
@@ -273,7 +272,5 @@ fn run_randomly(seed: u64) {
 #[test]
 fn random_runs_keep_the_invariants() {
     let all = if super::is_long() { 0..16 } else { 1..2 };
-    let seeds =
-        std::env::var("ICHOR_SEED").map_or(all.collect(), |seed| vec![seed.parse().unwrap()]);
-    in_parallel(&seeds, |seed| run_randomly(*seed));
+    seed::for_each(all, run_randomly);
 }

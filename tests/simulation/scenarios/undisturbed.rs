@@ -1,29 +1,39 @@
 //! Work that meets no fault never needs action.
 
+use std::time::Duration;
+
+use ichor_agent::Settings;
+use ichor_bed::sim::SimOptions;
 use serde_json::json;
 
-use super::scenario;
+use super::scenario_with;
 use super::states::add_extension;
 use super::steps::{delete, joined};
 use crate::api::resources::PATCH;
 use crate::cases::procedures::{Request, join, remove};
 use crate::clock;
+use crate::seed::{in_parallel, milliseconds};
 use crate::world::{Topology, World};
 
 /// Runs `work` on each topology, in a cluster whose versions Ichor manages.
 fn everywhere(work: impl AsyncFn(&World) + Sync) {
-    std::thread::scope(|scope| {
-        for topology in Topology::ALL {
-            let work = &work;
-            scope.spawn(move || {
-                scenario(topology, async |world| {
-                    world.edit_cluster(json!({"talos": {"version": "v1.14.1"}}));
-                    world.up_to_date("VersionsMatch").await;
-                    world.undisturbed(work(world)).await;
-                });
-            });
-        }
+    in_parallel(&Topology::ALL, |topology| {
+        scenario_with(*topology, vary_timings, async |world| {
+            for machine in world.sim.nodes() {
+                machine.slow(milliseconds(1..=200));
+            }
+            world.edit_cluster(json!({"talos": {"version": "v1.14.1"}}));
+            world.up_to_date("VersionsMatch").await;
+            world.undisturbed(work(world)).await;
+        });
     });
+}
+
+/// Lets the seed decide how fast the machines are.
+fn vary_timings(options: &mut SimOptions, _: &mut Settings) {
+    options.timings.phase = milliseconds(500..=4000);
+    options.timings.boot = milliseconds(10_000..=60_000);
+    options.timings.static_pod_restart = milliseconds(10_000..=40_000);
 }
 
 async fn finish(world: &World) {
@@ -31,7 +41,7 @@ async fn finish(world: &World) {
     world
         .until(90, "the work is done", || world.unfinished().is_none())
         .await;
-    clock::minutes(1).await;
+    tokio::time::sleep(milliseconds(45_000..=75_000)).await;
 }
 
 async fn each(world: &World, requests: &[Request]) {
@@ -93,6 +103,22 @@ fn upgrades() {
         finish(world).await;
         each(world, &[Request::KubernetesUpgrade]).await;
     });
+}
+
+/// A regular check sees each API server down, and the next check takes seconds.
+#[test]
+fn a_step_ends_only_after_the_status_shows_the_restarted_api_server() {
+    scenario_with(
+        Topology::AllPurpose,
+        |options, _| options.timings.static_pod_restart = Duration::from_secs(40),
+        async |world| {
+            for machine in world.sim.nodes() {
+                machine.slow(Duration::from_millis(400));
+            }
+            let upgrade = each(world, &[Request::KubernetesUpgrade]);
+            world.undisturbed(upgrade).await;
+        },
+    );
 }
 
 #[test]

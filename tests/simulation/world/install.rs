@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{Topology, World, workload};
 use crate::api::resources::{BUDGET, CLUSTER, DAEMON_SET, DEPLOYMENT, NAMESPACE, SECRET};
 use crate::api::shipped;
-use crate::clock;
+use crate::{clock, seed};
 
 /// The public key for backups.
 const RECIPIENT: &str = "age1pf92k4nxfymqyjl6dreguk2h3e34tuvkjwwgcc2uhsy7fj5atf5skjfjmn";
@@ -67,7 +67,7 @@ impl World {
             encode("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into());
         for machine in self.sim.nodes() {
             machine.replace_snapshot(Some(SNAPSHOT.into()));
-            machine.slow(Duration::from_millis(2));
+            machine.slow(seed::milliseconds(1..=5));
             machine.set_kubeconfig(&ADMIN_KUBECONFIG.replace("AUTHORITY", &authority));
         }
     }

@@ -42,7 +42,7 @@ impl Folder {
         let path = self.path.join(name);
         let read = {
             let path = path.clone();
-            tokio::task::spawn_blocking(move || read(&path)).await
+            ichor_clock::blocking::spawn(move || read(&path)).await
         };
         read.unwrap_or_else(|e| Err(std::io::Error::other(e)))
             .map_err(|source| TlsError::File { path, source })

@@ -18,7 +18,6 @@ use ichor_text::printable;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::failure::Failure;
@@ -30,9 +29,6 @@ use crate::safeguards::restore;
 use crate::status::events;
 
 const TIMEOUT: Duration = Duration::from_hours(2);
-
-/// One backup runs at a time, which bounds the agent's memory and disk use.
-static SPOOL: Mutex<()> = Mutex::const_new(());
 
 pub(super) struct Request<'a> {
     pub trigger: BackupTrigger,
@@ -132,7 +128,8 @@ impl<'a> Bucket<'a> {
             });
         }
         let uploaded = {
-            let _spool = SPOOL.lock().await;
+            let ctx = self.ctx;
+            let _spool = ctx.spool.lock().await;
             let uploaded = timeout(TIMEOUT, Box::pin(self.upload(request))).await;
             uploaded.unwrap_or(Err(Failure::TimedOut))
         };

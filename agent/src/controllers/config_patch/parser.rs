@@ -75,7 +75,7 @@ impl Parser {
         } else {
             self.has_new_text = true;
             let ctx = ctx.clone();
-            let task = tokio::task::spawn_blocking(move || {
+            let task = ichor_clock::blocking::spawn(move || {
                 let key = ctx.key.get().filter(|_| is_secret);
                 parse(&text, rules, key.map(|key| key as _))
             });

@@ -3,7 +3,7 @@
 //! One machine's progress changes the status of all its patches. A new result is written at once,
 //! and mere progress at a limited rate, so that writes do not grow with patches times machines.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use futures::{FutureExt as _, StreamExt as _};
 use ichor_api::config_patch::TalosConfigPatchStatus;
@@ -71,7 +71,7 @@ impl Reporter {
         &mut self,
         ctx: &Context,
         parser: &Parser,
-        found: &mut HashMap<String, TalosConfigPatch>,
+        found: &mut BTreeMap<String, TalosConfigPatch>,
     ) {
         // Until the machines are listed, every patch would appear to match none.
         let listed = ctx.cache.machines.get();

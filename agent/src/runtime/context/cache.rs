@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::history::PatchSummary;
 use ichor_diagnosis::objects::{name_of, namespace_of};
+use ichor_k8s::Object;
 use ichor_machine_config::ParsedPatch;
 use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -35,6 +36,17 @@ pub struct Cache {
     pub ended_joins: std::sync::Mutex<Vec<Arc<TalosMachine>>>,
 }
 
+/// The objects of a cache, in the order of a list from the API server.
+pub fn in_order<K: Object>(store: &OnceLock<Store<K>>) -> Vec<Arc<K>> {
+    #[allow(clippy::disallowed_methods, reason = "this is the replacement")]
+    let mut objects = store.get().map_or_else(Vec::new, Store::state);
+    objects.sort_unstable_by(|a, b| {
+        let (a, b) = (a.meta(), b.meta());
+        (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name))
+    });
+    objects
+}
+
 impl Context {
     /// When the cached patches last changed.
     pub fn patch_changes(&self) -> std::sync::MutexGuard<'_, PatchChanges> {
@@ -46,11 +58,7 @@ impl Context {
 
     /// The cached machines of every cluster.
     pub fn watched(&self) -> Vec<Arc<TalosMachine>> {
-        self.cache
-            .machines
-            .get()
-            .map(Store::state)
-            .unwrap_or_default()
+        in_order(&self.cache.machines)
     }
 
     /// The machines of one cluster as last watched.
@@ -106,12 +114,7 @@ impl Context {
 
     /// The cached operations of one cluster.
     pub fn watched_operations(&self, namespace: &str, cluster: &str) -> Vec<Arc<TalosOperation>> {
-        let mut operations = self
-            .cache
-            .operations
-            .get()
-            .map(Store::state)
-            .unwrap_or_default();
+        let mut operations = in_order(&self.cache.operations);
         operations.retain(|o| {
             o.metadata.namespace.as_deref() == Some(namespace) && o.spec.cluster_ref.name == cluster
         });

@@ -10,23 +10,20 @@ use ichor_diagnosis::objects::{is_active_rollout, name_of};
 use ichor_diagnosis::progress::{Progress, running_versions};
 use ichor_diagnosis::{Group, State, findings, group_all, restarts};
 use ichor_schedule::window::{Closed, check_windows};
-use kube::runtime::reflector::Store;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::objects::count;
-use crate::runtime::context::Cache;
+use crate::runtime::context::{Cache, in_order};
 use crate::runtime::time;
 
 const HELP: &str = "1 for each finding of kubectl ichor why that needs action; otherwise absent";
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt::Result {
-    let clusters = cache.clusters.get().map_or_else(Vec::new, Store::state);
-    let machines = cache.machines.get().map_or_else(Vec::new, Store::state);
-    let mut operations = cache.operations.get().map_or_else(Vec::new, Store::state);
-    // A machine reports the first of its operations, so use the order of the plugin's list.
-    operations.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    let clusters = in_order(&cache.clusters);
+    let machines = in_order(&cache.machines);
+    let operations = in_order(&cache.operations);
     let patches = cache.unusable_patches.read();
     let patches = patches.unwrap_or_else(PoisonError::into_inner).clone();
     let mut groups = group_all(

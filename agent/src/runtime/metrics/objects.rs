@@ -5,14 +5,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::diagnosis;
-use crate::runtime::context::Cache;
+use crate::runtime::context::{Cache, in_order};
 use crate::runtime::time;
 use ichor_api::cluster::{EtcdDatabase, OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use jiff::SignedDuration;
-use kube::runtime::reflector::Store;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
@@ -273,11 +272,7 @@ impl Collector for Objects {
         let Some(watched) = &*watched else {
             return Ok(());
         };
-        let machines = watched
-            .cache
-            .machines
-            .get()
-            .map_or_else(Vec::new, Store::state);
+        let machines = in_order(&watched.cache.machines);
         encode(&mut encoder, STANDING, &machines, of_machine, standing)?;
         encode(
             &mut encoder,
@@ -286,11 +281,7 @@ impl Collector for Objects {
             of_machine,
             unconfigured,
         )?;
-        let clusters = watched
-            .cache
-            .clusters
-            .get()
-            .map_or_else(Vec::new, Store::state);
+        let clusters = in_order(&watched.cache.clusters);
         for (name, help, read) in OF_CLUSTERS.into_iter().chain(OF_BACKUPS).chain(OF_UPGRADES) {
             let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
@@ -309,7 +300,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use ichor_webhook::metrics::{CertificateLabels, PathLabels, ReviewLabels};
-    use kube::runtime::reflector;
+    use kube::runtime::reflector::{self, Store};
     use kube::runtime::watcher::Event;
     use prometheus_client::registry::Registry;
     use serde_json::json;

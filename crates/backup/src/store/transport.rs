@@ -11,6 +11,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{TryFutureExt as _, TryStreamExt as _};
+use ichor_clock::blocking;
 use md5::{Digest as _, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequestBody;
@@ -18,7 +19,6 @@ use reqwest::header::{CONTENT_LENGTH, HeaderMap};
 use reqwest::{Body, ClientBuilder, Method, Request, Response, Url};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_util::io::ReaderStream;
 
 use super::{Cause, Config, Error, failed};
 
@@ -88,10 +88,10 @@ impl Transport {
 
     /// Sends a file once.
     pub(super) async fn upload(&self, url: &Url, file: File, size: u64) -> Result<(), Cause> {
-        let hashed = tokio::task::spawn_blocking(move || hash(file)).await;
+        let hashed = blocking::spawn(move || hash(file)).await;
         let (file, md5) = hashed.map_err(Cause::local)?.map_err(Cause::local)?;
         let (progress, sent) = watch::channel(0);
-        let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK)
+        let chunks = futures::stream::try_unfold(file, read_chunk)
             .inspect_ok(move |chunk| progress.send_modify(|sent| *sent += chunk.len() as u64));
         let mut request = Request::new(Method::PUT, url.clone());
         *request.headers_mut() = self.sign(&Method::PUT, url, Some(&md5))?;
@@ -153,6 +153,15 @@ pub(super) async fn read_body(
         body.extend_from_slice(&chunk);
     }
     Ok(Some(body))
+}
+
+async fn read_chunk(file: File) -> io::Result<Option<(Vec<u8>, File)>> {
+    blocking::spawn(move || {
+        let mut chunk = Vec::with_capacity(CHUNK);
+        let length = (&file).take(CHUNK as u64).read_to_end(&mut chunk)?;
+        Ok((length > 0).then_some((chunk, file)))
+    })
+    .await?
 }
 
 /// Returns the rewound file and its MD5.

@@ -20,9 +20,9 @@ use super::fixture::{crash_agents, on_cluster, until_unlocked};
 use super::{CONTROL_PLANES, delete, document, entries};
 use crate::api::resources::PATCH;
 use crate::api::text;
-use crate::cases::in_parallel;
 use crate::clock;
 use crate::scenarios::steps::voters;
+use crate::seed;
 use crate::world::{Topology, World};
 
 /// Machines take turns, so the last one can wait for 40 trials of about eight minutes each.
@@ -220,7 +220,6 @@ async fn disturb(world: &World, seed: u64) {
 
 /// Returns the number of changes.
 async fn play(world: &World, seed: u64, size: Size) -> usize {
-    world.note(format_args!("to rerun this test, set ICHOR_SEED={seed}"));
     let workers: Vec<_> = (1..=size.workers)
         .map(|number| format!("worker-{number}"))
         .collect();
@@ -288,16 +287,14 @@ fn random_patches_lose_no_machine() {
             },
         )
     };
-    let seeds = std::env::var("ICHOR_SEED")
-        .map_or((1..=count).collect(), |seed| vec![seed.parse().unwrap()]);
     let changes = AtomicUsize::new(0);
-    in_parallel(&seeds, |seed| {
+    seed::for_each(1..=count, |seed| {
         on_cluster(
             Topology::Dedicated,
             size.workers,
             TalosVersion::V1_14,
             async |world| {
-                changes.fetch_add(play(world, *seed, size).await, Ordering::Relaxed);
+                changes.fetch_add(play(world, seed, size).await, Ordering::Relaxed);
             },
         );
     });

@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use super::{by_hand, entry, last_upgrade};
 use crate::api::resources::PATCH;
 use crate::api::{RequestFault, User, items, text};
-use crate::cases::{in_parallel, procedures};
+use crate::cases::procedures;
 use crate::clock;
 use crate::scenarios::steps::end_request_faults;
 use crate::scenarios::{closed_window, scenario_with};
+use crate::seed;
 use crate::world::{Topology, World, component_version};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -460,7 +461,6 @@ impl Run<'_> {
 /// A revert between the two upgrades of a commit, and the revert of an edited installer entry.
 const REGRESSIONS: [u64; 2] = [270, 313];
 
-/// To repeat one case, set `ICHOR_SEED`.
 #[test]
 fn undo_returns_exactly_the_last_change() {
     let count = if std::env::var_os("ICHOR_LONG").is_some() {
@@ -468,34 +468,20 @@ fn undo_returns_exactly_the_last_change() {
     } else {
         12
     };
-    let only = std::env::var("ICHOR_SEED")
-        .ok()
-        .map(|seed| seed.parse().unwrap());
-    let seeds: Vec<u64> = only.map_or_else(
-        || (24..24 + count).chain(REGRESSIONS).collect(),
-        |seed| vec![seed],
-    );
-    let results = in_parallel(&seeds, |seed| {
+    seed::for_each((24..24 + count).chain(REGRESSIONS), |seed| {
         let (topology, workers) = match seed % 10 {
             8 | 9 => (Topology::Dedicated, 3),
             7 => (Topology::AllPurpose, 0),
             rest => (Topology::Single, usize::from(rest % 2 == 1) * 2),
         };
-        let case = Case::new(*seed, topology, workers);
-        let run = || {
-            scenario_with(
-                case.topology,
-                |options, _| (options.workers, options.spare) = (workers, false),
-                async |world| {
-                    world.note(format_args!("seed {seed}: {case:?}"));
-                    Box::pin(Run { world, case: &case }.check()).await;
-                },
-            );
-        };
-        std::panic::catch_unwind(run)
-            .err()
-            .map(|_| format!("seed {seed}: {case:?}"))
+        let case = Case::new(seed, topology, workers);
+        scenario_with(
+            case.topology,
+            |options, _| (options.workers, options.spare) = (workers, false),
+            async |world| {
+                world.note(format_args!("seed {seed}: {case:?}"));
+                Box::pin(Run { world, case: &case }.check()).await;
+            },
+        );
     });
-    let failed: Vec<_> = results.into_iter().flatten().collect();
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

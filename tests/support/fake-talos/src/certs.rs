@@ -11,7 +11,7 @@ use ichor_test_host::error::{BedError, Result};
 use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
 use rustls::RootCertStore;
 use rustls::ServerConfig;
@@ -44,7 +44,7 @@ impl TalosCa {
     }
 
     fn named(name: DistinguishedName) -> Result<Self> {
-        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        let key = key()?;
         let mut params = CertificateParams::default();
         params.distinguished_name = name;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -83,7 +83,7 @@ impl TalosCa {
         host: &str,
         address: Ipv4Addr,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        let key = key()?;
         let mut params = CertificateParams::default();
         params.distinguished_name = name(&[(DnType::CommonName, host)]);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -149,7 +149,7 @@ impl TalosCa {
         endpoints: &[String],
         until: Timestamp,
     ) -> Result<String> {
-        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        let key = key()?;
         let mut params = CertificateParams::default();
         // rcgen keeps one value for each type, so a second role needs the same OID by another name.
         let types = [
@@ -184,6 +184,14 @@ impl TalosCa {
         );
         Ok(text)
     }
+}
+
+/// An Ed25519 key from the generator that a simulation seeds, so that fingerprints repeat.
+fn key() -> Result<KeyPair> {
+    const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let mut secret = [0; 32];
+    fastrand::fill(&mut secret);
+    Ok(KeyPair::try_from([PKCS8, &secret].concat())?)
 }
 
 fn name(parts: &[(DnType, &str)]) -> DistinguishedName {

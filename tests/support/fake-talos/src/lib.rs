@@ -424,7 +424,7 @@ async fn first_ok<T, E: From<EtcdError>>(
 /// The two middle bytes of a range in 127.0.0.0/8 whose first `count` addresses are free.
 fn free_subnet(count: usize) -> Result<[u8; 2]> {
     for _ in 0..200 {
-        let subnet = [rand::random_range(1..=254), rand::random_range(0..=255)];
+        let subnet = [fastrand::u8(1..=254), fastrand::u8(..)];
         let free = (0..count).all(|index| {
             let last = u8::try_from(index + 1).unwrap_or(u8::MAX);
             wire::free(

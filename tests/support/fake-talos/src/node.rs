@@ -831,7 +831,7 @@ pub(super) struct Plan {
 
 /// A random UUID.
 pub(super) fn uuid() -> String {
-    let mut bytes: [u8; 16] = rand::random();
+    let mut bytes = fastrand::u128(..).to_le_bytes();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     let hex = bytes.map(|byte| format!("{byte:02x}")).concat();
@@ -847,9 +847,8 @@ pub(super) fn uuid() -> String {
 
 /// A random node ID in the Talos format.
 pub(super) fn node_id() -> String {
-    const DIGITS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    (0..44)
-        .map(|_| char::from(DIGITS[rand::random_range(0..DIGITS.len())]))
+    std::iter::repeat_with(fastrand::alphanumeric)
+        .take(44)
         .collect()
 }
 

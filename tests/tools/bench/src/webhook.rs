@@ -33,6 +33,7 @@ fn refused(error: impl std::fmt::Display) -> BedError {
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let (count, runs) = size.choose((20_000, 20), (10, 1));
     eprintln!("{count} reviews of each kind, on one core");
+    #[allow(clippy::disallowed_methods, reason = "no simulation runs this")]
     let mut rows = tokio::task::spawn_blocking(move || {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -115,6 +115,7 @@ impl Sampler {
         let probes = probes(cluster).await?;
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
+        #[allow(clippy::disallowed_methods, reason = "no simulation runs this")]
         let thread = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()

@@ -1,0 +1,41 @@
+//! The record of the simulation that runs on this thread.
+
+use std::cell::RefCell;
+use std::fmt::{Debug, Display, Write as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+
+use crate::clock;
+
+thread_local! {
+    static TEXT: RefCell<String> = RefCell::default();
+    static STEPS: RefCell<DefaultHasher> = RefCell::default();
+}
+
+/// Adds a line to the record that a failure prints.
+pub fn note(line: impl Display) {
+    let (seconds, line) = (clock::elapsed().as_secs(), line.to_string());
+    tracing::info!("{line}");
+    TEXT.with_borrow_mut(|text| writeln!(text, "{:4}:{:02} {line}", seconds / 60, seconds % 60))
+        .unwrap();
+}
+
+/// Adds a step to the checksum. These steps are too many to print, except with `RUST_LOG=trace`.
+pub fn count(step: impl Hash + Debug) {
+    tracing::trace!("{step:?}");
+    STEPS.with_borrow_mut(|steps| (clock::elapsed(), step).hash(steps));
+}
+
+/// The lines so far, and a checksum of the time and order of all API writes and Talos calls.
+pub fn text() -> String {
+    let checksum = STEPS.with_borrow(DefaultHasher::finish);
+    TEXT.with_borrow(|text| format!("{text}checksum {checksum:016x}\n"))
+}
+
+/// Writes the journal to the directory `ICHOR_JOURNALS`. Equal journals of a test get the same name.
+pub fn save(test: &str) {
+    if let Ok(directory) = std::env::var("ICHOR_JOURNALS") {
+        let (text, mut hasher) = (text(), DefaultHasher::new());
+        text.hash(&mut hasher);
+        std::fs::write(format!("{directory}/{test}.{:016x}", hasher.finish()), text).unwrap();
+    }
+}
