@@ -6,7 +6,7 @@ use std::path::Path;
 use ichor_test_env::compatibility::fixture::{is_capturing, load_file, releases};
 use ichor_test_env::compatibility::previous;
 use ichor_test_env::compatibility::stored_files::data;
-use ichor_test_env::recovery::fixture::{Fixture, scenario};
+use ichor_test_env::recovery::fixture::{Fixture, scenario, until_service};
 use jiff::Timestamp;
 use regex::Regex;
 use serde_json::Value;
@@ -31,6 +31,8 @@ fn a_restore_finishes(release: &str) {
         if is_capturing(release) {
             fixture.workstation.program = previous::directory().join("ichor-agent");
         }
+        // While the others have quorum, cp-1 would join them after its wipe, and need another one.
+        fixture.node("cp-1").hold_boot(true);
         let flags = "--from backup.snap --rollback --yes";
         fixture
             .workstation
@@ -70,13 +72,13 @@ fn a_restore_finishes(release: &str) {
         confirm_now(&state.join("journal"));
 
         fixture.workstation.program = current;
-        assert!(
-            fixture
-                .workstation
-                .succeeds(flags)
-                .await
-                .contains("Resuming")
-        );
+        let (output, ()) = tokio::join!(fixture.workstation.succeeds(flags), async {
+            for name in ["cp-2", "cp-3"] {
+                until_service(&fixture.sim, name, "Preparing").await;
+            }
+            fixture.node("cp-1").hold_boot(false);
+        });
+        assert!(output.contains("Resuming"));
         fixture.assert_data(release).await;
         let mut calls = fixture.changing_calls();
         calls.sort();

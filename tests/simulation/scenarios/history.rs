@@ -216,6 +216,9 @@ fn work_and_its_views_do_not_need_the_history() {
                 RequestFault::Status(code),
                 usize::MAX,
             );
+            if let Some(history) = world.object(HISTORY, "demo") {
+                world.api.delete(HISTORY, &history, false);
+            }
             patch(world);
             world.settle().await;
             world

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::steps::{
     assert_mentions, crash_agents, end_request_faults, free, remove_blocked, voters, with_workers,
 };
-use crate::api::User;
+use crate::api::{RequestFault, User, text};
 use crate::clock;
 use crate::world::World;
 
@@ -20,15 +20,24 @@ async fn outage(world: &World) {
     }
 }
 
+fn has_recent_status(world: &World) -> bool {
+    let observed_at = text(&world.cluster()["status"]["etcd"]["observedAt"]).parse();
+    clock::now() - Duration::from_mins(1) < observed_at.unwrap()
+}
+
 /// Runs a command that must succeed and print `result`. After its first write, the API server is
 /// down for 20 seconds at each request that the command has not sent since its last write.
 async fn survives(world: &World, arguments: &str, result: &str) {
     let (sender, mut requests) = tokio::sync::watch::channel(());
     let (mut writes, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    let (catching_up, is_catching_up) = tokio::sync::watch::channel(false);
     world.api.intercept(move |request| {
         let (method, uri) = (request.method(), request.uri());
         if !matches!(request.extensions().get(), Some(User::Admin)) {
             return None;
+        }
+        if *is_catching_up.borrow() {
+            return Some(RequestFault::Status(503));
         }
         if method == "GET" && !writes.is_empty() {
             if seen.insert((writes.len(), uri.path().to_owned())) {
@@ -56,6 +65,10 @@ async fn survives(world: &World, arguments: &str, result: &str) {
             let is_override = arguments.starts_with("rollback") || arguments.starts_with("reset");
             clock::seconds(if is_override { 3 } else { 0 }).await;
             outage(world).await;
+            // Without a gap, the outages would add up to a stale status, which stops a command.
+            catching_up.send_replace(true);
+            world.within(1, || has_recent_status(world)).await;
+            catching_up.send_replace(false);
         }
     });
     assert!(output.code == 0 && outages > 0, "{arguments}: {output:?}");
