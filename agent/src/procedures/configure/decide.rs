@@ -240,9 +240,13 @@ pub(super) fn next(s: &Snapshot) -> Step {
             Step::Record(entries)
         };
     }
-    // A plan that marks an earlier change as applied must wait for its health check.
-    let has_arrived = |own: &ConfigurationEntry| {
-        own.is_open() && in_plan(own, |new| new.state == EntryState::Applied)
+    // A plan that marks an earlier change as applied, or forgets an earlier removal, must wait for
+    // the health check of that change.
+    let has_arrived = |entry: &ConfigurationEntry| {
+        let is_removed = entry.patch.is_empty()
+            && entry.state != EntryState::Tried
+            && planned.matching(entry).is_empty();
+        entry.is_open() && (is_removed || in_plan(entry, |new| new.state == EntryState::Applied))
     };
     let is_judged = match plan.text {
         None => given,

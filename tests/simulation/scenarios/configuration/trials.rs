@@ -1,12 +1,14 @@
 //! Trials of the components on which the agent itself depends.
 
 use ichor_bed::sim::TalosVersion::V1_14;
+use serde_json::json;
 
 use super::{create, delete, having, until, until_unpatched};
-use crate::api::resources::{LEASE, MACHINE};
+use crate::api::resources::{LEASE, MACHINE, PATCH};
 use crate::api::{RequestFault, Stored};
 use crate::clock;
 use crate::scenarios::configuration::fixture::on_cluster;
+use crate::scenarios::scenario;
 use crate::scenarios::steps::{assert_mentions, fail_requests, on_workers};
 use crate::world::Resumed::BySamePod;
 use crate::world::Topology::AllPurpose;
@@ -109,4 +111,23 @@ fn a_trial_is_not_retried_when_the_agent_dies_after_reverting_it() {
 #[test]
 fn a_trial_is_not_retried_when_the_agent_dies_before_reverting_it() {
     crashes_during_trial("no-such-flag", "configure-after-intent", "Refused");
+}
+
+#[test]
+fn a_dropped_argument_restarts_one_api_server_at_a_time_beside_a_boot_time_change() {
+    scenario(AllPurpose, async |world| {
+        let arguments = |component: &str, name: &str| json!({"cluster": {component: {"extraArgs": {name: "500"}}}});
+        let first = arguments("apiServer", "max-requests-inflight");
+        world.create_patch("tune", "controlplane", &first);
+        world.settle().await;
+        let second = arguments("etcd", "snapshot-count").to_string();
+        world.edit(PATCH, "tune", json!({"spec": {"patch": second}}));
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            world
+                .machine_with(name, "ConfigApplied", "RebootPending")
+                .await;
+            let configuration = world.machine(name).active_config();
+            assert!(!configuration.contains("max-requests-inflight"), "{name}");
+        }
+    });
 }
