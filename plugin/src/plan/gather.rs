@@ -43,14 +43,26 @@ pub const CONCURRENCY: usize = 8;
 /// How long a preview reads the machines' pods. A large cluster must not delay a fix.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
+/// A plan whose reads took longer than this is made once more.
+const OUTDATED: std::time::Duration = std::time::Duration::from_mins(1);
+
 /// Plans the removal of `machine`, or its part of `request` if one is given.
 pub async fn plan_for(
     session: &Session,
     machine: &TalosMachine,
     request: Option<&TalosOperation>,
 ) -> Result<Plan, Error> {
-    let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
-    Box::pin(plan_in(session, &snapshot, machine, request)).await
+    let read = async || {
+        let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
+        Box::pin(plan_in(session, &snapshot, machine, request)).await
+    };
+    let started = tokio::time::Instant::now();
+    let plan = read().await?;
+    // After an outage of the API server, the first reads would look like a stale status.
+    if started.elapsed() > OUTDATED {
+        return read().await;
+    }
+    Ok(plan)
 }
 
 /// Like [`plan_for`], in a cluster that has already been read.
