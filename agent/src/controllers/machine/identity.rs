@@ -1,8 +1,8 @@
 //! Checks that a TalosMachine describes the machine at its address.
 
-use ichor_api::conditions::MachineReadyReason;
+use ichor_api::conditions::{MachineReadyReason, NotJoinedReason};
 use ichor_api::machine::MachineIdentity;
-use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
 
 use super::found::Found;
@@ -67,14 +67,20 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
     }
     let control_plane = answered.machine_type == "controlplane";
     if control_plane != machine.is_control_plane() {
-        return Some(Found::not_ready(
+        let mut found = Found::not_ready(
             Reason::RoleMismatch,
             format!(
                 "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role",
                 answered.machine_type,
                 machine.spec.role.as_str()
             ),
-        ));
+        );
+        // Otherwise the quorum rule would count this worker, and could refuse the object's deletion.
+        if answered.machine_type == "worker" && identity.node_id.is_none() {
+            let (reason, message) = (NotJoinedReason::NeverVoter, "the machine is a worker");
+            found.joined = Some((ConditionStatus::False, reason.as_str(), message.to_owned()));
+        }
+        return Some(found);
     }
     if let (Some(said), Some(wanted)) = (&answered.node_name, &machine.spec.node_name)
         && said != wanted

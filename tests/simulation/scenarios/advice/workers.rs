@@ -130,3 +130,15 @@ fn why_adds_the_replica_that_a_drain_needs() {
         world.gone(MACHINE, WORKER).await;
     });
 }
+
+#[test]
+fn a_worker_that_is_declared_as_the_second_control_plane_can_be_deleted() {
+    on_workers(1, async |world| {
+        let mut spec = manifest(world, WORKER);
+        spec["role"] = "controlplane".into();
+        unmanage(world, WORKER);
+        world.create(MACHINE, WORKER, spec);
+        resolve(world, WORKER, "RoleMismatch").await;
+        assert_unchanged(world);
+    });
+}
