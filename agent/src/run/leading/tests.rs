@@ -189,6 +189,6 @@ async fn stuck_term_is_a_fatal_error() {
 #[tokio::test]
 async fn panic_in_a_reconcile_becomes_an_error() {
     let panics = async { panic!("a fault") };
-    let ended = controllers::pass(panics).await;
+    let ended = controllers::pass(crate::runtime::testing::offline().into(), panics).await;
     assert!(matches!(ended, Err(crate::error::PassError::Panicked)));
 }

@@ -38,7 +38,6 @@ pub struct Cache {
 
 /// The objects of a cache, in the order of a list from the API server.
 pub fn in_order<K: Object>(store: &OnceLock<Store<K>>) -> Vec<Arc<K>> {
-    #[allow(clippy::disallowed_methods, reason = "this is the replacement")]
     let mut objects = store.get().map_or_else(Vec::new, Store::state);
     objects.sort_unstable_by(|a, b| {
         let (a, b) = (a.meta(), b.meta());
