@@ -94,7 +94,7 @@ async fn returning_pods_are_reported_with_their_controller() {
     };
     // Without the time of the cordon, the drain evicts such pods again.
     fake.edit(NODE, "", "worker-1", |node| {
-        node["metadata"]["managedFields"] = json!([])
+        node["metadata"]["managedFields"] = json!([]);
     });
     // The drain began at noon. The API server's clock may be slightly ahead.
     fake.clear(POD);
