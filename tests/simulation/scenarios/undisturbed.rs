@@ -6,10 +6,10 @@ use ichor_agent::Settings;
 use ichor_bed::sim::SimOptions;
 use serde_json::json;
 
-use super::scenario_with;
 use super::states::add_extension;
 use super::steps::{delete, joined};
-use crate::api::resources::PATCH;
+use super::{scenario, scenario_with};
+use crate::api::resources::{MACHINE, PATCH};
 use crate::cases::procedures::{Request, join, remove};
 use crate::clock;
 use crate::seed::{in_parallel, milliseconds};
@@ -91,7 +91,35 @@ fn patches() {
     everywhere(async |world| {
         each(world, &[LivePatch, KubeletPatch, ApiServerPatch, BootPatch]).await;
         delete(world, PATCH, "kubeletpatch");
+        delete(world, PATCH, "apiserverpatch");
         clock::minutes(10).await;
+    });
+}
+
+/// The API server returns between the regular check and the patch's check in one reconcile.
+#[test]
+fn a_removal_ends_only_after_the_status_shows_the_restarted_api_server() {
+    scenario(Topology::AllPurpose, async |world| {
+        let patch = json!({"cluster": {"apiServer": {"extraArgs": {"event-ttl": "2h"}}}});
+        world.create_patch("flag", "cp-1", &patch);
+        world.settle().await;
+        let machine = world.machine("cp-1");
+        machine.slow(Duration::from_millis(400));
+        let removal = async {
+            delete(world, PATCH, "flag");
+            world.reach("after-Configure", "cp-1").await;
+            machine.hold_api_server(true);
+            clock::seconds(40).await;
+            // The next regular check corrects this field when it ends.
+            world.edit(MACHINE, "cp-1", json!({"status": {"apiServerReady": true}}));
+            while world.object(MACHINE, "cp-1").unwrap()["status"]["apiServerReady"] == true {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            machine.hold_api_server(false);
+            clock::minutes(2).await;
+        };
+        world.undisturbed(removal).await;
+        assert!(!machine.active_config().contains("event-ttl"));
     });
 }
 

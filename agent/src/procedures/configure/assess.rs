@@ -24,7 +24,7 @@ use super::contract::Order;
 use super::decide::{Snapshot, begins_restart};
 use super::health::{Unhealthy, is_network, restarts_one};
 use super::planning::{PlanError, Planned};
-use super::record::{Record, Warning};
+use super::record::{Record, Warning, confirms};
 use super::repair::{Lender, Repair};
 use super::report::{Withheld, reverted};
 use super::state::{State, Timer};
@@ -286,7 +286,9 @@ pub(super) fn assess(
             plan.keep_unverified(&recorded);
         }
     }
-    let given = super::record::has_unconfirmed(on_record(&machine), awaits_trial);
+    // A live change can be open while a trial waits for its repetition.
+    let given = super::record::has_unconfirmed(on_record(&machine), awaits_trial)
+        || (awaits_trial && plan.as_ref().is_ok_and(|plan| confirms(&recorded, plan)));
     let settled = read.settled || (health.is_err() && replaces_unverified);
     let sent = plan.as_ref().ok().and_then(|plan| plan.text.as_ref());
     let is_trial = plan.as_ref().is_ok_and(|plan| plan.trial != Trial::None);

@@ -9,7 +9,7 @@ use ichor_rules::deletion::list;
 
 use super::health::Unhealthy;
 use super::planning::PlanError;
-use super::record::{confirmed, has_unconfirmed};
+use super::record::{confirmed, confirms, has_unconfirmed, unchanged};
 use super::repair::Repair;
 use crate::probe::facts::IntentFacts;
 use crate::runtime::time::minutes;
@@ -192,18 +192,9 @@ pub(super) fn next(s: &Snapshot) -> Step {
         }
     }
     let planned = RecordIndex::new(&plan.entries);
-    let in_plan = |own: &ConfigurationEntry, is_so: fn(&ConfigurationEntry) -> bool| {
-        // An entry that is being reverted keeps its value.
-        let is_same = |new: &ConfigurationEntry| {
-            new.value == own.value && new.patch.is_empty() == own.patch.is_empty()
-        };
-        planned
-            .matching(own)
-            .iter()
-            .any(|new| is_same(new) && is_so(new))
-    };
-    let went_back = |own: &ConfigurationEntry| {
-        own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
+    let went_back = |entry: &ConfigurationEntry| {
+        entry.state == EntryState::Tried
+            && unchanged(&planned, entry).any(ConfigurationEntry::is_open)
     };
     let repair = s.repair.filter(|_| s.health.is_err());
     // A correction replaces the trial that has ended.
@@ -240,17 +231,9 @@ pub(super) fn next(s: &Snapshot) -> Step {
             Step::Record(entries)
         };
     }
-    // A plan that marks an earlier change as applied, or forgets an earlier removal, must wait for
-    // the health check of that change.
-    let has_arrived = |entry: &ConfigurationEntry| {
-        let is_removed = entry.patch.is_empty()
-            && entry.state != EntryState::Tried
-            && planned.matching(entry).is_empty();
-        entry.is_open() && (is_removed || in_plan(entry, |new| new.state == EntryState::Applied))
-    };
     let is_judged = match plan.text {
         None => given,
-        Some(_) => s.recorded.iter().any(has_arrived),
+        Some(_) => confirms(&s.recorded, plan),
     };
     if is_judged && !s.is_reverting {
         match &s.health {

@@ -1,9 +1,10 @@
 //! Executes one configuration step.
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep};
+use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep, READY};
 use ichor_api::machine::{EntryState, Intent};
 use ichor_fleet::queue::reported_reason;
+use ichor_machine_config::disruption::is_restarting;
 use ichor_machine_config::{Effect, Entry, forms, on_record};
 use ichor_rules::deletion::list;
 use tokio::sync::Semaphore;
@@ -42,6 +43,23 @@ pub(super) struct Configure<'a>(
     pub &'a Semaphore,
     pub Option<&'a Lender>,
 );
+
+/// Postpones the end of a restart by one reconcile if the status still reports that restart. The
+/// open change explains such a report, which would look like a failure afterwards.
+fn await_status(state: &mut State, observed: &Observed, step: Step) -> Step {
+    let (machine, snapshot) = (&observed.machine, &observed.snapshot);
+    let stages = matches!(&snapshot.plan, Ok(plan) if plan.effect == Effect::AtBoot);
+    let ends = matches!(step, Step::Record(_)) || (step == Step::Send && stages);
+    if !ends || observed.is_in_trial() || snapshot.health.is_err() || !is_restarting(machine) {
+        return step;
+    }
+    let is_stale = !machine.is(READY) || machine.unready_control_plane().is_some();
+    state.has_awaited_status = is_stale && !state.has_awaited_status;
+    if state.has_awaited_status {
+        return Step::Wait("the machine is healthy again; updating its status".to_owned());
+    }
+    step
+}
 
 impl Procedure for Configure<'_> {
     type State = State;
@@ -96,7 +114,7 @@ impl Procedure for Configure<'_> {
         let step = match Box::pin(virtual_ip::advance(ctx, run, machine, restarts)).await? {
             Some(Next::Return(outcome)) => return Ok(outcome.into()),
             Some(Next::Wait(cause)) => Step::Wait(cause),
-            None => step,
+            None => await_status(&mut run.state, &observed, step),
         };
         if step == Step::AcquireLock
             && let Some(lender) = self.3

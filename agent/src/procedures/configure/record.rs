@@ -8,7 +8,9 @@ use ichor_api::machine::{
 };
 use ichor_api::{TalosMachine, names};
 use ichor_fleet::patch::outstanding;
-use ichor_machine_config::{Change, ParsedPatch, Plan, RecordIndex, boot, due, is_of, on_record};
+use ichor_machine_config::{
+    Change, Effect, ParsedPatch, Plan, RecordIndex, boot, due, is_of, on_record,
+};
 
 use ichor_text::printable;
 
@@ -164,6 +166,28 @@ pub(super) fn confirmed(recorded: &[ConfigurationEntry], plan: &Plan) -> Vec<Con
             _ => Some(own),
         });
     entries.cloned().collect()
+}
+
+/// The planned entries with the value of `old`. An entry that is being reverted keeps its value.
+pub(super) fn unchanged<'p>(
+    planned: &'p RecordIndex<'_>,
+    old: &'p ConfigurationEntry,
+) -> impl Iterator<Item = &'p ConfigurationEntry> {
+    let matching = planned.matching(old).iter().copied();
+    matching.filter(|new| new.value == old.value && new.patch.is_empty() == old.patch.is_empty())
+}
+
+/// Whether `plan` closes an earlier change, which must pass its health check first. A staged change
+/// also closes a removal. A trial has a check anyway, and may replace the removed setting.
+pub(super) fn confirms(recorded: &[ConfigurationEntry], plan: &Plan) -> bool {
+    let planned = RecordIndex::new(&plan.entries);
+    recorded.iter().filter(|old| old.is_open()).any(|old| {
+        let is_removed = old.patch.is_empty()
+            && old.state != EntryState::Tried
+            && planned.matching(old).is_empty();
+        (is_removed && plan.effect == Effect::AtBoot)
+            || unchanged(&planned, old).any(|new| new.state == EntryState::Applied)
+    })
 }
 
 /// Whether the machine runs with a change that is not confirmed yet. A trial that waits is not one.

@@ -41,6 +41,8 @@ pub struct State {
     pub(super) untried: bool,
     /// A healthy trial is being repeated because it could not be confirmed in time.
     pub(super) was_late: bool,
+    /// The end of a restart has been postponed once, for the regular check to report it.
+    pub(super) has_awaited_status: bool,
     /// The running trial was not watched during its first minutes.
     pub(super) is_found_late: bool,
     /// The machine's name servers responded before the trial.
@@ -62,6 +64,7 @@ impl State {
             overwritten: None,
             untried: false,
             was_late: false,
+            has_awaited_status: false,
             is_found_late: false,
             finds_names: true,
             was_withdrawn: false,

@@ -3,7 +3,7 @@
 use ichor_bed::sim::TalosVersion::V1_14;
 use serde_json::json;
 
-use super::{create, delete, having, until, until_unpatched};
+use super::{SYSCTL, create, delete, having, replace, until, until_unpatched};
 use crate::api::resources::{LEASE, MACHINE, PATCH};
 use crate::api::{RequestFault, Stored};
 use crate::clock;
@@ -129,5 +129,50 @@ fn a_dropped_argument_restarts_one_api_server_at_a_time_beside_a_boot_time_chang
             let configuration = world.machine(name).active_config();
             assert!(!configuration.contains("max-requests-inflight"), "{name}");
         }
+    });
+}
+
+#[test]
+fn a_trial_that_is_resumed_during_a_live_change_is_repeated() {
+    on_workers(0, async |world| {
+        create(
+            world,
+            "wrong",
+            "cp-1",
+            &EVENT_TTL.replace("event", "no-such-event"),
+        );
+        until(world, "wrong", "Refused").await;
+        clock::minutes(2).await;
+        create(world, "live", "cp-1", SYSCTL);
+        world.reach("after-Configure", "cp-1").await;
+        world.types("kubectl ichor resume tcp/wrong").await;
+        until(world, "live", "Applied").await;
+        world
+            .until(30, "the trial is repeated", || world.trials().len() == 2)
+            .await;
+    });
+}
+
+#[test]
+fn a_trial_follows_the_removal_of_the_setting_that_it_replaces() {
+    on_workers(1, async |world| {
+        create(
+            world,
+            "kubelet",
+            "worker-1",
+            "machine: {kubelet: {extraArgs: {max-pods: '99'}}}",
+        );
+        until(world, "kubelet", "Applied").await;
+        replace(
+            world,
+            "kubelet",
+            "machine: {kubelet: {extraConfig: {maxPods: 99}}}",
+        );
+        world.reach("after-Configure", "worker-1").await;
+        // Without either form of the setting, the kubelet does not recover.
+        world.machine("worker-1").break_image(Some("kubelet"));
+        world.reach("intent-Trial", "worker-1").await;
+        world.machine("worker-1").break_image(None);
+        until(world, "kubelet", "Applied").await;
     });
 }
