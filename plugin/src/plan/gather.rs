@@ -43,8 +43,16 @@ pub const CONCURRENCY: usize = 8;
 /// How long a preview reads the machines' pods. A large cluster must not delay a fix.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// A plan whose reads took longer than this is made once more.
-const OUTDATED: std::time::Duration = std::time::Duration::from_mins(1);
+/// Repeats `read` once if it took more than a minute. After an outage of the API server, the first
+/// objects that were read would look like a stale status.
+pub async fn recently<T>(read: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let started = tokio::time::Instant::now();
+    let result = read().await?;
+    if started.elapsed() > std::time::Duration::from_mins(1) {
+        return read().await;
+    }
+    Ok(result)
+}
 
 /// Plans the removal of `machine`, or its part of `request` if one is given.
 pub async fn plan_for(
@@ -56,13 +64,7 @@ pub async fn plan_for(
         let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
         Box::pin(plan_in(session, &snapshot, machine, request)).await
     };
-    let started = tokio::time::Instant::now();
-    let plan = read().await?;
-    // After an outage of the API server, the first reads would look like a stale status.
-    if started.elapsed() > OUTDATED {
-        return read().await;
-    }
-    Ok(plan)
+    recently(read).await
 }
 
 /// Like [`plan_for`], in a cluster that has already been read.

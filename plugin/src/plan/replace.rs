@@ -12,7 +12,7 @@ use ichor_text::shell::Command;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
-use super::gather::plan_in;
+use super::gather::{plan_in, recently};
 use super::snapshot::Snapshot;
 use super::{Plan, PlanCheck};
 use crate::client::resources::{self, name_of};
@@ -44,6 +44,10 @@ pub(crate) async fn gather(
     old: &str,
     with: Option<&str>,
 ) -> Result<Report, Error> {
+    recently(async || Box::pin(read(session, old, with)).await).await
+}
+
+async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report, Error> {
     let mut old = find(session, old).await?;
     if with.is_none() {
         // The agent judges the removal with the annotation that `replace` sets.
