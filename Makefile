@@ -94,10 +94,9 @@ build:
 	$(TESTS) --no-run $(LIBS)
 	@$(MAKE) --no-print-directory programs
 
+RUN_UNIT = $(TESTS) --no-fail-fast $(1) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) || status=1
 unit:
-	{ status=0; for targets in "$(LIBS)" "$(UNIT)"; do \
-		$(TESTS) --no-fail-fast $$targets -- --test-threads=6 $(FILTER) $(TEST_FLAGS) || status=1; \
-	done; exit $$status; } $(REPORT)
+	{ status=0; $(call RUN_UNIT,$(LIBS)); $(call RUN_UNIT,$(UNIT)); exit $$status; } $(REPORT)
 	$(TESTS) --doc -- $(FILTER)
 
 talos-api: control-plane
