@@ -54,7 +54,10 @@ impl Drop for Ending {
         let test = thread.name().unwrap();
         journal::save(test);
         if std::thread::panicking() {
-            println!("To repeat this run: make simulation ICHOR_SEED={seed} FILTER={test}");
+            let long = std::env::var_os("ICHOR_LONG").map_or("", |_| " ICHOR_LONG=1");
+            println!(
+                "To repeat this run: make simulation ICHOR_SEED={seed}{long} FILTER={test} TEST_FLAGS=--include-ignored"
+            );
         }
     }
 }

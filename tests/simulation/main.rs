@@ -5,7 +5,7 @@
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
-    "RUSTFLAGS replaces the flags in .cargo/config.toml. Add `--cfg tokio_unstable` to it"
+    "RUSTFLAGS or the rustflags of a target replace those in .cargo/config.toml. Add `--cfg tokio_unstable` to them"
 );
 
 mod api;

@@ -24,7 +24,8 @@ use crate::spool::{BLOCK, EncryptedFile, Spool, SpoolFile};
 use crate::store::{self, Store};
 
 const BATCH: usize = 64 * BLOCK;
-/// How many batches may wait for each of the two threads.
+/// How many batches may wait for each of the two threads. In a simulation, the threads start after
+/// the transfer, so a snapshot must fit.
 const QUEUE: usize = 8;
 
 /// Why a backup failed.

@@ -250,7 +250,7 @@ fn a_full_spool_fails_the_backup() {
     scenario_with(Topology::Single, small, async |world| {
         make_prunable(world).await;
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, vec![0; 2 << 20]).unwrap();
+        std::fs::write(&file, vec![0; 1500 << 10]).unwrap();
         world
             .machine("cp-1")
             .replace_snapshot(Some(file.path().to_owned()));
