@@ -3,6 +3,9 @@
 use std::cell::RefCell;
 use std::fmt::{Debug, Display, Write as _};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use crate::clock;
 
@@ -13,7 +16,11 @@ thread_local! {
 
 /// Adds a line to the record that a failure prints.
 pub fn note(line: impl Display) {
+    // age adds a header of random length to each backup, and cannot be seeded.
+    static SIZE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"size"?: \d{4}\b|\b1\.\d ?KiB"#).unwrap());
     let (seconds, line) = (clock::elapsed().as_secs(), line.to_string());
+    let line = SIZE.replace_all(&line, "SIZE");
     tracing::info!("{line}");
     TEXT.with_borrow_mut(|text| writeln!(text, "{:4}:{:02} {line}", seconds / 60, seconds % 60))
         .unwrap();
