@@ -18,15 +18,7 @@ pub async fn is_in_git(session: &Session, machine: &TalosMachine) -> bool {
 
 /// Selects the shorter commands of `flux`, if that program is installed and `ICHOR_FLUX` is not `none`.
 pub fn shorten(session: &Session, switches: &mut [Switch]) {
-    let program = format!("flux{}", std::env::consts::EXE_SUFFIX);
-    let mut path = session
-        .env
-        .get("PATH")
-        .into_iter()
-        .flat_map(std::env::split_paths);
-    if session.env.get("ICHOR_FLUX") != Some("none")
-        && path.any(|folder| folder.join(&program).is_file())
-    {
+    if session.env.get("ICHOR_FLUX") != Some("none") && session.env.program("flux").is_some() {
         switches.iter_mut().for_each(Switch::prefer_flux);
     }
 }

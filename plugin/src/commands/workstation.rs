@@ -140,14 +140,10 @@ fn download() -> String {
 
 /// The program beside the plugin comes first, because it has the plugin's version.
 fn find(plugin: Option<&Path>, env: &Env) -> Option<PathBuf> {
-    let path = std::env::split_paths(env.get("PATH").unwrap_or_default());
-    let beside = plugin.and_then(Path::parent).map(Path::to_owned);
-    let directories = beside
-        .into_iter()
-        .chain(path.filter(|entry| entry.is_absolute()));
-    directories
-        .map(|directory| directory.join(PROGRAM))
-        .find(|program| program.is_file())
+    let beside = plugin.map(|plugin| plugin.with_file_name(PROGRAM));
+    beside
+        .filter(|program| program.is_file())
+        .or_else(|| env.program(PROGRAM))
 }
 
 #[cfg(unix)]

@@ -85,7 +85,8 @@ impl Git {
         }
         git.env("GIT_ALLOW_PROTOCOL", "https:ssh")
             .env("GIT_LFS_SKIP_SMUDGE", "1")
-            .args(["-c", "core.symlinks=false", "-c", "submodule.recurse=false"]);
+            .args(["-c", "core.symlinks=false", "-c", "submodule.recurse=false"])
+            .args(["-c", "maintenance.auto=false"]);
         if self.has_hooks_inside {
             git.args(["-c", "core.hooksPath=/dev/null"]);
         }

@@ -22,7 +22,8 @@ const LONGEST: usize = 600;
 
 /// Builds a command that runs `program` in `folder` with the user's environment.
 pub(super) fn command(program: &str, env: &Env, folder: &Path) -> Command {
-    let mut command = Command::new(program);
+    // With a full path, the standard library starts the program without copying this process.
+    let mut command = Command::new(env.program(program).unwrap_or_else(|| program.into()));
     command
         .env_clear()
         .envs(&env.vars)
@@ -39,11 +40,8 @@ pub(super) fn command(program: &str, env: &Env, folder: &Path) -> Command {
 /// # Errors
 /// If the command cannot start or times out.
 pub(super) async fn ended(mut command: Command, input: &str) -> Result<Output, Error> {
-    let program = command
-        .as_std()
-        .get_program()
-        .to_string_lossy()
-        .into_owned();
+    let program = Path::new(command.as_std().get_program()).file_stem();
+    let program = program.unwrap_or_default().display().to_string();
     let failed = |what: String| Error::Failed {
         what,
         next: format!("Check that {program} is installed and works, then run the command again."),

@@ -41,6 +41,15 @@ impl Env {
             .filter(|value| !value.is_empty())
     }
 
+    /// Finds a program on the `PATH`. Relative entries do not count, because a program may run in a
+    /// checkout of an untrusted repository.
+    pub fn program(&self, name: &str) -> Option<PathBuf> {
+        let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
+        std::env::split_paths(self.get("PATH")?)
+            .map(|directory| directory.join(&file))
+            .find(|program| program.is_absolute() && program.is_file())
+    }
+
     /// The home directory.
     pub fn home(&self) -> Option<PathBuf> {
         let name = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
@@ -385,6 +394,20 @@ mod tests {
         let mut io = Io::new(Closed, std::io::sink(), std::io::empty());
         io.out("one\n");
         assert!(io.lost().is_none());
+    }
+
+    #[test]
+    fn a_relative_entry_of_the_path_finds_no_program() {
+        let directory = tempfile::tempdir_in(".").unwrap();
+        let file = format!("git{}", std::env::consts::EXE_SUFFIX);
+        std::fs::write(directory.path().join(&file), "").unwrap();
+        let find = |entry: &std::path::Path| {
+            let vars = [("PATH".to_owned(), entry.display().to_string())].into();
+            Env { vars }.program("git")
+        };
+        let absolute = directory.path().canonicalize().unwrap();
+        assert_eq!(find(&absolute), Some(absolute.join(&file)));
+        assert_eq!(find(absolute.file_name().unwrap().as_ref()), None);
     }
 
     #[test]

@@ -46,7 +46,9 @@ impl Repository {
         if let Err(error) = std::fs::create_dir_all(&this.folder) {
             panic!("cannot create the repository directory: {error}");
         }
-        this.git(&["init", "--quiet", "--bare", "--initial-branch=main"], b"");
+        let init = ["init", "--bare", "--template=", "--initial-branch=main"];
+        this.git(&init, b"");
+        this.git(&["config", "receive.autogc", "false"], b"");
         this.git(&["config", "http.receivepack", "true"], b"");
         let files: Vec<_> = files
             .iter()
