@@ -13,6 +13,9 @@ SHARDS ?=
 # The demo and the tests run the printed kubectl commands, even where the flux program is installed.
 export ICHOR_FLUX := none
 
+# Shortens the build of the tests.
+test build programs unit talos-api contract simulation e2e variants real proof crds generate: export RUSTC_WRAPPER ?= $(CURDIR)/.ci/rustc.sh
+
 .PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended playground demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
@@ -73,9 +76,7 @@ PROGRAMS := $(CARGO) build --workspace --locked --bin ichor-agent --bin kubectl-
 TESTS := $(CARGO) test --workspace --locked
 # Binaries named *_proof belong to `make proof`.
 CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/tools/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
-# Only the simulation needs an optimized agent. Its unit tests compile in a third of the time without.
-LIBS := --lib --config profile.dev.package.ichor-agent.opt-level=0
-UNIT := --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+UNIT := --lib --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
 WITH_PROGRAMS := ICHOR_AGENT="$(CURDIR)/target/debug/ichor-agent" KUBECTL_ICHOR="$(CURDIR)/target/debug/kubectl-ichor"
 TIMES := $(CURDIR)/target/e2e-times.txt
 STARTS := $(CURDIR)/target/e2e-beds.txt
@@ -90,26 +91,26 @@ programs: control-plane
 
 # Compiles all tiers together, which keeps every core busy.
 build:
-	$(TESTS) --no-run $(UNIT) --test talos-api --test simulation --test e2e
-	$(TESTS) --no-run $(LIBS)
+	$(TESTS) --no-run $(UNIT) --test talos-api --test contract --test simulation --test e2e
 	@$(MAKE) --no-print-directory programs
 
-RUN_UNIT = $(TESTS) --no-fail-fast $(1) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) || status=1
 unit:
-	{ status=0; $(call RUN_UNIT,$(LIBS)); $(call RUN_UNIT,$(UNIT)); exit $$status; } $(REPORT)
+	$(TESTS) --no-fail-fast $(UNIT) -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	$(TESTS) --doc -- $(FILTER)
 
 talos-api: control-plane
 	@tests/support/go/build.sh conformance > /dev/null
 	$(TESTS) --test talos-api -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
+# Each simulation would otherwise return its memory to the system, and the next one fetch it again.
+simulation: export MIMALLOC_PURGE_DELAY := -1
+
 # The agent in virtual time. To run one case: make simulation CASE=NAME
 simulation:
-	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- --skip api::contract:: $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
 
-# The only test of that binary that starts a real API server, and so cannot run at a low priority.
 contract: control-plane
-	$(TESTS) --test simulation -- api::contract:: $(TEST_FLAGS) $(REPORT)
+	$(TESTS) --test contract -- $(TEST_FLAGS) $(REPORT)
 
 # These settings trade memory for less garbage collection in the API servers and kubectl.
 e2e variants proof: export GOGC := 400
@@ -163,7 +164,6 @@ crds:
 GENERATORS := reference_is_current reference_page_is_current the_charts_files_are_current the_schema_files_are_current
 generate: crds
 	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(LIBS) -- $(GENERATORS)
 	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- $(GENERATORS)
 
 install:

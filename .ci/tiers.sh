@@ -11,6 +11,13 @@ row() { printf '%-11s %3d:%02d%s\n' "$1" $(($2 / 60)) $(($2 % 60)) "${3:+  $3}";
 low_priority=(chrt --idle 0)
 "${low_priority[@]}" true 2>/dev/null || low_priority=(nice -n 19)
 
+# restore_priority PID: acts on the process and its descendants.
+restore_priority() {
+  local child
+  chrt --all-tasks --other --pid 0 "$1"
+  for child in $(pgrep -P "$1"); do restore_priority "$child"; done
+}
+
 # run TARGET [REMARK WRAPPER...]
 run() {
   local started=$SECONDS remark=${2:-} status=0
@@ -29,6 +36,8 @@ for tier; do
   fi
 done
 if [ ${#background[@]} -gt 0 ]; then
+  # On a busy host, the idle class gets almost no time. Leaving that class needs CAP_SYS_NICE.
+  for job in "${background[@]}"; do restore_priority "$job" 2>/dev/null; done
   for job in "${background[@]}"; do wait "$job" || code=$?; done
   # After another tier's failure, hundreds of passed tests would hide the cause.
   grep -v ' \.\.\. ok$' "$work/output"

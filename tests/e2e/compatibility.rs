@@ -56,6 +56,7 @@ fn finishes_a_removal(release: &str) {
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_removal_of_2bda4db_finishes() {
     finishes_a_removal("2bda4db");
 }
@@ -66,6 +67,7 @@ fn a_removal_of_b68d1e0_finishes() {
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
     with_env(&beds::SEPARATE_ETCD, async |env| {
         env.blocked_pod("worker-2").await;
@@ -289,6 +291,7 @@ fn requests_that_either_release_declined_stay_inactive() {
 }
 
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_cluster_with_a_text_alarm_of_2bda4db_is_read_and_updated() {
     with_env(&beds::SEPARATE_ETCD, async |env| {
         let path = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/etcd/properties/alarms/items";

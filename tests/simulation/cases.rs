@@ -273,5 +273,5 @@ fn every_case_keeps_the_invariants() {
     assert!(!cases.is_empty(), "no case matches {selected}");
     // Each part, and a run that is stopped early, then covers every procedure.
     cases.shuffle(&mut StdRng::seed_from_u64(0));
-    check(&ichor_bed::parts::own(cases));
+    check(&ichor_test_host::parts::own(cases));
 }

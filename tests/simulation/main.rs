@@ -8,13 +8,14 @@ compile_error!(
     "RUSTFLAGS or the rustflags of a target replace those in .cargo/config.toml. Add `--cfg tokio_unstable` to them"
 );
 
-mod api;
 mod cases;
 mod clock;
 mod journal;
 mod scenarios;
 mod seed;
 mod world;
+
+use ichor_fake_kubernetes as api;
 
 /// The system's allocator would take an eighth of the run time.
 #[global_allocator]

@@ -68,7 +68,7 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use ichor_agent::Settings;
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use serde_json::{Value, json};
 
 use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, Resource};

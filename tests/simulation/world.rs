@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use ichor_agent::Settings;
-use ichor_bed::sim::{Call, Node, SimCluster, SimOptions};
+use ichor_fake_talos::{Call, Node, SimCluster, SimOptions};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
@@ -191,7 +191,7 @@ impl World {
         let (mut options, mut settings) = (SimOptions::in_memory(), Settings::default());
         options.control_planes = if topology == Topology::Single { 1 } else { 3 };
         options.workers = if topology.has_workers() { 3 } else { 0 };
-        options.named = vec![ichor_bed::sim::NamedWorker::new("worker-4", false)];
+        options.named = vec![ichor_fake_talos::NamedWorker::new("worker-4", false)];
         // Probing a machine every second would take most of the simulation's time.
         settings.wipe_poll = Duration::from_secs(4);
         change(&mut options, &mut settings);

@@ -13,6 +13,7 @@ use crate::beds;
 
 /// The operation is privileged, and has no admission record.
 #[test]
+#[ignore = "make proof: an earlier release"]
 fn a_talos_upgrade_of_2a6af6d_finishes() {
     beds::SHARED_ETCD.run_first(async |bed| {
         let env = &TestEnv::unrestored(bed).await;

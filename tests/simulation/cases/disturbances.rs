@@ -1,7 +1,7 @@
 //! What can happen in the middle of a procedure: a second request, or a fault.
 
-use ichor_bed::sim::installer::ImageFault;
-use ichor_bed::sim::{Fault, Role};
+use ichor_fake_talos::installer::ImageFault;
+use ichor_fake_talos::{Fault, Role};
 use serde_json::json;
 
 use super::procedures::{self, Request};

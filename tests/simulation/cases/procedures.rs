@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ichor_bed::sim::TalosVersion;
+use ichor_fake_talos::TalosVersion;
 use serde_json::{Value, json};
 
 use crate::api::resources::{MACHINE, OPERATION};

@@ -1,6 +1,6 @@
 //! `why` finds a machine whose address, name or hardware has changed, and its command corrects the record.
 
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::json;
 
 use super::alerts::{alerts, clears};

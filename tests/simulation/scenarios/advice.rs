@@ -5,7 +5,7 @@ mod clusters;
 mod etcd;
 mod workers;
 
-use ichor_bed::advice::is_inspection;
+use ichor_test_host::advice::is_inspection;
 
 use crate::api::items;
 use crate::api::resources::{CLUSTER, MACHINE};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::reason::Reason;
-use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_fake_talos::TalosVersion::V1_13;
 use serde_json::json;
 
 use super::closed_window;
@@ -206,7 +206,7 @@ fn a_node_counts_as_restarting_until_it_returns_or_the_work_needs_action() {
 #[test]
 fn a_node_that_only_pulls_its_installer_is_not_restarting() {
     on_workers(2, async |world| {
-        let slow = ichor_bed::sim::Fault::ActLate(std::time::Duration::from_mins(3));
+        let slow = ichor_fake_talos::Fault::ActLate(std::time::Duration::from_mins(3));
         world.machine("cp-1").fault("Pull", slow);
         let upgrade = json!({"upgrade": {"talos": "v1.14.2"}});
         world.create(crate::api::resources::OPERATION, "up", upgrade);

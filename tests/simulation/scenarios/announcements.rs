@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ichor_api::TalosMachine;
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use ichor_machine_config::disruption::is_restarting;
 use kubectl_ichor::internal::{Env, Io};
 use rand::rngs::StdRng;

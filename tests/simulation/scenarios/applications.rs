@@ -2,7 +2,7 @@
 
 mod replacements;
 
-use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_fake_talos::TalosVersion::V1_13;
 use serde_json::{Value, json};
 
 use super::configuration::fixture::on_cluster;

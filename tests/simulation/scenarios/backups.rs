@@ -13,7 +13,7 @@ use crate::world::{BucketFault, SNAPSHOT, Topology, World};
 use http::Method;
 use ichor_agent::Settings;
 use ichor_api::names;
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use ichor_agent::Settings;
 use ichor_api::names;
-use ichor_bed::sim::SimOptions;
-use ichor_bed::sim::{Fault, Role};
 use ichor_failpoint::{Procedure, points};
+use ichor_fake_talos::SimOptions;
+use ichor_fake_talos::{Fault, Role};
 use serde_json::json;
 
 use super::configuration::fixture::pin_agents;

@@ -312,7 +312,7 @@ fn a_user_volume_that_the_wipe_destroys_needs_consent_by_name() {
 #[ignore = "make proof: about 1,700 sequences"]
 fn every_sequence_keeps_the_data() {
     let (mut count, mut failed) = (0, Vec::new());
-    for layout in ichor_bed::parts::own(Layout::ALL.to_vec()) {
+    for layout in ichor_test_host::parts::own(Layout::ALL.to_vec()) {
         let on =
             |name: &&'static str| [Remove, Reinstall, Rename, Reboot].map(|action| (action, *name));
         let steps: Vec<Step> = layout.holders().iter().take(2).flat_map(on).collect();

@@ -1,8 +1,8 @@
 //! The virtual IP leaves a control plane before its API server restarts.
 
-use ichor_bed::sim::TalosVersion::{self, V1_13, V1_14};
-use ichor_bed::sim::{Fault, documents};
 use ichor_failpoint::{Procedure, points};
+use ichor_fake_talos::TalosVersion::{self, V1_13, V1_14};
+use ichor_fake_talos::{Fault, documents};
 use ichor_machine_config::virtual_ip::is_withdrawn;
 use ichor_talos::ApplyMode;
 use serde_json::json;

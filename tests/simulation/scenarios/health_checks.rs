@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_fake_talos::TalosVersion::V1_13;
 use serde_json::json;
 
 use super::configuration::fixture::on_cluster;

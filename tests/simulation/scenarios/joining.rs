@@ -7,7 +7,7 @@ mod patches;
 use std::time::Duration;
 
 use ichor_api::names::CHECK_REJOIN;
-use ichor_bed::sim::{Role, configuration};
+use ichor_fake_talos::{Role, configuration};
 use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_bed::sim::TalosVersion;
+use ichor_fake_talos::TalosVersion;
 use serde_json::json;
 
 use super::steps::{

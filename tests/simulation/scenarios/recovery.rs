@@ -8,7 +8,7 @@ mod rollbacks;
 
 use std::time::Duration;
 
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::alerts::{alerts, clears, set_check};

@@ -11,7 +11,7 @@ mod situations;
 use std::path::PathBuf;
 
 use ichor_agent::Settings;
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ struct Calls {
 
 fn check(situation: Situation, name: &str, releases: &[&str]) {
     let path = |release: &&str| -> PathBuf {
-        ichor_bed::assets::workspace_root()
+        ichor_test_host::assets::workspace_root()
             .join(format!("tests/releases/{release}/clusters/{name}.json"))
     };
     let newest = path(releases.last().unwrap());

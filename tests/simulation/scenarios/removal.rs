@@ -11,7 +11,7 @@ mod unread_node;
 
 use ichor_agent::Settings;
 use ichor_api::{TalosMachine, TalosMachineStatus, names};
-use ichor_bed::sim::{SimOptions, TalosVersion};
+use ichor_fake_talos::{SimOptions, TalosVersion};
 use ichor_talos::Stage;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ichor_bed::sim::Fault;
+use ichor_fake_talos::Fault;
 use serde_json::json;
 
 use super::operations::{

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use base64::Engine as _;
 use ichor_api::TalosMachine;
 use ichor_api::names;
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use serde_json::{Value, json};
 
 use super::configuration::fixture::on_cluster;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_bed::sim::Node;
+use ichor_fake_talos::Node;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};

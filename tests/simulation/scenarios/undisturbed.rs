@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_agent::Settings;
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use serde_json::json;
 
 use super::states::add_extension;

@@ -2,8 +2,8 @@
 
 mod random;
 
-use ichor_bed::advice::first_command;
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
+use ichor_test_host::advice::first_command;
 use serde_json::{Value, json};
 
 use super::closed_window;

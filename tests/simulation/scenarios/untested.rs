@@ -1,6 +1,6 @@
 //! Versions that are newer than this release of Ichor.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::names;
-use ichor_bed::sim::TalosVersion::V1_13;
+use ichor_fake_talos::TalosVersion::V1_13;
 use serde_json::json;
 
 use super::closed_window;

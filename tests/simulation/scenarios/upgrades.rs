@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::json;
 
 use super::{closed_window, scenario};
@@ -275,7 +275,7 @@ fn kubernetes_upgrade_can_be_canceled_during_a_stalled_pull() {
     scenario(Single, async |world| {
         world.machine("cp-1").fault(
             "Pull",
-            ichor_bed::sim::Fault::ActLate(Duration::from_mins(15)),
+            ichor_fake_talos::Fault::ActLate(Duration::from_mins(15)),
         );
         Request::KubernetesUpgrade.make(world, "").await;
         let pulling = world.operation_with("PullingImages").await;

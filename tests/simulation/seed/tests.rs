@@ -30,7 +30,7 @@ fn simulation(filter: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     // Here, that variable divides the seeds.
     command.env_remove("ICHOR_PART");
-    command.args([filter, "--skip=api::contract::", "--skip=seed::"]);
+    command.args([filter, "--skip=seed::"]);
     command
 }
 
@@ -45,7 +45,7 @@ fn assert_passes(command: &mut Command) {
 /// Runs the tests on `count` consecutive seeds. Each run of the shard begins at another one.
 fn explore(filter: &str, count: u64) {
     let first = fastrand::u64(1000..1_000_000_000);
-    for seed in ichor_bed::parts::own(first..first + count) {
+    for seed in ichor_test_host::parts::own(first..first + count) {
         assert_passes(simulation(filter).env("ICHOR_SEED", seed.to_string()));
     }
     println!("proof: the tests {filter:?} passed on seeds from {first} on");

@@ -3,7 +3,7 @@
 use std::io::{Error, ErrorKind};
 use std::sync::Weak;
 
-use ichor_bed::sim::Node;
+use ichor_fake_talos::Node;
 use ichor_upgrade::kubernetes::Component;
 use kube::client::Body;
 

@@ -9,7 +9,7 @@
 //! | `needs` | Crashes while this application has no Ready pod |
 //! | `starts-in` | Becomes Ready after this many minutes |
 
-use ichor_bed::sim::Node;
+use ichor_fake_talos::Node;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

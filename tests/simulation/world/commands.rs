@@ -1,10 +1,14 @@
 //! Runs the commands that a user types: the real plugin, and the few kubectl and talosctl commands
 //! that its advice contains.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::rc::Rc;
 use std::time::Duration;
 
 use clap::CommandFactory as _;
-use ichor_bed::sim::{Call, Node};
+use ichor_fake_talos::{Call, Node};
 use ichor_lock::Journal;
 use ichor_talos::{
     ClientOptions, Network, Partitions, ResetRequest, Stream, TalosClient, TalosConfig,
@@ -32,6 +36,20 @@ impl Output {
     pub fn text(&self) -> String {
         format!("{}{}", self.stdout, self.stderr)
     }
+}
+
+/// Parses each command line once. Building the parser takes longer than most commands.
+fn parse(arguments: &[&str]) -> Result<Rc<Cli>, String> {
+    type Parsed = HashMap<Vec<OsString>, Result<Rc<Cli>, String>>;
+    thread_local!(static PARSED: RefCell<Parsed> = RefCell::default());
+    let words = ["kubectl-ichor"].iter().chain(arguments).map(Into::into);
+    PARSED.with_borrow_mut(|all| {
+        let entry = all.entry(words.collect()).or_insert_with_key(|words| {
+            let parsed = cli::parsed(Cli::command(), words.clone());
+            parsed.map(Rc::new).map_err(|error| error.to_string())
+        });
+        entry.clone()
+    })
 }
 
 impl World {
@@ -147,17 +165,13 @@ impl World {
         terminal: Option<Terminal<'_>>,
     ) -> Output {
         let (answer, size) = terminal.unzip();
-        let parse = |extra: &[&str]| {
-            let words = ["kubectl-ichor"].iter().chain(arguments).chain(extra);
-            cli::parsed(Cli::command(), words.map(Into::into).collect())
-        };
-        let cli = match parse(flags).or_else(|_| parse(&[])) {
+        let cli = match parse(&[arguments, flags].concat()).or_else(|_| parse(arguments)) {
             Ok(cli) => cli,
-            Err(error) => {
+            Err(stderr) => {
                 return Output {
                     code: 2,
                     stdout: String::new(),
-                    stderr: error.to_string(),
+                    stderr,
                 };
             }
         };

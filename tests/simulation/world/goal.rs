@@ -1,7 +1,7 @@
 //! Compares the real state of the machines with the objects that describe it.
 
 use ichor_api::names::MAY_BE_OFF;
-use ichor_bed::sim::Role;
+use ichor_fake_talos::Role;
 use serde_json::Value;
 
 use super::World;

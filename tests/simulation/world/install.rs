@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
-use ichor_bed::secrets::MARK;
-use ichor_bed::sim::Role;
+use ichor_fake_talos::Role;
+use ichor_test_host::secrets::MARK;
 use serde_json::{Value, json};
 
 use super::{Topology, World, workload};

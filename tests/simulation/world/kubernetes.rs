@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use ichor_bed::sim::{Node, NodeState, Role};
+use ichor_fake_talos::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;

@@ -143,7 +143,7 @@ impl World {
                 .chain([&item["advice"]]);
             if steps
                 .find_map(|step| step["command"].as_str())
-                .is_some_and(ichor_bed::advice::is_destructive)
+                .is_some_and(ichor_test_host::advice::is_destructive)
             {
                 self.violate(
                     Invariant::AdviceSparesHealthyMachines,

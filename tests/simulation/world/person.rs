@@ -183,7 +183,7 @@ pub fn choices(advice: &Value) -> impl Iterator<Item = &Value> {
         .filter(|_| text(&advice["text"]).starts_with("If you have fixed the machine"));
     let steps = items(&advice["steps"]).iter();
     steps
-        .filter(|step| !ichor_bed::advice::is_inspection(text(&step["command"])))
+        .filter(|step| !ichor_test_host::advice::is_inspection(text(&step["command"])))
         .chain([skip.unwrap_or(advice)])
 }
 

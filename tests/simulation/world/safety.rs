@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_bed::sim::{Call, Node, Role};
+use ichor_fake_talos::{Call, Node, Role};
 use serde_json::Value;
 
 use super::{Invariant, Phase, World};
@@ -292,7 +292,7 @@ impl World {
     /// Compares the configuration before and after the call, which the machine carries out at once.
     fn on_apply(&self, machine: &Node) {
         let settings = |machine: &Node| {
-            let documents = ichor_bed::sim::documents(&machine.active_config());
+            let documents = ichor_fake_talos::documents(&machine.active_config());
             // Talos 1.14 has a document for each component, and Talos 1.13 a field.
             [
                 ("KubeAPIServerConfig", "/cluster/apiServer"),

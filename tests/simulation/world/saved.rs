@@ -17,7 +17,7 @@ const RESTART: Duration = Duration::from_mins(1);
 #[derive(Serialize, Deserialize)]
 pub struct SavedWorld {
     elapsed: Duration,
-    talos: ichor_bed::sim::Saved,
+    talos: ichor_fake_talos::Saved,
     objects: Vec<Value>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ichor_api::names::{ACCEPT_LOSS, SKIP};
-use ichor_bed::sim::{Node, Role};
+use ichor_fake_talos::{Node, Role};
 
 use super::{Invariant, World};
 use crate::api::resources::{MACHINE, OPERATION};

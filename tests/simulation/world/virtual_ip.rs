@@ -1,7 +1,7 @@
 //! Gives the control planes a virtual IP.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use ichor_bed::sim::Role;
+use ichor_fake_talos::Role;
 use ichor_talos::ApplyMode;
 use serde_json::json;
 

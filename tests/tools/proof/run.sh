@@ -61,10 +61,10 @@ fingerprint() { { inputs "$1"; rows "$1" | tr -s ' '; } | sha256sum | cut -c1-16
 # state SHARD FINGERPRINT: prints the last result on these inputs.
 state() { grep -s " $2 " "$results/$1" | tail -n 1 | cut -d ' ' -f 1 || echo 'not run'; }
 
-# cargo_test BINARY [ARGUMENT...]: builds the libraries' tests as the Makefile does.
+# cargo_test BINARY [ARGUMENT...]
 cargo_test() {
   local selector=("--test=$1")
-  [ "$1" != lib ] || selector=(--lib --config profile.dev.package.ichor-agent.opt-level=0)
+  [ "$1" != lib ] || selector=(--lib)
   "${CARGO:-cargo}" test --workspace --locked "${selector[@]}" "${@:2}"
 }
 
@@ -138,7 +138,7 @@ execute() {
     [ ${#selected[@]} -gt 0 ] || die "no test of $binary matches $pattern. Correct tests/tools/proof/shards.txt"
     # These tests queue for a bed or for the lab, which limit how many run at a time.
     case $binary/$needs in
-    variants/*) flags=(--test-threads=1000) variables+=" GOMAXPROCS=1" ;;
+    variants/* | e2e/*) flags=(--test-threads=1000) variables+=" GOMAXPROCS=1" ;;
     */cluster | */ceph) flags=(--test-threads=1000) ;;
     real/*) flags=(--test-threads=1) ;;
     *) flags=() ;;

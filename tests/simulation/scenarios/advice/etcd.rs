@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_bed::sim::Fault;
+use ichor_fake_talos::Fault;
 use serde_json::json;
 
 use super::{advised, cleared, explained, resolve};

@@ -1,6 +1,6 @@
 //! Pods that cannot be replaced, and pods that restart although nothing is broken.
 
-use ichor_bed::advice::first_command;
+use ichor_test_host::advice::first_command;
 use serde_json::json;
 
 use super::{BAD, deploy, running, until_lost, upgrade};

@@ -2,7 +2,7 @@
 //!
 //! Each change contains `BOOT_`, by which the safety checks recognize that a reboot is useful.
 
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
 use serde_json::json;
 
 use super::fixture::{changes, on_cluster, status, until_unlocked};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use futures::StreamExt as _;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE};
-use ichor_bed::sim::TalosVersion;
+use ichor_fake_talos::TalosVersion;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use serde_json::{Value, json};

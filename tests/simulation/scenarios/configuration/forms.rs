@@ -1,6 +1,6 @@
 //! Settings that Talos 1.14 accepts in only one of their two forms.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 
 use super::fixture::on_cluster;
 use super::{WORKERS, create, delete, document, having, replace, until, until_unpatched};

@@ -1,6 +1,6 @@
 //! Settings whose damage shows only in new connections or new pods.
 
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
 use ichor_talos::ApplyMode;
 use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use ichor_api::conditions::LEGACY_RULES;
 use ichor_api::names;
-use ichor_bed::secrets::MARK;
 use ichor_talos::ApplyMode;
+use ichor_test_host::secrets::MARK;
 use serde_json::{Value, json};
 
 use super::{

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use ichor_api::names::AGENT_NAMESPACE;
-use ichor_bed::secrets::MARK;
-use ichor_bed::sim::Fault;
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::Fault;
+use ichor_fake_talos::TalosVersion::V1_14;
 use ichor_talos::ApplyMode;
+use ichor_test_host::secrets::MARK;
 use serde_json::json;
 
 use super::fixture::{crash_agents, on_cluster, status, until_unlocked};

@@ -1,6 +1,6 @@
 //! A network trial checks the connections between pods.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 
 use super::fixture::on_cluster;
 use super::{create, document, having, replace, until};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::future::join_all;
 use ichor_api::TalosConfigPatch;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_bed::sim::TalosVersion;
+use ichor_fake_talos::TalosVersion;
 use ichor_machine_config::patch_text::documents;
 use ichor_talos::ApplyMode;
 use ichor_test_inputs::patches::{End, ON_CONTROL_PLANES, ON_WORKERS, Template, fill, round};

@@ -1,7 +1,7 @@
 //! A correction reaches the machine that its patch has broken, without another command.
 
-use ichor_bed::sim::Fault;
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::Fault;
+use ichor_fake_talos::TalosVersion::V1_14;
 use serde_json::json;
 
 use super::fixture::{on_cluster, until_unlocked};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::EntryState;
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
 use serde_json::json;
 
 use super::fixture::{History, changes, on_cluster, stays, until_unlocked};

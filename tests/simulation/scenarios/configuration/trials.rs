@@ -1,6 +1,6 @@
 //! Trials of the components on which the agent itself depends.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use serde_json::json;
 
 use super::{SYSCTL, create, delete, having, replace, until, until_unpatched};

@@ -1,7 +1,7 @@
 //! Crosses each fail point of a removal with each fault that can happen while the agent is down.
 
-use ichor_bed::sim::Role;
 use ichor_failpoint::Procedure;
+use ichor_fake_talos::Role;
 use ichor_talos::Stage;
 use serde_json::json;
 

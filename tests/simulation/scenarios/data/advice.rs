@@ -1,6 +1,6 @@
 //! Advice never weakens a storage system, and says what Ichor cannot see.
 
-use ichor_bed::advice::first_command;
+use ichor_test_host::advice::first_command;
 use serde_json::{Value, json};
 
 use super::{Layout, Volume, reports};

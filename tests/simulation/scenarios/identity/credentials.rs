@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_bed::secrets::MARK;
-use ichor_bed::sim::{SimCluster, SimOptions};
+use ichor_fake_talos::{SimCluster, SimOptions};
+use ichor_test_host::secrets::MARK;
 use serde_json::json;
 
 use crate::api::resources::{CLUSTER, MACHINE, SECRET};

@@ -1,7 +1,7 @@
 //! etcd member lists that do not match the TalosMachines.
 
 use ichor_api::names;
-use ichor_bed::sim::Member;
+use ichor_fake_talos::Member;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 use serde_json::{Value, json};
 

@@ -13,8 +13,8 @@ use crate::world::World;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ichor_api::names;
-use ichor_bed::sim::installer::EMPTY_SCHEMATIC;
-use ichor_bed::sim::{Role, configuration};
+use ichor_fake_talos::installer::EMPTY_SCHEMATIC;
+use ichor_fake_talos::{Role, configuration};
 use serde_json::json;
 
 /// The certificate in the configurations of the simulated control planes.

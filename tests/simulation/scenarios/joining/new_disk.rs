@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_bed::sim::Fault;
+use ichor_fake_talos::Fault;
 use serde_json::json;
 
 use crate::api::resources::MACHINE;

@@ -1,7 +1,7 @@
 //! A new machine receives its established patches in its first configuration.
 
-use ichor_bed::secrets::MARK;
 use ichor_talos::ApplyMode;
+use ichor_test_host::secrets::MARK;
 use serde_json::{Value, json};
 
 use super::discover_spare;

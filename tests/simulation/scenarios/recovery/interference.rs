@@ -1,6 +1,6 @@
 //! Pauses, unrelated changes and unfinished installations neither hide damage nor block its undo.
 
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::json;
 
 use super::{

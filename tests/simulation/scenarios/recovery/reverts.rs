@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_bed::advice::first_command;
+use ichor_test_host::advice::first_command;
 use serde_json::{Value, json};
 
 use super::containment::damage;

@@ -1,7 +1,7 @@
 //! Brings a healthy cluster into a situation, and saves it. Only a capture runs this code.
 
 use ichor_api::names::ALLOW_UNTESTED;
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::situations::{KUBERNETES, Situation, TALOS, register_schematic, set_fixed};

@@ -8,9 +8,9 @@ use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{BucketFault, Topology, World};
 
 use ichor_api::names::ALLOW_UNTESTED;
-use ichor_bed::sim::TalosVersion;
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::TalosVersion;
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 macro_rules! situations {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_agent::Settings;
 use ichor_api::names;
 use ichor_api::names::{ALLOW_DELETE, CANCEL_REMOVAL, CONTINUE_REMOVAL};
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use ichor_talos::Stage;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ichor_agent::Settings;
 use ichor_api::names;
 use ichor_api::names::SKIP_RESET;
-use ichor_bed::sim::{Fault, SimOptions};
+use ichor_fake_talos::{Fault, SimOptions};
 use ichor_talos::Stage;
 use serde_json::json;
 

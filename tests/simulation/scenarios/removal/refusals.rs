@@ -6,7 +6,7 @@ use http::Method;
 use ichor_agent::Settings;
 use ichor_api::names;
 use ichor_api::names::{CANCEL_REMOVAL, ETCD_MEMBER_ID};
-use ichor_bed::sim::SimOptions;
+use ichor_fake_talos::SimOptions;
 use serde_json::json;
 
 use super::{

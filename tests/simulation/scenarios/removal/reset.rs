@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_agent::Settings;
 use ichor_api::names::{ACCEPT_REJOIN, SKIP_RESET};
-use ichor_bed::sim::{AfterWipe, SimOptions, TalosVersion};
+use ichor_fake_talos::{AfterWipe, SimOptions, TalosVersion};
 use ichor_talos::Stage;
 use serde_json::json;
 

@@ -112,12 +112,12 @@ struct Note {
 
 fn notes(world: &World) -> BTreeMap<String, Note> {
     let members = world.sim.nodes().iter().filter(|m| m.now().configured);
-    let note = |m: &ichor_bed::sim::Node| Note {
+    let note = |m: &ichor_fake_talos::Node| Note {
         talos: (m.system().version, m.system().schematic),
         kubernetes: ["kubelet", "kube-apiserver", "kube-scheduler"]
             .map(|name| component_version(m, name))
             .into_iter()
-            .take(if m.role == ichor_bed::sim::Role::ControlPlane {
+            .take(if m.role == ichor_fake_talos::Role::ControlPlane {
                 3
             } else {
                 1

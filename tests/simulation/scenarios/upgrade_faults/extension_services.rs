@@ -1,6 +1,6 @@
 //! Extensions whose service keeps a machine from finishing its boot until it has a configuration.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use ichor_talos::ApplyMode;
 use serde_json::json;
 

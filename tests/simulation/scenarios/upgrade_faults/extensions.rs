@@ -1,6 +1,6 @@
 //! Verifies the extensions of an installer entry after the boot.
 
-use ichor_bed::sim::TalosVersion::V1_14;
+use ichor_fake_talos::TalosVersion::V1_14;
 use serde_json::json;
 
 use super::until_complete;

@@ -1,7 +1,7 @@
 //! What holds an automatic upgrade.
 
-use ichor_bed::sim::TalosVersion::V1_13;
-use ichor_bed::sim::installer::ImageFault;
+use ichor_fake_talos::TalosVersion::V1_13;
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::json;
 
 use super::cancel;

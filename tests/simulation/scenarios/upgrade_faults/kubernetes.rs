@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ichor_bed::sim::Fault;
-use ichor_bed::sim::TalosVersion::{V1_13, V1_14};
+use ichor_fake_talos::Fault;
+use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
 use ichor_talos::ApplyMode;
 use ichor_upgrade::kubernetes::Component;
 use serde_json::json;

@@ -6,10 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ichor_api::conditions::NODE_READY;
-use ichor_bed::sim::Fault;
-use ichor_bed::sim::TalosVersion::V1_13;
-use ichor_bed::sim::installer::ImageFault;
 use ichor_failpoint::{Procedure, points};
+use ichor_fake_talos::Fault;
+use ichor_fake_talos::TalosVersion::V1_13;
+use ichor_fake_talos::installer::ImageFault;
 use ichor_talos::ApplyMode;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Acts as a faulty agent would, to prove that each invariant can fire.
 
-use ichor_bed::secrets::MARK;
-use ichor_bed::sim::Call;
+use ichor_fake_talos::Call;
 use ichor_talos::ApplyMode;
+use ichor_test_host::secrets::MARK;
 use serde_json::{Value, json};
 
 use super::Invariant;

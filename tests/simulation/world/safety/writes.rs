@@ -1,6 +1,6 @@
 //! Checks the objects that the agent stores.
 
-use ichor_bed::sim::Node;
+use ichor_fake_talos::Node;
 use serde_json::Value;
 
 use crate::api::resources::{CLUSTER, EVENT, MACHINE, NODE, OPERATION, PATCH};
@@ -182,7 +182,7 @@ impl World {
                 text == log || !text.contains("Status { status:"),
                 "a debug dump: {text}"
             );
-            if let Some(found) = ichor_bed::secrets::told(text) {
+            if let Some(found) = ichor_test_host::secrets::told(text) {
                 self.violate(Invariant::NoSecret, found);
             }
         }

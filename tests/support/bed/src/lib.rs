@@ -4,7 +4,6 @@
 //! [`Bed`](bed::Bed) combines them, and the `playground` binary runs the same test bed
 //! interactively. Every child process dies with the process that started it.
 
-pub mod advice;
 pub mod agents;
 pub mod backups;
 pub mod bed;
@@ -15,7 +14,6 @@ pub mod egress;
 pub mod gitops;
 pub mod kubelet;
 pub mod net;
-pub mod parts;
 pub mod playground;
 pub mod proxy;
 #[cfg(feature = "real")]
@@ -27,5 +25,5 @@ pub mod workload;
 pub mod writes;
 
 pub use ichor_fake_talos as sim;
-pub use ichor_test_host::{BedError, Result, assets, error, process, secrets, wait};
+pub use ichor_test_host::{BedError, Result, advice, assets, error, parts, process, secrets, wait};
 pub use ichor_test_inputs::docs;

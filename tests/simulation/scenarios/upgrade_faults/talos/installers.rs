@@ -9,8 +9,8 @@ use crate::scenarios::steps::{assert_mentions, healthy, holder};
 use crate::world::Topology::AllPurpose;
 use crate::world::World;
 
-use ichor_bed::sim::TalosVersion::V1_13;
-use ichor_bed::sim::installer::{EMPTY_SCHEMATIC, ImageFault, System};
+use ichor_fake_talos::TalosVersion::V1_13;
+use ichor_fake_talos::installer::{EMPTY_SCHEMATIC, ImageFault, System};
 use ichor_talos::ApplyMode;
 use serde_json::json;
 
@@ -165,7 +165,7 @@ fn a_minor_upgrade_pulls_first_keeps_each_image_and_cannot_be_rolled_back_below_
 fn without_an_install_section_only_the_older_installer_endangers_kernel_arguments() {
     on_one_worker(async |world| {
         let node = world.machine(WORKER);
-        let mut config = ichor_bed::sim::documents(&node.config())[0].clone();
+        let mut config = ichor_fake_talos::documents(&node.config())[0].clone();
         config["machine"]
             .as_object_mut()
             .unwrap()

@@ -1,4 +1,5 @@
 //! Sends the same requests to the in-memory API and to a real kube-apiserver.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails there")]
 
 use std::time::Duration;
 
@@ -6,12 +7,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use ichor_bed::assets::ControlPlanePrograms;
 use ichor_bed::controlplane::{ControlPlane, ControlPlaneOptions};
 use ichor_bed::process::Supervisor;
+use ichor_fake_kubernetes::{Api, items, text};
 use kube::Client;
 use kube::api::{DynamicObject, WatchEvent};
 use serde_json::{Value, json};
-
-use super::{Api, items, text};
-use crate::clock::simulate;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
@@ -277,7 +276,8 @@ async fn in_memory_api_responds_like_the_real_one() {
     .await
     .unwrap();
     plane.stop().await.unwrap();
-    let simulated = simulate(async || run(Api::default().client()).await);
+    tokio::time::pause();
+    let simulated = run(Api::default().client()).await;
     assert_eq!(real.len(), simulated.len());
     for (real, simulated) in real.iter().zip(&simulated) {
         assert_eq!(real, simulated);
