@@ -27,9 +27,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use ichor_agent::Settings;
-use ichor_fake_talos::{Call, Node, SimCluster, SimOptions};
+use ichor_fake_talos::{Call, Node, NodeState, SimCluster, SimOptions};
 use serde_json::{Value, json};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 pub use self::agents::Resumed;
 pub use self::bucket::BucketFault;
@@ -261,6 +261,9 @@ impl World {
     }
 
     async fn run(self: Arc<Self>) {
+        for machine in self.sim.nodes() {
+            tokio::task::spawn_local(Arc::clone(&self).stop_api_with(machine.state()));
+        }
         let mut kubelets = kubernetes::Kubelets::default();
         loop {
             let had_api = self.serves_api();
@@ -278,6 +281,16 @@ impl World {
             self.check_spread();
             self.evaluate_alert();
             clock::seconds(2).await;
+        }
+    }
+
+    /// Ends the API as soon as its last server stops. On real machines, that precedes the end of
+    /// the Talos API.
+    async fn stop_api_with(self: Arc<Self>, mut machine: watch::Receiver<NodeState>) {
+        while machine.changed().await.is_ok() {
+            if self.serves_api() {
+                self.refresh_api();
+            }
         }
     }
 

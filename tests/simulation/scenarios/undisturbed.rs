@@ -9,7 +9,7 @@ use serde_json::json;
 use super::states::add_extension;
 use super::steps::{delete, joined};
 use super::{scenario, scenario_with};
-use crate::api::resources::{MACHINE, PATCH};
+use crate::api::resources::{CLUSTER, MACHINE, PATCH};
 use crate::cases::procedures::{Request, join, remove};
 use crate::clock;
 use crate::seed::{in_parallel, milliseconds};
@@ -70,6 +70,58 @@ fn joins_removals_and_replacements() {
             world.types("kubectl ichor replace cp-3 --with cp-4").await;
             finish(world).await;
         }
+    });
+}
+
+/// A worker's join ends with its boot, and its kubelet then needs time to pull its image.
+#[test]
+fn a_new_worker_registers_its_node_after_its_join() {
+    scenario(Topology::Single, async |world| {
+        world.edit_cluster(json!({"talos": {"version": "v1.14.1"}}));
+        world.up_to_date("VersionsMatch").await;
+        let slow_start = async {
+            let mut state = world.machine("worker-4").state();
+            let boot = async {
+                let boot_id = state
+                    .wait_for(|s| s.in_cluster)
+                    .await
+                    .unwrap()
+                    .boot_id
+                    .clone();
+                world.faults().hung_boots.insert(boot_id);
+            };
+            tokio::join!(join(world, "worker-4"), boot);
+            world.up_to_date("MachineUnknown").await;
+            clock::seconds(95).await;
+            assert!(
+                world
+                    .object(MACHINE, "worker-4")
+                    .unwrap()
+                    .condition("Joining")
+                    .is_null()
+            );
+            world.faults().hung_boots.clear();
+            world.up_to_date("VersionsMatch").await;
+        };
+        world.undisturbed(slow_start).await;
+    });
+}
+
+/// Talos stops the API server first, so the agent cannot store that the Talos API is gone.
+#[test]
+fn the_only_control_plane_is_checked_throughout_its_shutdown() {
+    scenario(Topology::Single, async |world| {
+        let reboot = async {
+            Request::RebootControlPlane.make(world, "reboot").await;
+            world.reach("after-Reboot", "cp-1").await;
+            while world.serves_api() {
+                let time = clock::now().to_string();
+                world.annotate(CLUSTER, "demo", "example.com/time", time);
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            finish(world).await;
+        };
+        world.undisturbed(reboot).await;
     });
 }
 

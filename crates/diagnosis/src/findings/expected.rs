@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ichor_api::TalosMachine;
 use ichor_api::conditions::{CONFIG_APPLIED, JOINED};
 use ichor_api::reason::Reason;
+use ichor_api::{Condition, TalosMachine};
 
 use super::machine::is_joining;
 use crate::operation::running_operation;
@@ -20,18 +20,25 @@ pub(crate) fn of_machine(finding: &Finding<'_>, group: &Group<'_>) -> bool {
     let (Subject::Machine(machine) | Subject::ControlPlane(machine)) = finding.subject else {
         return false;
     };
-    let is_new = |c: &&ichor_api::Condition| group.age(Some(&c.last_transition_time)) < STARTUP;
-    let recent = |type_| machine.condition(type_).filter(is_new);
-    let is_restarting =
-        recent(CONFIG_APPLIED).is_some_and(|c| c.reason == Reason::Sending.as_str());
-    let has_joined = machine.spec.join.is_some() && recent(JOINED).is_some();
+    let is_restarting = recent(machine, CONFIG_APPLIED, group)
+        .is_some_and(|c| c.reason == Reason::Sending.as_str());
     let age = group.age(finding.on.since.as_ref());
     match Reason::parse(&finding.on.reason) {
         Some(Reason::Deleting) => age < RESPONSE,
         Some(Reason::StaticPodNotReady) => age < STARTUP && is_restarting,
-        Some(Reason::NodeNotReady) => age < STARTUP && (is_restarting || has_joined),
+        Some(Reason::NodeNotReady) => age < STARTUP && (is_restarting || is_new(machine, group)),
         _ => false,
     }
+}
+
+/// Whether the machine has joined so recently that its kubelet need not have registered a Node.
+pub(super) fn is_new(machine: &TalosMachine, group: &Group<'_>) -> bool {
+    machine.spec.join.is_some() && recent(machine, JOINED, group).is_some()
+}
+
+fn recent<'m>(machine: &'m TalosMachine, type_: &str, group: &Group<'_>) -> Option<&'m Condition> {
+    let condition = machine.condition(type_);
+    condition.filter(|c| group.age(Some(&c.last_transition_time)) < STARTUP)
 }
 
 /// Whether a condition of the cluster has `reason` only because work is in progress.

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::installation::InstallReason;
+use ichor_upgrade::running;
 
 use crate::objects::name_of;
 use crate::operation::of_an_operation;
@@ -42,8 +43,11 @@ pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Finding<'a>> {
 
 /// The pending upgrade, without the machines that report their versions only after their join.
 pub fn upgrade_plan(group: &Group<'_>) -> ichor_upgrade::Plan {
-    let machines = group.machines.iter().copied();
-    let joined = machines.filter(|m| !super::is_joining(m, group));
+    let is_starting = |machine| {
+        super::is_joining(machine, group)
+            || (super::expected::is_new(machine, group) && running::kubernetes(machine).is_err())
+    };
+    let joined = group.machines.iter().copied().filter(|m| !is_starting(m));
     let plan = group.cluster.map(|c| ichor_upgrade::plan(c, joined));
     plan.unwrap_or_default()
 }
