@@ -177,17 +177,27 @@ pub(super) fn unchanged<'p>(
     matching.filter(|new| new.value == old.value && new.patch.is_empty() == old.patch.is_empty())
 }
 
-/// Whether `plan` closes an earlier change, which must pass its health check first. A staged change
-/// also closes a removal. A trial has a check anyway, and may replace the removed setting.
+/// Whether `plan` closes an earlier change, which must pass its health check first. Any new change
+/// closes a removal, except a trial that replaces the removed setting and has to restore the health.
 pub(super) fn confirms(recorded: &[ConfigurationEntry], plan: &Plan) -> bool {
     let planned = RecordIndex::new(&plan.entries);
     recorded.iter().filter(|old| old.is_open()).any(|old| {
         let is_removed = old.patch.is_empty()
             && old.state != EntryState::Tried
             && planned.matching(old).is_empty();
-        (is_removed && plan.effect == Effect::AtBoot)
+        (is_removed && !is_replaced(old, plan))
             || unchanged(&planned, old).any(|new| new.state == EntryState::Applied)
     })
+}
+
+/// Whether `plan` tries another value from the patch of `removed`, or for the same component.
+fn is_replaced(removed: &ConfigurationEntry, plan: &Plan) -> bool {
+    let component = || removed.map.split('.').take(2);
+    let author = removed.previous.as_ref().map(|previous| &previous.patch);
+    let replaces = |new: &ConfigurationEntry| {
+        new.is_open() && (author == Some(&new.patch) || new.map.split('.').take(2).eq(component()))
+    };
+    plan.effect == Effect::Tried && plan.entries.iter().any(replaces)
 }
 
 /// Whether the machine runs with a change that is not confirmed yet. A trial that waits is not one.

@@ -176,3 +176,20 @@ fn a_trial_follows_the_removal_of_the_setting_that_it_replaces() {
         until(world, "kubelet", "Applied").await;
     });
 }
+
+#[test]
+fn an_unrelated_trial_waits_until_a_removal_has_passed_its_check() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        create(world, "flag", "cp-1", EVENT_TTL);
+        until(world, "flag", "Applied").await;
+        delete(world, "flag");
+        let kubelet = "machine: {kubelet: {extraArgs: {max-pods: '99'}}}";
+        create(world, "kubelet", "cp-1", kubelet);
+        world.reach("after-Configure", "cp-1").await;
+        world.machine("cp-1").hold_api_server(true);
+        clock::minutes(8).await;
+        assert_eq!(world.trials().len(), 1);
+        world.machine("cp-1").hold_api_server(false);
+        until(world, "kubelet", "Applied").await;
+    });
+}
