@@ -41,13 +41,11 @@ impl Env {
             .filter(|value| !value.is_empty())
     }
 
-    /// Finds a program on the `PATH`. Relative entries do not count, because a program may run in a
-    /// checkout of an untrusted repository.
+    /// Finds a program on the `PATH`. Relative entries do not count, because the program may run
+    /// in another directory.
     pub fn program(&self, name: &str) -> Option<PathBuf> {
-        let file = format!("{name}{}", std::env::consts::EXE_SUFFIX);
-        std::env::split_paths(self.get("PATH")?)
-            .map(|directory| directory.join(&file))
-            .find(|program| program.is_absolute() && program.is_file())
+        let mut found = which::which_in_global(name, self.get("PATH")).ok()?;
+        found.find(|program| program.is_absolute())
     }
 
     /// The home directory.
@@ -397,17 +395,17 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_entry_of_the_path_finds_no_program() {
-        let directory = tempfile::tempdir_in(".").unwrap();
-        let file = format!("git{}", std::env::consts::EXE_SUFFIX);
-        std::fs::write(directory.path().join(&file), "").unwrap();
-        let find = |entry: &std::path::Path| {
-            let vars = [("PATH".to_owned(), entry.display().to_string())].into();
-            Env { vars }.program("git")
-        };
-        let absolute = directory.path().canonicalize().unwrap();
-        assert_eq!(find(&absolute), Some(absolute.join(&file)));
-        assert_eq!(find(absolute.file_name().unwrap().as_ref()), None);
+    #[cfg(unix)]
+    fn only_an_executable_file_at_an_absolute_entry_is_a_program() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("sh"), "").unwrap();
+        let path = format!(
+            "{}:{}bin:/bin",
+            directory.path().display(),
+            "../".repeat(32)
+        );
+        let vars = [("PATH".to_owned(), path)].into();
+        assert_eq!(Env { vars }.program("sh"), Some("/bin/sh".into()));
     }
 
     #[test]

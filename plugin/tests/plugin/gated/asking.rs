@@ -120,7 +120,7 @@ fn the_resume_commands_come_on_request_and_use_flux_if_it_is_installed() {
             .count(),
         4
     );
-    std::fs::write(folder.join("flux"), "").unwrap();
+    std::os::unix::fs::symlink("/bin/sh", folder.join("flux")).unwrap();
     assert_eq!(
         commands(),
         [
