@@ -13,9 +13,10 @@ low_priority=(chrt --idle 0)
 
 # restore_priority PID: acts on the process and its descendants.
 restore_priority() {
-  local child
+  local child children
   chrt --all-tasks --other --pid 0 "$1"
-  for child in $(pgrep -P "$1"); do restore_priority "$child"; done
+  read -ra children <"/proc/$1/task/$1/children"
+  for child in "${children[@]}"; do restore_priority "$child"; done
 }
 
 # run TARGET [REMARK WRAPPER...]

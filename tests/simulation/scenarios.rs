@@ -23,6 +23,7 @@ mod crashes;
 mod data;
 mod drain_blockers;
 mod drain_retries;
+mod false_alarms;
 mod gates;
 mod handover;
 mod health_checks;

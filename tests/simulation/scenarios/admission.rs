@@ -86,6 +86,16 @@ fn what_the_previous_release_admitted_runs_and_history_names_the_user_if_known()
 }
 
 #[test]
+fn a_privileged_operation_that_began_without_a_record_finishes() {
+    scenario(Dedicated, async |world| {
+        create(world, "up", &json!({}), installer(world));
+        world.reach("after-Install", "worker-1").await;
+        world.edit(OPERATION, "up", json!({"status": {"admission": null}}));
+        assert!(world.end_of("up").await.starts_with("Complete"));
+    });
+}
+
+#[test]
 fn a_finalizer_does_not_block_the_deletion_of_a_backup_operation() {
     scenario(Dedicated, async |world| {
         create(world, "backup", &json!({}), json!({"etcdSnapshot": {}}));
