@@ -90,11 +90,12 @@ fn patches() {
         each(world, &[LivePatch, KubeletPatch, ApiServerPatch, BootPatch]).await;
         delete(world, PATCH, "kubeletpatch");
         delete(world, PATCH, "apiserverpatch");
+        let are_removed = || {
+            let mut configs = world.sim.nodes().iter().map(|m| m.active_config());
+            configs.all(|text| !text.contains("max-pods") && !text.contains("max-requests"))
+        };
+        world.until(15, "the values are removed", are_removed).await;
         finish(world).await;
-        for machine in world.sim.nodes() {
-            let config = machine.active_config();
-            assert!(!config.contains("max-pods") && !config.contains("max-requests-inflight"));
-        }
     });
 }
 
