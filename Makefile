@@ -25,6 +25,7 @@ help:
 	@echo "make playground    Build that cluster for manual use (see docs/quickstart.md)"
 	@echo "make test          Run formatting checks, lints, and the tiers unit, talos-api, contract, simulation and e2e"
 	@echo "make TIER          Run one of those tiers, or variants or real. FILTER=TEXT selects tests by name"
+	@echo "                   For the simulation, CASE=NAME runs one case, and ICHOR_SEED=NUMBER selects the seed"
 	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
 	@echo "                   SHARDS='NAME...' selects shards, and SHARDS=required those for a release"
 	@echo "make proof-status  List the shards of make proof, and when each last passed"
@@ -107,7 +108,8 @@ simulation: export MIMALLOC_PURGE_DELAY := -1
 
 # The agent in virtual time. To run one case: make simulation CASE=NAME
 simulation:
-	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation -- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+	ICHOR_CASE="$(CASE)" ICHOR_JOURNALS="$(if $(ICHOR_JOURNALS),$$(realpath -m "$$ICHOR_JOURNALS"))" \
+		$(TESTS) --test simulation -- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
 
 contract: control-plane
 	$(TESTS) --test contract -- $(TEST_FLAGS) $(REPORT)

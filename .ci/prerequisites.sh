@@ -3,7 +3,7 @@
 # shellcheck source=deploy/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../deploy/lib.sh"
 
-echo "Building and testing the whole workspace. On two cores, the first run takes about 35 minutes, and later runs about 10."
+echo "Building and testing the whole workspace. On two cores, the first run takes about 40 minutes, and later runs about 15."
 [ "$(uname -s)" = Linux ] || die "nothing was built, because the tests require Linux"
 require_compilers
 for tool in git go; do

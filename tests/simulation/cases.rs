@@ -204,7 +204,10 @@ fn check(cases: &[Case]) {
     let outcomes = in_parallel(cases, |case| {
         let outcome = case.run();
         if let Some(violation) = outcome.violations.first() {
-            println!("{}: {violation}", case.name());
+            let (name, seed) = (case.name(), seed::current());
+            println!(
+                "{name}: {violation}\nTo repeat this run: make simulation ICHOR_SEED={seed} CASE={name}"
+            );
         }
         if cases.len() == 1 {
             println!("{}", outcome.journal);
@@ -239,11 +242,7 @@ fn check(cases: &[Case]) {
             failures.entry(violation).or_default().push(case.name());
         }
     }
-    assert!(
-        failures.is_empty(),
-        "{failures:#?}\nTo rerun a case: make simulation ICHOR_SEED={} CASE=NAME",
-        seed::current()
-    );
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 /// Runs the cases that `ICHOR_CASE` names, or else those in `sample.txt`.

@@ -53,7 +53,8 @@ impl Drop for Ending {
         let (thread, seed) = (std::thread::current(), seed::current());
         let test = thread.name().unwrap();
         journal::save(test);
-        if std::thread::panicking() {
+        // A failed case prints a command with its name.
+        if std::thread::panicking() && !test.starts_with("cases::") {
             let long = std::env::var_os("ICHOR_LONG").map_or("", |_| " ICHOR_LONG=1");
             println!(
                 "To repeat this run: make simulation ICHOR_SEED={seed}{long} FILTER={test} TEST_FLAGS=--include-ignored"

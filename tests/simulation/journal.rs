@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::fmt::{Debug, Display, Write as _};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::clock;
+use crate::{clock, seed};
 
 thread_local! {
     static TEXT: RefCell<String> = RefCell::default();
@@ -40,9 +41,14 @@ pub fn text() -> String {
 
 /// Writes the journal to the directory `ICHOR_JOURNALS`. Equal journals of a test get the same name.
 pub fn save(test: &str) {
-    if let Ok(directory) = std::env::var("ICHOR_JOURNALS") {
-        let (text, mut hasher) = (text(), DefaultHasher::new());
-        text.hash(&mut hasher);
-        std::fs::write(format!("{directory}/{test}.{:016x}", hasher.finish()), text).unwrap();
-    }
+    let Some(directory) = std::env::var_os("ICHOR_JOURNALS").filter(|path| !path.is_empty()) else {
+        return;
+    };
+    let (text, mut hasher) = (text(), DefaultHasher::new());
+    text.hash(&mut hasher);
+    let name = format!("{test}.seed-{}.{:016x}", seed::current(), hasher.finish());
+    let path = Path::new(&directory).join(name);
+    std::fs::create_dir_all(&directory)
+        .and_then(|()| std::fs::write(&path, text))
+        .unwrap_or_else(|error| panic!("cannot write the journal {}: {error}", path.display()));
 }

@@ -13,8 +13,9 @@ thread_local! {
 }
 
 fn requested() -> Option<u64> {
-    let seed = std::env::var("ICHOR_SEED").ok()?;
-    Some(seed.parse().expect("ICHOR_SEED must be a number"))
+    let seed = std::env::var("ICHOR_SEED").ok().filter(|s| !s.is_empty())?;
+    let invalid = |_| panic!("ICHOR_SEED is {seed:?}, but must be a whole number, 0 or higher");
+    Some(seed.parse().unwrap_or_else(invalid))
 }
 
 /// The seed of the simulations that this thread starts.
