@@ -207,20 +207,27 @@ async fn query(
     let nodes = asked(machines);
     let bootstrapped =
         !history.members.is_empty() || machines.iter().any(|m| member_id_of(m).is_some());
-    let mut asks = Vec::with_capacity(nodes.len());
-    for machine in nodes {
-        let name = machine.metadata.name.clone().unwrap_or_default();
-        let extras = extras(&name);
-        asks.push(ask(
-            &ctx.network,
-            config.clone(),
-            name,
-            machine.spec.address.clone(),
-            extras,
-            deadline,
-        ));
+    let ask_all = || {
+        let mut asks = Vec::with_capacity(nodes.len());
+        for machine in &nodes {
+            let name = machine.metadata.name.clone().unwrap_or_default();
+            let extras = extras(&name);
+            asks.push(ask(
+                &ctx.network,
+                config.clone(),
+                name,
+                machine.spec.address.clone(),
+                extras,
+                deadline,
+            ));
+        }
+        join_all(asks)
+    };
+    let mut answers = ask_all().await;
+    // Responses from before and after a transfer of leadership disagree, although etcd is healthy.
+    if names_several_leaders(&answers) {
+        answers = ask_all().await;
     }
-    let answers = join_all(asks).await;
 
     // One node that rejects the credentials proves nothing: it may belong to another cluster.
     let answered = answers.iter().any(NodeAnswer::accepted);
@@ -291,6 +298,13 @@ async fn query(
         credentials_refused,
         split,
     }
+}
+
+fn names_several_leaders(answers: &[NodeAnswer]) -> bool {
+    let reports = answers.iter().filter_map(|a| a.report.as_ref().ok());
+    let mut leaders = reports.map(|r| r.leader).filter(|leader| *leader != 0);
+    let first = leaders.next();
+    leaders.any(|other| Some(other) != first)
 }
 
 /// Why no member list can be used, for each endpoint.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::steps::delete;
+use super::steps::{delete, etcd_leader};
 use super::undisturbed::{each, finish};
 use super::{scenario, scenario_with};
 use crate::api::resources::{CLUSTER, MACHINE, PATCH};
@@ -105,4 +105,20 @@ fn a_step_ends_only_after_the_status_shows_the_restarted_api_server() {
             world.undisturbed(upgrade).await;
         },
     );
+}
+
+/// One member responds to a check before the leader forfeits, and another member afterward.
+#[test]
+fn a_check_spans_the_transfer_of_etcd_leadership() {
+    scenario(Topology::AllPurpose, async |world| {
+        world.machine("cp-2").slow(Duration::from_millis(900));
+        let transfer = async {
+            world.annotate(CLUSTER, "demo", "example.com/check", "now");
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            world.machine("cp-1").etcd_forfeit().await.unwrap();
+            clock::minutes(1).await;
+        };
+        world.undisturbed(transfer).await;
+        assert_ne!(etcd_leader(world).await, "cp-1");
+    });
 }

@@ -1,6 +1,6 @@
 //! Serves the Talos API of a simulated machine, with authorization and request logging.
 
-mod answers;
+pub mod answers;
 mod cosi;
 mod kubernetes;
 mod lifecycle;

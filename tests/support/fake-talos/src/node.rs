@@ -539,6 +539,11 @@ impl Node {
         lock(&self.inner).slow = by;
     }
 
+    /// Transfers the leadership of etcd to another member, and returns that member's name.
+    pub async fn etcd_forfeit(&self) -> std::result::Result<String, tonic::Status> {
+        apid::answers::forfeit(self).await
+    }
+
     /// Kills its etcd and keeps it from being started again.
     pub fn etcd_stop(&self) {
         self.etcd.hold(true);

@@ -121,7 +121,7 @@ pub(super) fn member_status(status: MemberStatus) -> EtcdMemberStatus {
 /// Transfers leadership to the first other member in the list. Like Talos, this fails if that
 /// member is a learner. Returns the new leader's name, or an empty string if this node is not the
 /// leader.
-pub(super) async fn forfeit(node: &Arc<Node>) -> Result<String, Status> {
+pub async fn forfeit(node: &Node) -> Result<String, Status> {
     let cluster = node.cluster().ok_or_else(over)?;
     let url = node.client_url();
     let status = cluster.etcd.status(&url).await.map_err(etcd_status)?;
