@@ -518,7 +518,8 @@ impl Shared {
             let mut replicas = self.replicas.lock().await;
             for replica in replicas.values_mut() {
                 // Kubernetes removes the pods of a Node that is not Ready from their Services.
-                let ready = answers.get(&replica.http).copied().unwrap_or(false)
+                let answer = answers.get(&replica.http);
+                let ready = answer.is_some_and(|answer| answer.unwrap_or(replica.may_be_slow()))
                     && !self.kubelets.has_crashed(&replica.node);
                 if replica.note_readiness(ready) && !replica.replaced {
                     changed.push((replica.name.clone(), replica.ready, replica.restarts));

@@ -185,6 +185,12 @@ impl Replica {
         self.wanted && self.ended_at.is_none_or(|at| at.elapsed() >= pause)
     }
 
+    /// Whether the pod stays ready although a probe has timed out. The probes are far shorter than a
+    /// kubelet's, so on a busy host they time out on an agent that works.
+    pub fn may_be_slow(&self) -> bool {
+        self.ready && !self.frozen
+    }
+
     /// Records a probe result. Returns whether the readiness changed.
     pub fn note_readiness(&mut self, answered: bool) -> bool {
         let before = self.ready;
@@ -244,8 +250,8 @@ fn environment(pod: &Pod, container: &Container) -> Vec<(String, String)> {
     container.env.iter().flatten().filter_map(value).collect()
 }
 
-/// Whether `GET path` at `address` returns 200 within half a second.
-pub(super) async fn answers(address: SocketAddr, path: &str) -> bool {
+/// Whether `GET path` at `address` returns 200. `None` if half a second passes without a result.
+pub(super) async fn answers(address: SocketAddr, path: &str) -> Option<bool> {
     let ask = async {
         let stream = TcpStream::connect(address).await.ok()?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
@@ -263,9 +269,6 @@ pub(super) async fn answers(address: SocketAddr, path: &str) -> bool {
         drop(connection);
         Some(ok)
     };
-    tokio::time::timeout(Duration::from_millis(500), ask)
-        .await
-        .ok()
-        .flatten()
-        .unwrap_or(false)
+    let answer = tokio::time::timeout(Duration::from_millis(500), ask).await;
+    answer.ok().map(|ok| ok == Some(true))
 }
