@@ -16,7 +16,7 @@ export ICHOR_FLUX := none
 # Shortens the build of the tests.
 test build programs unit talos-api contract simulation e2e variants real proof crds generate: export RUSTC_WRAPPER ?= $(CURDIR)/.ci/rustc.sh
 
-.PHONY: help test fmt lint deny programs build unit talos-api sim contract simulation e2e variants real extended playground demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
+.PHONY: help test fmt lint deny programs build unit talos-api contract simulation e2e variants real playground demo proof proof-status bench crds generate control-plane gitops install deploy push dist image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
@@ -77,7 +77,7 @@ PROGRAMS := $(CARGO) build --workspace --locked --bin ichor-agent --bin kubectl-
 TESTS := $(CARGO) test --workspace --locked
 # Binaries named *_proof belong to `make proof`.
 CRATE_TESTS := $(filter-out %_proof.rs,$(wildcard $(foreach dir,agent plugin webhook crates/* tests/tools/bench,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
-UNIT := --lib --bins --test repository --test 'client_*' $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+UNIT := --lib --bins --test repository $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
 WITH_PROGRAMS := ICHOR_AGENT="$(CURDIR)/target/debug/ichor-agent" KUBECTL_ICHOR="$(CURDIR)/target/debug/kubectl-ichor"
 TIMES := $(CURDIR)/target/e2e-times.txt
 STARTS := $(CURDIR)/target/e2e-beds.txt
@@ -134,10 +134,6 @@ e2e variants: programs
 REAL := $(WITH_PROGRAMS) $(TESTS) --test real -- --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
 real: programs gitops
 	$(REAL) $(FILTER) $(REPORT)
-
-# Aliases
-sim: talos-api
-extended: real
 
 playground:
 	@tests/tools/build-playground.sh

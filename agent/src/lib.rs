@@ -8,7 +8,7 @@ pub mod drain;
 mod engine;
 mod error;
 mod join_config;
-
+mod migrate;
 mod probe;
 mod procedures;
 pub mod restore;

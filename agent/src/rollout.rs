@@ -15,7 +15,6 @@ pub mod progress;
 pub mod recovery;
 pub mod registries;
 mod restarts;
-mod rules_version;
 mod runner;
 pub mod skips;
 pub mod stages;

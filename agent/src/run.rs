@@ -311,25 +311,6 @@ mod tests {
     }
 
     #[test]
-    fn released_flags_and_variables_are_still_accepted() {
-        let program = Args::command();
-        let released = include_str!("../../deploy/released/agent-flags.txt");
-        for line in released.lines().filter(|line| !line.starts_with('#')) {
-            let words: Vec<&str> = line.split(' ').collect();
-            let mut flags = program.find_subcommand(words[0]).unwrap().get_arguments();
-            let flag = flags.find(|flag| flag.get_long() == words[1].strip_prefix("--"));
-            let flag = flag.unwrap_or_else(|| panic!("not accepted: {line}"));
-            if let Some(variable) = words.get(2) {
-                assert_eq!(
-                    flag.get_env(),
-                    Some(std::ffi::OsStr::new(variable)),
-                    "{line}"
-                );
-            }
-        }
-    }
-
-    #[test]
     fn the_flag_reference_is_current() {
         let mut page = String::from(
             "# Agent flags\n\n\

@@ -87,6 +87,24 @@ where
     .await
 }
 
+/// Like [`write`], but leaves `observedGeneration` to the pass that updates the rest of the status.
+pub async fn write_partial<K>(
+    client: &Client,
+    object: &K,
+    change: impl FnOnce(&mut K::Status),
+) -> Result<K, kube::Error>
+where
+    K: Namespaced + HasStatus + Serialize,
+    K::Status: ObservedGeneration + Default + PartialEq,
+{
+    let mut earlier = object.clone();
+    let status = earlier.status_mut().as_mut();
+    earlier.meta_mut().generation = status.and_then(|status| *status.observed_generation());
+    let mut written = write(client, &earlier, change).await?;
+    written.meta_mut().generation = object.meta().generation;
+    Ok(written)
+}
+
 /// Like [`write`], for the records of a removal. The cluster controller can rewrite the status while
 /// a probe of an unreachable machine times out, so a conflict is retried once on the current object.
 pub async fn record_in_cluster(

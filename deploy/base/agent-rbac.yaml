@@ -113,9 +113,9 @@ rules:
   - apiGroups: [fluxcd.controlplane.io]
     resources: [resourcesets]
     verbs: [get]
-  # Check whether the default GitOps service accounts apply and the admission policy is installed.
+  # Check whether the default GitOps service accounts apply.
   - apiGroups: [admissionregistration.k8s.io]
-    resources: [validatingwebhookconfigurations, validatingadmissionpolicybindings]
+    resources: [validatingwebhookconfigurations]
     resourceNames: [ichor]
     verbs: [get]
 ---

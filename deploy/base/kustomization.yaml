@@ -19,4 +19,4 @@ labels:
       app.kubernetes.io/part-of: ichor
 images:
   - name: ghcr.io/maesh-dev/ichor-agent
-    newTag: v0.3.0
+    newTag: v0.4.0

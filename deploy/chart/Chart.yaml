@@ -5,5 +5,5 @@ home: https://github.com/maesh-dev/ichor
 sources:
   - https://github.com/maesh-dev/ichor
 kubeVersion: ">=1.31.0-0"
-version: 0.3.0
-appVersion: v0.3.0
+version: 0.4.0
+appVersion: v0.4.0

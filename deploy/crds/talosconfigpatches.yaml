@@ -276,6 +276,22 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              inactive:
+                description: >-
+                  Set if an earlier release of Ichor did not apply the patch as this release
+                  reads it. Machines keep their values until you change the spec.
+                nullable: true
+                properties:
+                  generation:
+                    description: The patch is inactive while it has this `metadata.generation`.
+                    format: int64
+                    type: integer
+                  neverApplied:
+                    description: Whether no machine has ever received a value from the patch.
+                    type: boolean
+                required:
+                - generation
+                type: object
               machines:
                 description: The state of the patch on each target machine.
                 items:

@@ -299,9 +299,8 @@ spec:
                 properties:
                   rulesVersion:
                     description: >-
-                      The version of the rules for this wait. If an earlier release of Ichor left
-                      patches waiting for the boot, they are applied only after a user resumes or reboots
-                      the machine.
+                      The version of the rules with which the work began. Only the migration reads
+                      this field.
                     format: int32
                     type: integer
                 required:
@@ -585,7 +584,9 @@ spec:
                     format: int32
                     type: integer
                   rulesVersion:
-                    description: The version of the rules with which the drain started.
+                    description: >-
+                      The version of the rules with which the work began. Only the migration reads
+                      this field.
                     format: int32
                     nullable: true
                     type: integer
@@ -1185,6 +1186,7 @@ spec:
                           - NodeCondition
                           - DaemonSet
                           - HealthCheck
+                          - ImagePull
                           type: string
                         message:
                           description: A description of the loss.

@@ -63,7 +63,7 @@ spec:
                 - name
                 type: object
               etcdRestore:
-                description: "Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster."
+                description: "Deprecated: use `ichor-agent restore`. Admission refuses a new operation with this field."
                 properties:
                   machineRef:
                     description: The control plane on which to restore etcd.
@@ -999,8 +999,8 @@ spec:
                 type: string
               rulesVersion:
                 description: >-
-                  The version of the rules by which this rollout ends its waits. An upgrade of
-                  Ichor keeps the version, and a resume raises it.
+                  The version of the rules with which the work began. Only the migration reads
+                  this field.
                 format: int32
                 nullable: true
                 type: integer

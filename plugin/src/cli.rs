@@ -59,9 +59,9 @@ pub struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
-    /// The mode of a command that writes.
+    /// The mode of a command that writes. `None` for any other command.
     #[arg(skip)]
-    pub dry_run: DryRun,
+    pub dry_run: Option<DryRun>,
     /// The words after a command of `ichor-agent`, which only that program parses.
     #[arg(skip)]
     pub unparsed: Vec<OsString>,
@@ -73,10 +73,6 @@ pub struct Cli {
 /// If the command line is invalid or requests help.
 pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let unparsed = end_of_task(&command, &args).map_or_else(Vec::new, |end| args.split_off(end));
-    if let Some((at, true)) = separate_mode(&command, &args) {
-        let mode = args.remove(at + 1);
-        args[at].extend(["=".into(), mode]);
-    }
     let plain = command.clone().try_get_matches_from(&args);
     let matches = match plain {
         // kubectl accepts `--watch=true` and `--watch=false` for every boolean flag, and users and
@@ -92,7 +88,7 @@ pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, cl
     if let Some((_, leaf)) = leaf(&matches)
         && matches!(leaf.try_contains_id("dry_run"), Ok(true))
     {
-        cli.dry_run = WriteFlags::from_arg_matches(leaf)?.dry_run;
+        cli.dry_run = Some(WriteFlags::from_arg_matches(leaf)?.dry_run);
     }
     Ok(cli)
 }
@@ -110,18 +106,12 @@ fn leaf(matches: &ArgMatches) -> Option<(&str, &ArgMatches)> {
     std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand()).last()
 }
 
-/// The position of a `--dry-run` before a word such as `server`, and whether that word is its mode.
-/// Four commands were released with this form. All others read the word as a name, as kubectl does.
-pub(crate) fn separate_mode(command: &clap::Command, args: &[OsString]) -> Option<(usize, bool)> {
-    const RELEASED: [&str; 4] = ["approve", "reject", "update-patch", "delete-patch"];
-    let is_mode = |word: &OsString| matches!(word.to_str(), Some("client" | "server" | "none"));
+/// The word after `--dry-run`, if that word looks like a mode. As in kubectl, it is read as a name.
+pub(crate) fn separate_mode<'a>(command: &clap::Command, args: &'a [OsString]) -> Option<&'a str> {
     let args = &args[..end_of_task(command, args).unwrap_or(args.len())];
-    let at = args
-        .windows(2)
-        .position(|pair| pair[0] == "--dry-run" && is_mode(&pair[1]))?;
-    let lenient = switches_with_values(command.clone()).ignore_errors(true);
-    let matches = lenient.try_get_matches_from(&args[..at]).ok()?;
-    Some((at, RELEASED.contains(&leaf(&matches)?.0)))
+    let words = args.windows(2).filter(|pair| pair[0] == "--dry-run");
+    let mut words = words.filter_map(|pair| pair[1].to_str());
+    words.find(|word| ["client", "server", "none"].contains(word))
 }
 
 fn switches_with_values(command: clap::Command) -> clap::Command {

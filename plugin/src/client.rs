@@ -1,7 +1,6 @@
 //! Connects to the API server and the Image Factory, and reads and writes objects.
 
 pub mod access;
-pub mod agent;
 pub mod factory;
 pub mod flags;
 pub mod kinds;

@@ -42,9 +42,9 @@ use clap_complete::engine::ArgValueCompleter;
 use self::config::ConfigAction;
 use self::config::delete_patch::{self, DeletePatchArgs};
 use self::config::update_patch::{self, UpdatePatchArgs};
-use crate::args::complete::{complete_machine, complete_object};
+use crate::args::complete::complete_object;
 use crate::args::examples;
-use crate::args::parse::{parse_machine, parse_object};
+use crate::args::parse::parse_object;
 use crate::client::kinds::Object;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -77,14 +77,8 @@ pub enum Command {
     Resume(resume::ResumeArgs),
     Approve(approve::ApproveArgs),
     Reject(reject::RejectArgs),
-    /// Same as config update-patch
-    #[command(name = "update-patch", hide = true)]
-    UpdatePatch(UpdatePatchArgs),
-    /// Same as config delete-patch
-    #[command(name = "delete-patch", hide = true)]
-    DeletePatch(DeletePatchArgs),
     Config(config::ConfigArgs),
-    /// Check and list changes that skip the review in Git
+    /// Make, check and list changes that skip the review in Git
     ///
     /// The flag --override of a command changes a Git-managed object now, then opens its pull request. It skips no safety rule, and requires the RBAC verb override.
     Override {
@@ -95,13 +89,6 @@ pub enum Command {
     Check(check::CheckArgs),
     Where(where_::WhereArgs),
     Drain(drain::DrainArgs),
-    /// Inspect the removal of a machine
-    #[command(hide = true)]
-    Removal {
-        /// What is asked.
-        #[command(subcommand)]
-        action: RemovalAction,
-    },
     History(history::HistoryArgs),
     Export(export::ExportArgs),
     Report(report::ReportArgs),
@@ -123,22 +110,16 @@ pub enum Command {
 #[derive(Subcommand, Clone, Debug)]
 pub enum OverrideAction {
     /// Same as approve --override
-    #[command(hide = true)]
     Approve(approve::ApproveArgs),
     /// Same as reject --override
-    #[command(hide = true)]
     Reject(reject::RejectArgs),
-    /// Same as update-patch --override
-    #[command(hide = true)]
+    /// Same as config update-patch --override
     UpdatePatch(UpdatePatchArgs),
-    /// Same as delete-patch --override
-    #[command(hide = true)]
+    /// Same as config delete-patch --override
     DeletePatch(DeletePatchArgs),
     /// Same as remove --override
-    #[command(hide = true)]
     Remove(remove::RemoveArgs),
     /// Same as upgrade --override
-    #[command(hide = true)]
     Upgrade(upgrade::UpgradeArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
     #[command(after_help = examples!("override check tcp/kubelet"))]
@@ -153,20 +134,6 @@ pub enum OverrideAction {
         /// Include all namespaces
         #[arg(short = 'A', long)]
         all_namespaces: bool,
-    },
-}
-
-/// What can be asked of a removal.
-#[derive(Subcommand, Clone, Debug)]
-pub enum RemovalAction {
-    /// Show the progress of a removal
-    Status {
-        /// Name of a TalosMachine
-        #[arg(value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
-        machine: String,
-        /// Watch until the machine is removed
-        #[arg(short, long)]
-        watch: bool,
     },
 }
 
@@ -237,11 +204,6 @@ impl Command {
             Self::Export(args) => start!(export::run, args),
             Self::Report(args) => start!(report::run, args),
             Self::Upgrade(args) => start!(upgrade::run, args),
-            Self::UpdatePatch(args) => start!(update_patch::run, args),
-            Self::DeletePatch(args) => start!(delete_patch::run, args),
-            Self::Removal {
-                action: RemovalAction::Status { machine, watch },
-            } => start!(status::machine::show, machine, *watch),
             Self::Override { action } => match action {
                 OverrideAction::Approve(args) => start!(approve::run, args; overriding),
                 OverrideAction::Reject(args) => start!(reject::run, args; overriding),

@@ -63,8 +63,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
         return code;
     }
     let command = cli::help::command().bin_name(cli::called_as(Path::new(&program), env));
-    if let Some((at, false)) = cli::separate_mode(&command, &args) {
-        let word = args[at + 1].display();
+    if let Some(word) = cli::separate_mode(&command, &args) {
         io.note(&format!(
             "Warning: {word} is read as a name. To select that mode, use --dry-run={word}."
         ));
@@ -177,7 +176,8 @@ pub async fn dispatch(
 ) -> Result<u8, Error> {
     (io.output, session.env) = (cli.output.output, env.clone());
     session.given = crate::client::flags::given(&cli.connection, &session.namespace);
-    (io.here, session.dry_run) = (session.here(), cli.dry_run);
+    (session.dry_run, session.writes) = (cli.dry_run.unwrap_or_default(), cli.dry_run.is_some());
+    io.here = session.here();
     let outcome = cli.command.run(&session, io).await;
     if let Err(error) = &outcome {
         output::blocked(io, error);

@@ -92,6 +92,7 @@ fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
         env.observed_after(Timestamp::now()).await;
         until_phase(env, "rolling", OperationPhase::Paused).await;
         assert_eq!(env.changing_calls(), ["Reboot of worker-1"]);
+        kubectl(env, &["ichor", "resume", "tcl/demo"]).await;
         kubectl(env, &["ichor", "resume", "rolling"]).await;
         until_phase(env, "rolling", OperationPhase::Complete).await;
         assert_eq!(
@@ -269,22 +270,26 @@ fn requests_that_either_release_declined_stay_inactive() {
 
         let warning = async || {
             let ran = env
-                .kubectl(&["ichor", "doctor", "--timeout=0", "-o", "json"])
+                .kubectl(&["ichor", "why", "tcp/dormant", "-o", "json"])
                 .await;
-            let checks: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap();
-            checks
-                .into_iter()
-                .find(|check| check["check"] == "patch dormant in default")
+            let report: Value = serde_json::from_str(&ran.stdout).unwrap();
+            let mut items = report["items"].as_array().unwrap().iter();
+            items.find(|item| item["name"] == "dormant").cloned()
         };
         let check = warning().await.unwrap();
-        let advised = check["commands"][0].as_str().unwrap().split(' ').skip(1);
+        assert_eq!(check["needsAttention"], true);
+        let advised = check["advice"]["command"]
+            .as_str()
+            .unwrap()
+            .split(' ')
+            .skip(1);
         let file = env.bed.state().join("reviewed.yaml");
         std::fs::write(&file, format!("# Reviewed\n{text}")).unwrap();
         let advised: Vec<_> = advised.chain(["-f", file.to_str().unwrap()]).collect();
         let ran = env.kubectl(&advised).await;
         assert_eq!(ran.code, 0, "{ran:?}");
         patches::until(env, "dormant", "Applied").await;
-        assert_eq!(warning().await, None);
+        assert_eq!(warning().await.unwrap()["needsAttention"], false);
         delete_patches(env, ["dormant", "later"]).await;
         until_unpatched(env, "worker-1").await;
     });

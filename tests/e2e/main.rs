@@ -24,10 +24,8 @@ mod reboot;
 mod recovery;
 mod removal;
 mod restore;
-mod rollout;
 mod rollout_gates;
 mod teardown;
-mod workloads;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

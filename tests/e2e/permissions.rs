@@ -161,7 +161,7 @@ fn admission_decides_as_the_table_says() {
                     Needs::OverrideOrGit => (&USERS, &[HOLDER, GIT]),
                     Needs::Approve => (&USERS, &[APPROVER]),
                     Needs::List => (&USERS, &[LISTER]),
-                    Needs::Agent => (&USERS, &[]),
+                    Needs::Agent | Needs::Refused => (&USERS, &[]),
                 };
                 let mut value = value.clone();
                 if let Some(ca) = value.get_mut("ca") {
@@ -281,7 +281,8 @@ async fn history_of(env: &TestEnv, name: &str) -> Value {
     let find = async || {
         let ran = env.kubectl(&["ichor", "history", "-o", "json"]).await;
         let entries: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap();
-        let entry = entries.into_iter().find(|entry| entry["operation"] == name);
+        let mut ended = entries.into_iter().filter(|entry| entry["outcome"] != "");
+        let entry = ended.find(|entry| entry["operation"] == name);
         entry.ok_or(ran.stdout)
     };
     env.wait(&format!("{name} in the history"), find).await

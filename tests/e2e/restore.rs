@@ -57,9 +57,7 @@ fn a_canceled_removal_is_held_after_a_restore() {
             "{unconfirmed:?}"
         );
 
-        let ran = env
-            .kubectl(&["ichor", "remove", "--cancel", "worker-1"])
-            .await;
+        let ran = env.kubectl(&["ichor", "cancel", "worker-1"]).await;
         assert_eq!(ran.code, 0, "{ran:?}");
         env.managed_again(&worker).await;
         resume(env).await;

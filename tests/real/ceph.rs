@@ -195,7 +195,7 @@ impl Lab<'_> {
 
     async fn cancel_removal(&self, name: &str) {
         let old = self.env.machine(name).await;
-        kubectl(self.env, &format!("ichor remove {name} --cancel")).await;
+        kubectl(self.env, &format!("ichor cancel {name}")).await;
         self.env.managed_again(&old).await;
     }
 }

@@ -8,11 +8,12 @@ use std::path::Path;
 const CRATE_ROOTS: [&str; 2] = ["lib", "main"];
 
 /// From lowest to highest.
-const AGENT: [&str; 18] = [
+const AGENT: [&str; 19] = [
     "runtime",
     "drain",
     "error",
     "status",
+    "migrate",
     "probe",
     "safeguards",
     "cleanup",

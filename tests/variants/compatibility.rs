@@ -5,12 +5,12 @@
 //!
 //! Needs kube-apiserver: it applies the current schemas and defaults to the stored objects.
 
+mod handover;
 mod migrated;
 pub mod previous;
 mod schemas;
 mod stored_files;
 mod stored_work;
-mod version_skew;
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::CONFIG_APPLIED;

@@ -45,7 +45,7 @@ fn kubernetes_recovers_from_the_last_of_three_control_planes() {
             assert_eq!(ran.code, 0, "{command}: {ran:?}");
         };
         let worker = env.machine("worker-1").await;
-        run("ichor remove --cancel worker-1").await;
+        run("ichor cancel worker-1").await;
         env.managed_again(&worker).await;
         run("ichor resume tcl/demo --yes").await;
         env.until_cluster("Restored", ConditionStatus::False, "Acknowledged")

@@ -41,7 +41,7 @@ fn a_restore_of_the_agents_only_node_holds_a_reboot() {
 }
 
 #[test]
-fn a_crd_that_drops_the_record_blocks_removals() {
+fn nothing_changes_while_the_crd_drops_the_format_version() {
     with_env(&BED, async |env| {
         let rename = async |from: &str, to: &str| {
             let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
@@ -58,17 +58,25 @@ fn a_crd_that_drops_the_record_blocks_removals() {
                 .await;
             assert_eq!(ran.code, 0, "{ran:?}");
         };
-        rename("restoreDetection", "other").await;
-        let is_dropped = async || match env.cluster().await.restore_detection() {
-            None => Ok(()),
-            record => Err(format!("{record:?}")),
+        rename("formatVersion", "other").await;
+        let is_dropped = async || match env.cluster().await.format_version() {
+            0 => Ok(()),
+            version => Err(version.to_string()),
         };
-        env.wait("the record to be dropped", is_dropped).await;
-        env.stays("no record", is_dropped).await;
+        env.wait("the marker to be dropped", is_dropped).await;
+        let is_reported = async || {
+            let events = env.kubectl(&["get", "events"]).await.stdout;
+            let found = events.contains("the installed CRDs are older than the agent");
+            found.then_some(()).ok_or(events)
+        };
+        env.wait("the Event", is_reported).await;
         env.delete("worker-1").await;
-        env.stands("worker-1", "OutcomeUnknown").await;
-        assert_eq!(env.changing_calls(), [""; 0]);
-        rename("other", "restoreDetection").await;
+        let is_unchanged = async || match env.changing_calls() {
+            calls if calls.is_empty() => Ok(()),
+            calls => Err(calls.join(", ")),
+        };
+        env.stays("no call", is_unchanged).await;
+        rename("other", "formatVersion").await;
         env.gone("worker-1").await;
     });
 }

@@ -1,8 +1,6 @@
 //! Reads the installed admission configuration, for reviews whose result depends on it.
 
-use k8s_openapi::api::admissionregistration::v1::{
-    ValidatingAdmissionPolicyBinding, ValidatingWebhookConfiguration,
-};
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 
 use crate::answer::Refusal;
 use crate::config::CONFIGURATION;
@@ -32,18 +30,5 @@ impl Judge {
             .flat_map(|webhook| webhook.match_conditions.unwrap_or_default())
             .filter(|condition| condition.name == ACCOUNTS_CONDITION)
             .any(|condition| condition.expression.split('\'').nth(1) == Some(GITOPS)))
-    }
-
-    /// Refuses unless the admission policy is installed. A configuration with the former paths
-    /// predates the policy, and without the policy nothing protects against deletion.
-    pub(crate) async fn require_policy(&self) -> Result<(), Refusal> {
-        let read = self
-            .reader
-            .get_cluster::<ValidatingAdmissionPolicyBinding>(CONFIGURATION);
-        read.await?.map(drop).ok_or_else(|| Refusal::CannotTell {
-            cause: format!(
-                "ValidatingAdmissionPolicyBinding {CONFIGURATION} is missing, because the installed manifests are older than the agent"
-            ),
-        })
     }
 }

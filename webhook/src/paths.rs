@@ -31,69 +31,7 @@ pub enum Entry {
     Namespace,
 }
 
-/// A URL path of the server.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Route {
-    pub path: &'static str,
-    /// The value of the label `path` in metrics and logs.
-    pub label: &'static str,
-    pub entry: Entry,
-    /// Only an earlier webhook configuration uses this path. It has no match conditions for users.
-    is_former: bool,
-}
-
-/// The paths of the earlier configuration, which had one entry for each kind. Serving them lets
-/// an upgrade replace the pods before the webhook configuration.
-const FORMER: [(&str, &str, Entry); 6] = [
-    (
-        "/validate-ichor-maesh-dev-v1alpha1-override",
-        "override",
-        Entry::Gate,
-    ),
-    (
-        "/validate-ichor-maesh-dev-v1alpha1-talosmachine",
-        "talosmachine",
-        Entry::Gate,
-    ),
-    (
-        "/validate-ichor-maesh-dev-v1alpha1-taloscluster",
-        "taloscluster",
-        Entry::Gate,
-    ),
-    (
-        "/validate-ichor-maesh-dev-v1alpha1-talosconfigpatch",
-        "talosconfigpatch",
-        Entry::Gate,
-    ),
-    (
-        "/validate-ichor-maesh-dev-v1alpha1-talosoperation",
-        "talosoperation",
-        Entry::Gate,
-    ),
-    (
-        "/validate-ichor-maesh-dev-namespace",
-        "namespace",
-        Entry::Namespace,
-    ),
-];
-
-impl Route {
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let current = Entry::ALL.map(|entry| Self {
-            path: entry.path(),
-            label: entry.as_str(),
-            entry,
-            is_former: false,
-        });
-        let former = FORMER.map(|(path, label, entry)| Self {
-            path,
-            label,
-            entry,
-            is_former: true,
-        });
-        current.into_iter().chain(former)
-    }
-
+impl Entry {
     /// Completes `request.exempt`, and sets `request.holds` where the path determines it.
     pub(crate) async fn identify(
         self,
@@ -101,30 +39,23 @@ impl Route {
         request: &mut Request,
     ) -> Result<(), Refusal> {
         let user = &request.user_info.username;
-        if self.entry == Entry::Namespace || judge.users.is_agent(user) {
+        if self == Entry::Namespace || judge.users.is_agent(user) {
             return Ok(());
         }
-        if self.is_former {
-            judge.require_policy().await?;
-        }
         if !request.exempt && judge.users.is_exempt_by_default(user) {
-            request.exempt = self.is_former || judge.has_default_accounts().await?;
+            request.exempt = judge.has_default_accounts().await?;
         }
-        request.holds = match (self.entry, request.operation) {
+        request.holds = match (self, request.operation) {
             // GitOps service accounts arrive at `Holders` with or without the verb.
             _ if request.exempt => None,
             (Entry::Holders, _) if request.is_for_operation() => None,
             (Entry::Holders, _) => Some(true),
-            (_, Operation::Create | Operation::Update) => {
-                Some(self.is_former && judge.may_override(request).await?)
-            }
+            (_, Operation::Create | Operation::Update) => Some(false),
             _ => None,
         };
         Ok(())
     }
-}
 
-impl Entry {
     /// Every entry.
     pub const ALL: [Self; 3] = [Self::Gate, Self::Holders, Self::Namespace];
 

@@ -4,7 +4,6 @@
 //! arrives here only if its user has the verb. The webhook's part is to record it.
 
 use ichor_api::operation::OperationPhase;
-use ichor_api::overrides::Urgent;
 use ichor_api::{TalosOperation, names};
 use serde_json::Value;
 
@@ -24,11 +23,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
         Operation::Delete => {
             let is_checked =
                 !objects::is_being_deleted(old) && !users::is_cascade(&request.user_info.username);
-            let overrides = (kind == Kind::Cluster && resets(old))
-                || (kind == Kind::Patch
-                    && request.is_from_plugin()
-                    && is_urgent(old, Urgent::Deletion));
-            return (is_checked && overrides).then_some(NEEDS_OVERRIDE);
+            return (is_checked && kind == Kind::Cluster && resets(old)).then_some(NEEDS_OVERRIDE);
         }
         Operation::Other => return None,
     };
@@ -46,7 +41,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
         }
         Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),
         Kind::Operation => skips_broken_machine(request),
-        Kind::Patch => annotates(names::APPLY_NOW),
+        Kind::Patch => false,
     };
     needs_override.then_some(NEEDS_OVERRIDE)
 }
@@ -70,25 +65,21 @@ fn skips_broken_machine(request: &Request) -> bool {
     })
 }
 
-/// Whether the update only restarts a canceled automatic rollout or held upgrades, or starts patches.
+/// Whether the update only restarts a canceled automatic rollout or held work, or starts patches.
 pub(crate) fn only_resumes_rollout(request: &Request) -> bool {
-    [names::RESUME_ROLLOUT, names::RESUME_UPGRADE, names::START]
-        .iter()
-        .any(|key| request.changes() == [annotation(key)])
+    [
+        names::RESUME_ROLLOUT,
+        names::RESUME_UPGRADE,
+        names::RESUME_MIGRATION,
+        names::START,
+    ]
+    .iter()
+    .any(|key| request.changes() == [annotation(key)])
 }
 
 /// Whether the update only releases held work. Its token does not belong in Git.
 pub(crate) fn only_resumes(request: &Request) -> bool {
     request.changes() == [annotation(names::RESUME)]
-}
-
-/// Whether the update only changes the marker that skips the settle time.
-pub(crate) fn only_marks_urgent(request: &Request) -> bool {
-    request.changes() == [annotation(names::APPLY_NOW)]
-}
-
-pub(crate) fn is_urgent(object: &Value, change: Urgent) -> bool {
-    serde_json::from_value(object["metadata"].clone()).is_ok_and(|metadata| change.marks(&metadata))
 }
 
 /// The JSON pointer to an annotation.

@@ -243,8 +243,7 @@ async fn record(
         result = result.and(emitted);
     }
     // One write can be reviewed twice. The review that creates the Event adds the entry.
-    // Hastening an earlier change leaves nothing of its own to follow.
-    if !matches!(created, Ok(false)) && !policy::only_marks_urgent(request) {
+    if !matches!(created, Ok(false)) {
         // Git has nothing to catch up with.
         let settled = request.exempt || policy::only_resumes(request);
         let (digests, owner) = if settled {
@@ -370,11 +369,7 @@ fn changed(request: &Request) -> Vec<String> {
             _ => path,
         }
     };
-    let mut changes = request.changes();
-    if changes.len() > 1 {
-        changes.retain(|pointer| *pointer != policy::annotation(names::APPLY_NOW));
-    }
-    changes.iter().map(describe).collect()
+    request.changes().iter().map(describe).collect()
 }
 
 fn reference(kind: Kind, request: &Request, name: &str, uid: String) -> ObjectReference {

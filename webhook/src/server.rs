@@ -26,7 +26,7 @@ use crate::answer::{Admitted, Refusal};
 use crate::config::WebhookConfig;
 use crate::judge::Judge;
 use crate::metrics::{Metrics, PathLabels, ReviewLabels};
-use crate::paths::{Entry, Route};
+use crate::paths::Entry;
 use crate::record;
 use crate::review::{self, Malformed, Operation, Request};
 use crate::tls::{Certificates, Keeper, Readiness};
@@ -169,12 +169,12 @@ pub async fn serve_tls(
 /// The routes without TLS, which tests call directly and [`Webhook::serve`] serves.
 pub fn router(judge: Arc<Judge>) -> Router {
     let mut router = Router::new();
-    for route in Route::all() {
+    for entry in Entry::ALL {
         router = router.route(
-            route.path,
+            entry.path(),
             post(
                 move |State(judge): State<Arc<Judge>>, body: Result<Bytes, BytesRejection>| {
-                    answer(route, judge, body)
+                    answer(entry, judge, body)
                 },
             ),
         );
@@ -184,7 +184,7 @@ pub fn router(judge: Arc<Judge>) -> Router {
         .with_state(judge)
 }
 
-async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesRejection>) -> Response {
+async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesRejection>) -> Response {
     let body = match body {
         Ok(body) => body,
         Err(rejection) => return plain(rejection.status(), &rejection.body_text()),
@@ -203,7 +203,7 @@ async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesReject
     };
     drop(body);
     request.exempt = judge.users.is_exempt(&request.user_info.username);
-    let mut judged = judged(route, &judge, &mut request).await;
+    let mut judged = judged(entry, &judge, &mut request).await;
     if let Ok(admitted) = &mut judged
         && admitted.crossing.is_some()
         && expects_receipt(&request)
@@ -211,7 +211,7 @@ async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesReject
         admitted.warnings.insert(0, OVERRIDE_RECEIPT.to_owned());
     }
     let labels = ReviewLabels {
-        path: route.label,
+        path: entry.as_str(),
         answer: judged
             .as_ref()
             .map_or_else(Refusal::rule_name, |_| "allowed"),
@@ -220,14 +220,16 @@ async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesReject
     judge
         .metrics
         .durations
-        .get_or_create(&PathLabels { path: route.label })
+        .get_or_create(&PathLabels {
+            path: entry.as_str(),
+        })
         .observe(began.elapsed().as_secs_f64());
     let user = request.user_info.username.clone();
     let response = Json(review::response(&request.uid, &user, &judged));
     match judged {
         Ok(admitted) => record::spawn(&judge, request, admitted),
         Err(refusal) => tracing::info!(
-            path = route.label, %user, operation = ?request.operation,
+            path = entry.as_str(), %user, operation = ?request.operation,
             object = %format!("{}/{}", request.namespace, request.name()),
             dry_run = request.dry_run, rule = refusal.rule_name(), "admission request denied: {refusal}"
         ),
@@ -248,15 +250,15 @@ fn expects_receipt(request: &Request) -> bool {
 
 /// Validates a request within the concurrency and time limits, and turns a panic into a response.
 async fn judged(
-    route: Route,
+    entry: Entry,
     judge: &Arc<Judge>,
     request: &mut Request,
 ) -> Result<Admitted, Refusal> {
     let limit = judge.limits.review;
     let bounded = async {
         let _permit = judge.permits.acquire().await.ok();
-        route.identify(judge, request).await?;
-        route.entry.judge(judge, request).await
+        entry.identify(judge, request).await?;
+        entry.judge(judge, request).await
     };
     let caught = AssertUnwindSafe(bounded).catch_unwind();
     let cause = match tokio::time::timeout(limit, caught).await {
@@ -268,7 +270,7 @@ async fn judged(
             limit.as_millis()
         ),
     };
-    if route.entry == Entry::Holders {
+    if entry == Entry::Holders {
         return Ok(Admitted::default().unchecked(request, &cause));
     }
     Err(Refusal::CannotTell { cause })

@@ -23,6 +23,7 @@ use self::failure::Failure;
 use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
 use crate::error::PassError;
+use crate::migrate;
 use crate::runtime::context::Context;
 use crate::runtime::table::Table;
 use crate::runtime::time;
@@ -101,6 +102,10 @@ async fn reconcile(
         .is_some_and(|status| status.backup.is_some());
     if cached.spec.backup.is_none() && !has_status {
         return Ok(None);
+    }
+    let namespace = cached.namespace().unwrap_or_default();
+    if let Some(delay) = migrate::delay(ctx, &namespace, &cached.name_any()).await? {
+        return Ok(Some(delay));
     }
     let schedule = state.schedules.get(&cached.uid().unwrap_or_default());
     let mut retries = schedule.lock().await;

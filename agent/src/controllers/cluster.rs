@@ -37,6 +37,7 @@ use crate::cleanup::abandoned::{self, Abandoned};
 use crate::cleanup::recreate::recreate_all;
 use crate::engine::orphans::clear_vanished;
 use crate::error::PassError;
+use crate::migrate;
 use crate::probe::etcd::{self, History, Observation};
 use crate::probe::installation::bounded;
 use crate::rollout;
@@ -102,7 +103,10 @@ pub async fn reconcile(
     let Some(own) = own else {
         return Ok(None);
     };
-    let cluster = Box::pin(state.follow_start(ctx, clusters.swap_remove(own))).await;
+    let Some(cluster) = Box::pin(migrate::run(ctx, clusters.swap_remove(own))).await? else {
+        return Ok(Some(ctx.settings.observe));
+    };
+    let cluster = Box::pin(state.follow_start(ctx, cluster)).await;
     let observed = cluster.status.as_ref().and_then(|s| s.observed_generation);
     let is_edited = observed != cluster.metadata.generation;
     let cluster = Box::pin(observing::update(ctx, cluster)).await?;

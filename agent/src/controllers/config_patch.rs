@@ -12,11 +12,10 @@ use std::sync::{Arc, PoisonError};
 
 use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
-use ichor_api::overrides::Urgent;
 use ichor_diagnosis::findings::patch::problem;
 use ichor_diagnosis::history::PatchSummary;
 use ichor_k8s::decode::Checked;
-use ichor_machine_config::{ParsedPatch, depends_on_status};
+use ichor_machine_config::ParsedPatch;
 use kube::api::Api;
 use kube::runtime::{WatchStreamExt, watcher};
 use tokio::time::MissedTickBehavior;
@@ -27,7 +26,7 @@ use super::readable;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
 use crate::runtime::table::locked;
-use crate::runtime::urgency::{DELETION_FOLLOWS_WITHIN, has_settled, is_urgent};
+use crate::runtime::urgency::has_settled;
 
 fn keep_unusable<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
     let unusable = all.filter(|p| problem(p).is_some()).cloned().collect();
@@ -46,10 +45,6 @@ pub async fn run(ctx: &Context) {
         .boxed();
     let mut found: BTreeMap<String, TalosConfigPatch> = BTreeMap::new();
     let mut listed = BTreeMap::new();
-    // When each patch was marked for an urgent deletion.
-    let mut marked_at = BTreeMap::new();
-    // The UIDs of the patches that were last parsed with their status.
-    let mut with_status: BTreeSet<String> = BTreeSet::new();
     let mut reporter = Reporter::default();
     let mut wakes = Wakes::default();
     let mut parser = Parser::default();
@@ -83,20 +78,14 @@ pub async fn run(ctx: &Context) {
         };
         let Some(events) = events else { return };
         let mut changed: Option<BTreeSet<_>> = None;
-        // Urgency is recorded after the cache, so that it never applies to a patch's previous content.
-        let mut urgent = Vec::new();
-        let mut note = |patch: &TalosConfigPatch, is_urgent: bool| {
-            ctx.patch_changes().note(patch, false, ctx.clock.now());
-            urgent.retain(|other| uid(other) != uid(patch));
-            urgent.extend(is_urgent.then(|| patch.clone()));
-        };
+        let note = |patch: &TalosConfigPatch| ctx.patch_changes().note(patch, ctx.clock.now());
         for event in events {
             let event = match event {
                 // An object that cannot be deserialized can still be deleted.
                 Ok(watcher::Event::Delete(Checked(Err(gone)))) => {
                     let gone = found.remove(&gone.metadata.uid.unwrap_or_default());
                     if let Some(gone) = &gone {
-                        note(gone, false);
+                        note(gone);
                     }
                     let of = gone.as_ref().map(cluster);
                     changed.get_or_insert_default().extend(of);
@@ -120,17 +109,16 @@ pub async fn run(ctx: &Context) {
                     let before = std::mem::replace(&mut found, std::mem::take(&mut listed));
                     for (id, patch) in &before {
                         if !found.contains_key(id) {
-                            note(patch, false);
+                            note(patch);
                         }
                     }
                     for (id, patch) in &found {
-                        match before.get(id) {
-                            Some(old) if version(old) != version(patch) => {
-                                note(patch, is_urgent(patch));
-                            }
-                            // Its marker may be weeks old.
-                            None if !has_settled(patch) => note(patch, false),
-                            _ => {}
+                        let is_new = before.get(id).map_or_else(
+                            || !has_settled(patch),
+                            |old| old.metadata.generation != patch.metadata.generation,
+                        );
+                        if is_new {
+                            note(patch);
                         }
                     }
                     let both = before.values().chain(found.values());
@@ -138,57 +126,37 @@ pub async fn run(ctx: &Context) {
                 }
                 Some(watcher::Event::Apply(mut patch)) => {
                     patch.metadata.managed_fields = None;
-                    let id = uid(&patch);
-                    let mut is_new = false;
-                    if !reporter.take_own_write(&patch) {
-                        reporter.invalidate();
-                        if Urgent::Deletion.marks(&patch.metadata)
-                            && found
-                                .get(&id)
-                                .is_some_and(|old| !Urgent::Deletion.marks(&old.metadata))
-                        {
-                            marked_at.insert(id.clone(), ctx.clock.now());
-                        }
-                        is_new = found.get(&id).map(version) != Some(version(&patch));
-                        if is_new {
-                            note(&patch, is_urgent(&patch));
-                        }
-                        found.insert(id.clone(), patch);
+                    if reporter.take_own_write(&patch) {
+                        continue;
+                    }
+                    reporter.invalidate();
+                    let known = found.get(&uid(&patch));
+                    let is_new = known
+                        .is_none_or(|old| old.metadata.generation != patch.metadata.generation);
+                    if is_new {
+                        note(&patch);
                     }
                     // Any other change of its status needs no new parse.
-                    if let Some(patch) = found.get(&id)
-                        && (is_new || depends_on_status(patch) != with_status.contains(&id))
-                    {
-                        changed.get_or_insert_default().insert(cluster(patch));
+                    if is_new || known.is_some_and(|old| old.inactive() != patch.inactive()) {
+                        changed.get_or_insert_default().insert(cluster(&patch));
                     }
+                    found.insert(uid(&patch), patch);
                 }
                 Some(watcher::Event::Delete(patch)) => {
                     found.remove(&uid(&patch));
-                    let is_recent = marked_at
-                        .remove(&uid(&patch))
-                        .is_some_and(|at| ctx.clock.now() < at + DELETION_FOLLOWS_WITHIN);
-                    note(&patch, is_recent && Urgent::Deletion.marks(&patch.metadata));
+                    note(&patch);
                     changed.get_or_insert_default().insert(cluster(&patch));
                 }
                 None => {}
             }
         }
         if let Some(changed) = changed {
-            with_status.clear();
-            let all = found.values().map(|patch| {
-                let needs_status = depends_on_status(patch);
-                with_status.extend(needs_status.then(|| uid(patch)));
-                TalosConfigPatch {
-                    metadata: patch.metadata.clone(),
-                    spec: patch.spec.clone(),
-                    status: needs_status.then(|| patch.status.clone()).flatten(),
-                }
+            let all = found.values().map(|patch| TalosConfigPatch {
+                metadata: patch.metadata.clone(),
+                spec: patch.spec.clone(),
+                status: patch.inactive().and_then(|_| patch.status.clone()),
             });
             keep(ctx, parser.parse(ctx, all.collect()).await);
-            for patch in &urgent {
-                ctx.patch_changes().note(patch, true, ctx.clock.now());
-                wakes.recent.remove(&cluster(patch));
-            }
             wakes.request(ctx, changed);
             reporter.invalidate();
         }
@@ -233,10 +201,6 @@ fn uid(patch: &TalosConfigPatch) -> String {
     patch.metadata.uid.clone().unwrap_or_default()
 }
 
-fn version(patch: &TalosConfigPatch) -> (Option<i64>, bool) {
-    (patch.metadata.generation, is_urgent(patch))
-}
-
 fn keep(ctx: &Context, all: Vec<ParsedPatch>) {
     // Any parse can find that a Secret has changed.
     let before = ctx.patches().unwrap_or_default();
@@ -244,7 +208,7 @@ fn keep(ctx: &Context, all: Vec<ParsedPatch>) {
         if before.iter().any(|old| {
             old.patch.metadata.uid == new.patch.metadata.uid && old.entries != new.entries
         }) {
-            ctx.patch_changes().note(&new.patch, false, ctx.clock.now());
+            ctx.patch_changes().note(&new.patch, ctx.clock.now());
         }
     }
     *ctx.cache

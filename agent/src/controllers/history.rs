@@ -10,6 +10,7 @@ use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_diagnosis::{Group, group_all};
 use kube::{Api, Resource as _, ResourceExt as _};
 
+use crate::migrate;
 use crate::runtime::context::{Context, in_order};
 use crate::runtime::table::locked;
 use crate::runtime::{errors, time};
@@ -62,7 +63,10 @@ pub async fn run(ctx: &Context) {
         );
         for group in groups {
             // The garbage collector deletes the history with its cluster.
-            let Some(cluster) = group.cluster.filter(|cluster| !cluster.is_being_deleted()) else {
+            let cluster = group.cluster.filter(|cluster| !cluster.is_being_deleted());
+            let Some(cluster) =
+                cluster.filter(|_| migrate::is_done(ctx, group.namespace, group.name))
+            else {
                 continue;
             };
             let writer = writers.entry(cluster.uid()).or_default();

@@ -25,6 +25,7 @@ use crate::engine::Outcome;
 use crate::engine::state::MachineStates;
 use crate::error::PassError;
 use crate::join_config::rejoin;
+use crate::migrate;
 use crate::probe::owner;
 use crate::procedures::{join, remove};
 use crate::rollout;
@@ -68,6 +69,9 @@ pub async fn reconcile(
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
     let key = Key::of(machine);
+    if let Some(delay) = migrate::delay(ctx, &key.namespace, &key.cluster).await? {
+        return Ok(Some(delay));
+    }
     if machine.is_being_deleted() {
         return remove(ctx, state, machine).await;
     }

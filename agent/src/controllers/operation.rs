@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{FAILED, NOT_ACTED_ON, PROGRESSING};
-use ichor_api::operation::OperationPhase;
+use ichor_api::operation::{OperationPhase, RESTORE_REFUSAL};
 use ichor_api::reason::Reason;
 use ichor_api::{TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -18,6 +18,7 @@ use self::admission::Verdict;
 use super::{changed, drive, on_error, pass, reset, watched};
 use crate::engine::Outcome;
 use crate::error::PassError;
+use crate::migrate;
 use crate::rollout;
 use crate::rollout::state::OperationState;
 use crate::runtime::context::Context;
@@ -42,9 +43,7 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
         );
     }
     if operation.spec.etcd_restore.is_some() {
-        return Some(
-            "etcd was not restored, because etcdRestore is deprecated: a restore runs outside the cluster. To start, run: kubectl ichor restore --help",
-        );
+        return Some(RESTORE_REFUSAL);
     }
     if snapshot.is_none() && operation.spec.node.is_none() && !operation.is_rollout() {
         return Some(
@@ -92,10 +91,14 @@ async fn reconcile(
     ctx: Arc<Context>,
     state: State,
 ) -> Result<Option<Duration>, PassError> {
+    let meta = &operation.metadata;
+    let namespace = meta.namespace.as_deref().unwrap_or_default();
+    if let Some(delay) = migrate::delay(&ctx, namespace, &operation.spec.cluster_ref.name).await? {
+        return Ok(Some(delay));
+    }
     if let Some(message) = why_declined(&operation).filter(|_| !operation.phase().is_over()) {
         return decline(&ctx, &operation, Reason::NotActedOn, message).await;
     }
-    let meta = &operation.metadata;
     let uid = meta.uid.clone().unwrap_or_default();
     let finalizer = names::OPERATION_FINALIZER.to_owned();
     let begun = meta.finalizers.iter().flatten().any(|f| *f == finalizer);
@@ -129,7 +132,6 @@ async fn reconcile(
         let again = super::backup::operation::run(&ctx, &state.backups, &operation).await?;
         if operation.is_automatic() {
             // An upgrade waits for this backup.
-            let namespace = meta.namespace.as_deref().unwrap_or_default();
             ctx.wake_operations(namespace, &operation.spec.cluster_ref.name);
         }
         return Ok(again);

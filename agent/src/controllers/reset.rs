@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ichor_api::machine::ResetRequest;
 use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, Preconditions};
@@ -88,7 +89,11 @@ async fn advance(
             return Ok(poll(ctx));
         }
         Step::Start(machine, request) => {
-            match mode::admit_disruption(ctx, namespace, cluster_name, Work::New).await {
+            let admitted = mode::admit_disruption(ctx, namespace, cluster_name, Work::New).await;
+            let held = cluster.as_ref().map_or(Ok(()), |cluster| {
+                mode::check_migration(cluster, HeldWorkKind::Operation, &operation.name_any())
+            });
+            match held.and(admitted) {
                 Ok(_) => return Box::pin(start(ctx, operation, machine, request)).await,
                 Err(hold @ Hold::Observed(_)) => Report::new(
                     OperationPhase::Failed,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
-use ichor_api::rules_version::CURRENT;
+use ichor_api::migration::RULES_VERSION;
 use ichor_rules::drain::{
     Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
 };
@@ -280,7 +280,7 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
         remaining,
         started_at: Some(started_at),
         last_pass_at: Some(Time(request.now)),
-        rules_version: request.previous.map_or(Some(CURRENT), |p| p.rules_version),
+        rules_version: Some(RULES_VERSION),
         pods,
     }
 }

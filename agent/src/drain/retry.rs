@@ -8,13 +8,12 @@ use super::calls::{budgets, pods_on};
 use super::evict::{Answer, dry_run};
 use super::{DrainError, DrainLimits};
 
-/// Whether `blocker` has left `node`, or its PodDisruptionBudget was relaxed or deleted. With
-/// `retries_errors`, a pod whose eviction failed is released once a dry run succeeds.
+/// Whether `blocker` has left `node`, or its PodDisruptionBudget was relaxed or deleted. A pod
+/// whose eviction failed is released once a dry run succeeds.
 pub async fn is_released(
     client: &Client,
     node: &str,
     blocker: &DrainPodStatus,
-    retries_errors: bool,
 ) -> Result<bool, DrainError> {
     let limit = DrainLimits::default().read;
     let (pods, _) = pods_on(client, node, limit).await?;
@@ -30,9 +29,7 @@ pub async fn is_released(
             blocker.reason.as_str(),
             "Error" | "Throttled" | "SeveralBudgets"
         );
-        return Ok(retries_errors
-            && has_failed
-            && dry_run(client, pod, limit).await == Answer::Admitted);
+        return Ok(has_failed && dry_run(client, pod, limit).await == Answer::Admitted);
     };
     let covering = budgets(client, &[pod], limit).await?;
     let budget = covering.iter().find(|own| own.name_any() == before.name);

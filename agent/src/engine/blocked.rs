@@ -1,8 +1,13 @@
 //! Why work cannot continue now.
 
+use crate::safeguards::mode;
+use crate::safeguards::restore::Hold;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
+use ichor_api::restore::HeldWorkKind;
+use ichor_api::{TalosCluster, TalosOperation};
 use ichor_rollout::Wait;
+use kube::ResourceExt as _;
 
 use crate::runtime::time::stamp;
 
@@ -39,8 +44,14 @@ impl Blocked {
     }
 
     /// `cluster` is in `Observe` mode.
-    pub fn observed(cluster: &ichor_api::TalosCluster) -> Self {
+    pub fn observed(cluster: &TalosCluster) -> Self {
         Self::new(Reason::ObserveMode, ichor_rules::mode::cause(cluster))
+    }
+
+    /// Why `operation` starts no machine, if the operation is held after a migration.
+    pub fn after_migration(cluster: &TalosCluster, operation: &TalosOperation) -> Option<Self> {
+        let hold = mode::check_migration(cluster, HeldWorkKind::Operation, &operation.name_any());
+        hold.err().map(Self::from)
     }
 
     /// A check before a Kubernetes upgrade failed, or could not be made.
@@ -52,6 +63,12 @@ impl Blocked {
 impl From<crate::probe::components::ComponentError> for Blocked {
     fn from(error: crate::probe::components::ComponentError) -> Self {
         Self::check(error)
+    }
+}
+
+impl From<Hold> for Blocked {
+    fn from(hold: Hold) -> Self {
+        Self::new(hold.reason(), hold.to_string())
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
+use ichor_api::restore::HeldWorkKind;
 use ichor_lock::{
     AcquireError, DisruptiveLock, HANDED_OVER, HeldLock as _, Holder, LeaseKey, LeaseStore as _,
     Operation, acquire_disruptive, clear_abandoned,
@@ -15,6 +16,7 @@ use tokio::sync::Mutex;
 use super::share::Share;
 use crate::engine::view::ClusterView;
 use crate::runtime::context::Context;
+use crate::runtime::key::Key;
 use crate::runtime::time::minutes;
 use crate::safeguards::mode::{self, Work};
 use crate::safeguards::restore::Hold;
@@ -57,6 +59,23 @@ pub struct Refused {
     pub(super) is_busy: bool,
 }
 
+/// Refuses a removal or a join that is held after a migration. Other work checks its hold before it
+/// starts a machine, so that a machine in flight can finish.
+fn check_migration(
+    ctx: &Context,
+    cluster: &str,
+    operation: &Operation,
+    work: Work,
+) -> Result<(), Hold> {
+    let kind = match (operation.purpose.as_str(), work) {
+        (Key::REMOVAL, Work::New) => HeldWorkKind::Removal,
+        (Key::JOIN, Work::New) => HeldWorkKind::Join,
+        _ => return Ok(()),
+    };
+    let cluster = ctx.watched_cluster(&operation.namespace, cluster);
+    cluster.map_or(Ok(()), |c| mode::check_migration(&c, kind, &operation.name))
+}
+
 /// Acquires the lock of `cluster`. `completes` means that the operation may end a transition.
 pub(super) async fn acquire(
     ctx: &Context,
@@ -66,13 +85,16 @@ pub(super) async fn acquire(
     work: Work,
 ) -> Result<DisruptiveLock, Refused> {
     let namespace = &operation.namespace;
-    let admitted = mode::admit_disruption(ctx, namespace, cluster, work).await;
+    let admitted = match check_migration(ctx, cluster, operation, work) {
+        Ok(()) => mode::admit_disruption(ctx, namespace, cluster, work).await,
+        Err(hold) => Err(hold),
+    };
     let _admitted = admitted.map_err(|hold| Refused {
         reason: hold.reason(),
         message: hold.to_string(),
         is_busy: false,
         again: match hold {
-            Hold::Recorded(_) | Hold::Observed(_) => ctx.settings.retry,
+            Hold::Recorded(_) | Hold::Observed(_) | Hold::IchorUpgraded => ctx.settings.retry,
             _ => ctx.settings.retry.min(Duration::from_secs(5)),
         },
     })?;

@@ -5,7 +5,6 @@ use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rollout::Hold;
 use ichor_rules::availability::Symptoms;
-use ichor_rules::legacy::Capability;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::pull::Pull;
@@ -33,9 +32,7 @@ impl Subject<'_> {
             .cluster
             .zip(self.machine)
             .map(|(c, m)| c.drain_options(m));
-        self.operation.is_automatic()
-            && Capability::DrainLimit.applies_to(self.operation)
-            && options.is_some_and(|options| options.timeout.is_none())
+        self.operation.is_automatic() && options.is_some_and(|options| options.timeout.is_none())
     }
 }
 

@@ -164,13 +164,6 @@ async fn fenced<R: Request>(
         status.intent = Some(intent);
     })
     .await?;
-    if written.intent().is_none() {
-        // The API server silently drops the fields that a CRD does not define.
-        let why = "the request was not sent because the installed TalosMachine CRD is older than the agent and cannot record it. \
-         Update the CRDs";
-        let why = Unsent::Refused(BlockedReason::OutcomeUnknown, why.to_owned());
-        return withdraw(&mut run.intents, &written, why).await;
-    }
     point("intent");
 
     let permit = match lock.permit(step.as_str(), &notes(machine), mark).await {

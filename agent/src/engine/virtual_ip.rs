@@ -128,7 +128,7 @@ enum Obstacle {
 async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Apply<S>>, Obstacle> {
     let (namespace, name) = (machine.namespace().unwrap_or_default(), machine.name_any());
     let cluster = ctx.watched_cluster(&namespace, &machine.spec.cluster_ref.name);
-    let Some(cluster) = cluster.filter(|c| c.rollout().move_virtual_ip) else {
+    let Some(cluster) = cluster.filter(|c| c.moves_virtual_ip()) else {
         return Ok(None);
     };
     let watched = ctx.watched_of(&namespace, &cluster.name_any());
@@ -165,12 +165,12 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Appl
     if peers.blocking().next().is_some() {
         return Err(Obstacle::UnreadyPeer);
     }
-    let record = Handover::new(
-        address.to_string(),
-        withdrawn.link,
-        digest(&live.active),
-        stamp(),
-    );
+    let record = Handover {
+        address: address.to_string(),
+        link: withdrawn.link,
+        digest: digest(&live.active),
+        started_at: stamp(),
+    };
     Ok(Some(Apply::new(live, withdrawn.text, Some(record))))
 }
 

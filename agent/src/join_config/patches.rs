@@ -12,6 +12,7 @@ use ichor_machine_config::{
     merge_all, on_record, risk, wanted,
 };
 use ichor_talos::config::TalosConfig;
+use kube::ResourceExt as _;
 
 use super::prepare::{Error, PEER_ATTEMPTS, Prepared, running_configuration};
 use crate::runtime::context::Context;
@@ -45,6 +46,13 @@ pub(super) async fn add(
     text: String,
 ) -> Result<Prepared, Error> {
     let patches = ctx.patches().ok_or(Error::PatchesUnknown)?;
+    // The machine would lack values that its peers have, and Talos cannot encrypt a disk later.
+    let is_inactive = |parsed: &&ParsedPatch| {
+        parsed.reaches(machine) && parsed.patch.inactive().is_some_and(|i| !i.never_applied)
+    };
+    if let Some(parsed) = patches.iter().find(is_inactive) {
+        return Err(Error::InactivePatch(parsed.patch.name_any()));
+    }
     // The record of a previous installation says nothing about the new one.
     let blank = TalosMachine {
         status: None,

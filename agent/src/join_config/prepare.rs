@@ -48,6 +48,10 @@ pub(crate) enum Error {
     ApiAccess(#[from] api_access::Error),
     #[error("waiting for the agent to load the TalosConfigPatches")]
     PatchesUnknown,
+    #[error(
+        "TalosConfigPatch {0} targets the machine, but is inactive since an upgrade of Ichor. To activate the patch, change its spec"
+    )]
+    InactivePatch(String),
     #[error("cannot add the machine's patches to the join configuration: {0}")]
     Patches(#[from] PlanError),
 }

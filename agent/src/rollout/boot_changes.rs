@@ -8,6 +8,7 @@ use ichor_api::operation::{
     NodeAction, NodeOperation, OperationAdmission, OperationPhase, RebootOperation,
     TalosOperationSpec,
 };
+use ichor_api::restore::HeldWorkKind;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::queue::reported_reason;
@@ -290,6 +291,7 @@ pub async fn reboot_pending(
     // A machine that is about to receive more would need a second reboot.
     waiting.retain(|m| {
         m.waits_for_boot()
+            && !cluster.holds_after_migration(HeldWorkKind::Configuration, &m.name_any())
             && !is_unreachable(m)
             && !m.is_being_deleted()
             && (awaits_undo(m) || (!has_undo && !lacks(m, &patches, &all)))

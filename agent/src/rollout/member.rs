@@ -118,6 +118,12 @@ impl Rollout for OperationState {
             .cluster
             .zip(position(subject))
             .ok_or(PassError::Gone)?;
+        let is_installed = subject
+            .machine
+            .is_some_and(|m| m.pending_installation().is_some());
+        if let Some(held) = Blocked::after_migration(cluster, operation).filter(|_| !is_installed) {
+            return Ok(Err(held));
+        }
         let (reason, message) = match operation.kubernetes_target() {
             Some(_) => (
                 Reason::UpgradingComponent,
@@ -314,7 +320,7 @@ fn image_message(step: KubernetesStep, machine: Option<&TalosMachine>) -> &'stat
             "setting the images of the controllers and the kubelet"
         }
         KubernetesStep::Kubelet => "setting the image of the kubelet",
-        KubernetesStep::Preflight | KubernetesStep::Manifests => "setting the images",
+        _ => "setting the images",
     }
 }
 

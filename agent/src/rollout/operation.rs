@@ -30,8 +30,6 @@ pub async fn run(
     if operation.phase().is_over() {
         return end(ctx, state, operation).await;
     }
-    let versioned = Box::pin(super::rules_version::record(ctx, operation)).await?;
-    let operation = versioned.as_deref().unwrap_or(operation);
     state.stages.record(ctx, operation).await?;
     if operation.is_rollout()
         && operation.kubernetes_target().is_none()

@@ -7,7 +7,6 @@ use ichor_api::operation::OperationPhase::{Failed, Paused};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests;
 use ichor_rollout::Machine;
-use ichor_rules::legacy::Capability;
 use jiff::SignedDuration;
 use sha2::{Digest as _, Sha256};
 
@@ -109,8 +108,7 @@ async fn is_released(
                 .is_none_or(|now| cause(&now) != cause(pod)),
         );
     }
-    let retries = Capability::DrainRetry.applies_to(operation);
-    let released = drain::is_released(&managed, &node, pod, retries);
+    let released = drain::is_released(&managed, &node, pod);
     Box::pin(released).await.ok()
 }
 

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use ichor_api::conditions::{PROGRESSING, RolloutReason};
+use ichor_api::migration::RULES_VERSION;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
-use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_fleet::requests;
 use ichor_rules::deletion::list;
-use ichor_rules::legacy::Capability;
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -33,14 +32,9 @@ pub fn is_active(entry: &OperationMachine) -> bool {
     entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
 }
 
-/// Whether the rollout continues without a user when the cause of its pause is gone.
-pub fn resumes_itself(operation: &TalosOperation) -> bool {
-    operation.is_automatic() && Capability::AutomaticResume.applies_to(operation)
-}
-
 /// Whether the machine has paused an automatic Kubernetes upgrade because it was not ready.
 pub fn awaits_recovery(operation: &TalosOperation, entry: &OperationMachine) -> bool {
-    resumes_itself(operation)
+    operation.is_automatic()
         && !operation.is_being_deleted()
         && entry.phase == Paused
         && entry.reason == Reason::ComponentNotReady.as_str()
@@ -113,7 +107,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     reason.as_str().clone_into(&mut machine.reason);
 
     // Automatic work needs no consent to continue once the cause of its pause is gone.
-    let pauses_rollout = has_failed || (has_recovered && !resumes_itself(operation));
+    let pauses_rollout = has_failed || (has_recovered && !operation.is_automatic());
     let pauses = phase == Paused || (is_rollout && pauses_rollout && !operation.is_being_deleted());
     let message = new.message;
     message.clone_into(&mut machine.message);
@@ -144,16 +138,13 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         note_blocked(&mut machine.blocked_since, phase, reason.as_str());
     }
     let has_failures = machines.iter().any(|m| matches!(m.phase, Paused | Failed));
-    if was_paused && phase == Complete && resumes_itself(operation) && !has_failures {
+    if was_paused && phase == Complete && operation.is_automatic() && !has_failures {
         status.hold = None;
     }
     let done = machines.iter().filter(|m| m.phase == Complete).count();
     status.progress = Some(format!("{done}/{}", machines.len()));
 
     if !is_rollout {
-        if status.phase.is_none() {
-            status.rules_version = Some(CURRENT);
-        }
         status.finished_at = phase.is_over().then_some(now);
         describe(status, operation, phase, reason.as_str(), message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
@@ -337,7 +328,9 @@ pub(crate) fn describe(
         _ => None,
     };
     note_blocked(&mut status.blocked_since, phase, reason);
-    status.phase = Some(phase);
+    if status.phase.replace(phase).is_none() {
+        status.rules_version = Some(RULES_VERSION);
+    }
     status.message = message
         .split('\n')
         .map(printable)
@@ -353,6 +346,10 @@ pub(crate) fn describe(
 
 /// Whether time with this reason counts towards the pause. Waiting for a turn does not.
 fn counts_as_blocked(reason: &str) -> bool {
-    // The hold after a restore asks for consent itself.
-    is_obstacle(reason) && reason != Reason::Restored.as_str()
+    // The holds after a restore and after a migration ask for consent themselves.
+    is_obstacle(reason)
+        && !matches!(
+            Reason::parse(reason),
+            Some(Reason::Restored | Reason::IchorUpgraded)
+        )
 }

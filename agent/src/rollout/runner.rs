@@ -155,7 +155,8 @@ impl<'c> Runner<'c> {
             Reason::WindowClosed
             | Reason::RolloutPaused
             | Reason::DrainFailed
-            | Reason::ObserveMode => settings.retry,
+            | Reason::ObserveMode
+            | Reason::IchorUpgraded => settings.retry,
             // Another machine's drain can lower the number of Ready pods for a moment.
             Reason::WorkloadsNotReady if ages.any(|age| age < self.poll()) => {
                 settings.wipe_poll / 4
@@ -492,9 +493,11 @@ async fn propose(
         return proposal;
     };
     let to_boot = next_to_boot(operation, cluster, |name| survey.machine(name));
+    let observed = cluster.is_observed().then(|| Blocked::observed(cluster));
+    let halt = observed.or_else(|| Blocked::after_migration(cluster, operation));
     let admission = async {
-        if cluster.is_observed() && to_boot.is_none() {
-            return Err(Blocked::observed(cluster));
+        if let Some(halt) = halt.clone().filter(|_| to_boot.is_none()) {
+            return Err(halt);
         }
         state
             .stages
@@ -513,7 +516,7 @@ async fn propose(
         }
     };
     let mut candidates = admission.fleet().candidates();
-    candidates.retain(|&at| !cluster.is_observed() || to_boot == Some(all[at].name.as_str()));
+    candidates.retain(|&at| halt.is_none() || to_boot == Some(all[at].name.as_str()));
     for at in candidates {
         let verdict = match admission.check(&*state.stages, operation, at).await {
             Ok(purpose) if Gate::Workloads.rule(purpose) == Rule::Waits => {

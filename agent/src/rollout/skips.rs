@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use ichor_api::installation::InstallReason;
-use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests::{applies_configuration, is_pause_requested, is_resumed};
 use ichor_rules::availability::is_off;
-use ichor_rules::legacy::Capability;
 
 use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
@@ -17,7 +15,6 @@ use crate::procedures::reboot::has_work;
 use crate::runtime::time::deadline;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
-use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::Component;
 
 pub fn skipped_by_user(machine: &str) -> String {
@@ -71,7 +68,7 @@ fn is_upgraded_otherwise(
     machine: &TalosMachine,
 ) -> bool {
     let operation = subject.operation;
-    progress::resumes_itself(operation)
+    operation.is_automatic()
         && has_failed_installation(entry)
         && machine.is(READY)
         && subject
@@ -126,9 +123,8 @@ fn is_committed(
         record.rollback && Some(&record.operation_uid) != operation.metadata.uid.as_ref()
     });
     // The machine's own record keeps its losses for the next operation.
-    let is_damaged = Capability::Supersede.applies_to(operation)
-        && entry.reason == Reason::DaemonSetNotReady.as_str()
-        && machine.is_damaged_by_installation();
+    let is_damaged =
+        entry.reason == Reason::DaemonSetNotReady.as_str() && machine.is_damaged_by_installation();
     (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back && !is_damaged)
         || pending
             .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
@@ -140,12 +136,6 @@ fn has_fallen_back(entry: &OperationMachine) -> bool {
 
 /// Stores a resume and the skips of failed machines, and returns the names of those machines.
 pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> Vec<String> {
-    // Earlier releases stored no reasons, and one time for the whole operation.
-    if status.machines.iter().all(|m| m.reason.is_empty())
-        && let Some(current) = status.machines.iter_mut().find(|m| !m.phase.is_over())
-    {
-        current.blocked_since.clone_from(&status.blocked_since);
-    }
     let skipped = progress::names(&status.machines, |m| {
         matches!(m.phase, Paused | Failed) && operation.skips(&m.name)
     });
@@ -156,14 +146,6 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         progress::record(status, operation, new);
     }
     if is_resumed(operation) && !operation.is_being_deleted() {
-        // A Kubernetes upgrade keeps the steps with which it began, and so gets no later rule either.
-        let keeps_steps = operation.kubernetes_step() > KubernetesStep::Preflight
-            && !Capability::CombinedSteps.applies_to(operation);
-        status.rules_version = Some(if keeps_steps {
-            Capability::CombinedSteps.withheld()
-        } else {
-            CURRENT
-        });
         resume(status, operation);
     }
     skipped
@@ -184,8 +166,6 @@ pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
                 Reason::ComingBack.as_str().clone_into(&mut machine.reason);
                 "resumed; waiting for the machine".clone_into(&mut machine.message);
             }
-            // An earlier release has already continued past its failures.
-            (Failed, _) if machine.reason.is_empty() => {}
             (Paused, _) | (Failed, Some(_)) => {
                 *machine = OperationMachine {
                     retried: machine.retried || machine.boot_id.is_some(),

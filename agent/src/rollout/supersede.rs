@@ -7,7 +7,6 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests::{self, is_for_configuration};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rollout::stored::{restores_workloads_at_boot, undoes_at_boot};
-use ichor_rules::legacy::Capability;
 use kube::ResourceExt as _;
 
 use super::cancel;
@@ -37,9 +36,7 @@ pub fn skip(
         return Some("the configuration has changed");
     }
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
-    // The end of an earlier release's reboot would start the upgrade that waits behind it.
-    let may_end = Capability::Supersede.applies_to(operation) || !cluster.upgrade_is_due();
-    (follows_spec(operation) && is_unsent && may_end && policy != Some(Reboots::Automatic))
+    (follows_spec(operation) && is_unsent && policy != Some(Reboots::Automatic))
         .then_some("spec.configuration.reboots is no longer Automatic")
 }
 
@@ -52,7 +49,6 @@ pub async fn mark(
     let namespace = cluster.namespace().unwrap_or_default();
     for operation in ctx.watched_operations(&namespace, &cluster.name_any()) {
         if follows_spec(&operation)
-            && Capability::Supersede.applies_to(&operation)
             && !is_marked(&operation)
             && is_corrected(&operation, machines)
             && let Err(error) = write(&ctx.client, &*operation, |s| s.superseded = true).await

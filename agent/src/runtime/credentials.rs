@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::TalosCluster;
+use ichor_api::TalosConfigPatch;
 use ichor_k8s::DirectReader;
 use ichor_lock::clock::Clock;
 use ichor_rules::credentials::{Purpose, is_for};
@@ -182,14 +183,14 @@ impl Credentials {
         self.read(namespace, &secret.name, purpose, &keys).await
     }
 
-    /// Reads the patch stored under `key` in a Secret. It is not cached.
-    pub async fn patch(
-        &self,
-        namespace: &str,
-        secret: &str,
-        key: &str,
-    ) -> Result<String, CredentialsError> {
-        self.read(namespace, secret, Purpose::Configuration, &[key])
+    /// The text of `patch`, from its spec or its Secret. It is not cached.
+    pub async fn patch(&self, patch: &TalosConfigPatch) -> Result<String, CredentialsError> {
+        let Some(source) = &patch.spec.patch_from else {
+            return Ok(patch.spec.patch.clone());
+        };
+        let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
+        let from = &source.secret_key_ref;
+        self.read(namespace, &from.name, Purpose::Configuration, &[&from.key])
             .await
     }
 

@@ -1,7 +1,6 @@
 //! Facts that one controller observes and another needs, and that no object stores.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ichor_fleet::Nodes;
@@ -14,8 +13,6 @@ use super::timers::{Deaths, Timers};
 pub struct Observations {
     /// By the UID of the TalosCluster.
     pub clusters: Table<ClusterObservations>,
-    /// Whether the API server dropped the last restore record, because its CRD lacks the field.
-    pub outdated_crds: AtomicBool,
     pub(super) deaths: std::sync::Mutex<Deaths>,
     ended: std::sync::Mutex<HashMap<(String, String), String>>,
 }
@@ -67,7 +64,6 @@ impl Observations {
                 restarted: Mutex::default(),
                 order_waits: Mutex::new(Timers::new(settings.timer_gap())),
             }),
-            outdated_crds: AtomicBool::default(),
             deaths: Deaths::new(settings.timer_gap(), settings.dead_after).into(),
             ended: std::sync::Mutex::default(),
         }

@@ -7,6 +7,7 @@
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, JoiningReason};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::on_record;
@@ -101,6 +102,18 @@ pub(crate) async fn admit_disruption(
     let (admitted, cluster) = Box::pin(read(ctx, namespace, name, work)).await?;
     Box::pin(restore::check_cluster(ctx, cluster.as_deref())).await?;
     Ok(admitted)
+}
+
+/// Refuses the work that `status.migrationHold` of `cluster` lists.
+pub(crate) fn check_migration(
+    cluster: &TalosCluster,
+    kind: HeldWorkKind,
+    name: &str,
+) -> Result<(), Hold> {
+    if cluster.holds_after_migration(kind, name) {
+        return Err(Hold::IchorUpgraded);
+    }
+    Ok(())
 }
 
 async fn read(

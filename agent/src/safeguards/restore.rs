@@ -10,10 +10,9 @@ mod evidence;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::Ordering;
-
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
+use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_k8s::reader::ReadError;
 use kube::ResourceExt as _;
@@ -42,10 +41,8 @@ pub(crate) enum Hold {
     Suspected(decide::Suspicion),
     #[error("cannot check whether etcd was restored: {0}")]
     Unreadable(#[from] ReadError),
-    #[error(
-        "the installed CRDs are older than the agent, so an etcd restore cannot be detected. Update the CRDs"
-    )]
-    OutdatedCrds,
+    #[error("waiting for a resume of the TalosCluster, because {HOLD_CAUSE}")]
+    IchorUpgraded,
 }
 
 impl Hold {
@@ -54,7 +51,7 @@ impl Hold {
             Self::Recorded(_) | Self::Suspected(_) => BlockedReason::Restored,
             Self::MultipleClusters(_) => BlockedReason::MultipleEtcdClusters,
             Self::Observed(_) | Self::LeavingObserve => BlockedReason::ObserveMode,
-            Self::OutdatedCrds => BlockedReason::OutcomeUnknown,
+            Self::IchorUpgraded => BlockedReason::IchorUpgraded,
             // As for any other read that fails while the lock is taken.
             Self::Unreadable(_) => BlockedReason::ClusterLockHeld,
         }
@@ -72,9 +69,6 @@ pub(super) async fn check_cluster(
     ctx: &Context,
     cluster: Option<&TalosCluster>,
 ) -> Result<(), Hold> {
-    if ctx.observed.outdated_crds.load(Ordering::Relaxed) {
-        return Err(Hold::OutdatedCrds);
-    }
     let Some(cluster) = cluster else {
         return Ok(());
     };

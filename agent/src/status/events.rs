@@ -7,6 +7,7 @@ use ichor_k8s::event::{NewEvent, Writer};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 
+use crate::error::Unsupported;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::time;
@@ -268,6 +269,19 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
         action: "Hold",
         reason: &condition.reason,
         note: &condition.message,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
+/// Warns that the agent changes nothing in the cluster.
+pub async fn unsupported_format(ctx: &Context, cluster: &TalosCluster, cause: &Unsupported) {
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-format.{uid}.{}", cluster.format_version()),
+        type_: "Warning",
+        action: "Migrate",
+        reason: "UnsupportedFormat",
+        note: &cause.to_string(),
     };
     record(ctx, cluster.object_ref(&()), event).await;
 }

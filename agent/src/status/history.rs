@@ -43,8 +43,7 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
         requested_at: meta.deletion_timestamp.clone().unwrap_or(now.clone()),
         finished_at: now,
         outcome,
-        rules_version: (outcome != RemovalOutcome::TakenBack)
-            .then_some(ichor_api::rules_version::CURRENT),
+        rules_version: None,
     });
     list.drain(..list.len().saturating_sub(KEPT));
 }
@@ -58,6 +57,7 @@ pub fn sentence(record: &RemovalRecord) -> String {
         }
         RemovalOutcome::NotWiped => "was removed without being wiped",
         RemovalOutcome::TakenBack => "remains in the cluster because its removal was canceled",
+        RemovalOutcome::Unknown => "was removed",
     };
     let seconds = record.finished_at.0.as_second() - record.requested_at.0.as_second();
     format!(

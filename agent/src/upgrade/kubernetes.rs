@@ -16,7 +16,6 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::availability::is_off;
-use ichor_rules::legacy::Capability;
 use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -156,6 +155,9 @@ impl Upgrade<'_> {
             .await?;
             return Ok(Outcome::After(ctx.settings.retry));
         }
+        if let Some(held) = Blocked::after_migration(self.cluster, operation) {
+            return Err(held.into());
+        }
         let status = operation.status.clone().unwrap_or_default();
         let limit = ctx.settings.hold_after;
         if !operation.is_automatic()
@@ -191,10 +193,12 @@ impl Upgrade<'_> {
                 from = Box::pin(self.preflight()).await?.to_string();
                 ApiServer
             }
-            ApiServer if !Capability::CombinedSteps.applies_to(operation) => Controllers,
             // A new kubelet restarts the controllers anyway.
             ApiServer | Controllers => Kubelet,
             Kubelet => Manifests,
+            KubernetesStep::Unknown => {
+                return Err(Blocked::check("a newer release of Ichor began this step").into());
+            }
             Manifests => return Box::pin(self.await_manifests()).await,
         };
         if next != step {
@@ -334,7 +338,7 @@ impl Upgrade<'_> {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let admitted =
             mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;
-        admitted.map_err(|hold| Blocked::new(hold.reason(), hold.to_string()))
+        Ok(admitted?)
     }
 
     fn reports(&self, reason: KubernetesReason) -> bool {

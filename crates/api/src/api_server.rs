@@ -9,7 +9,6 @@ use crate::TalosMachine;
 /// The API server of a control plane.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ApiServerStatus {
     /// Whether the agent can ask this server for `/readyz`. If not, the agent relies on the readiness of its pod.
     #[serde(default)]
@@ -39,7 +38,6 @@ pub struct ApiServerStatus {
 /// A short configuration trial that moves a virtual IP to another control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Handover {
     /// The virtual IP.
     pub address: String,
@@ -49,18 +47,6 @@ pub struct Handover {
     pub digest: String,
     /// When the handover began.
     pub started_at: Time,
-}
-
-impl Handover {
-    /// The record of a handover that begins at `started_at`.
-    pub fn new(address: String, link: String, digest: String, started_at: Time) -> Self {
-        Self {
-            address,
-            link,
-            digest,
-            started_at,
-        }
-    }
 }
 
 impl TalosMachine {

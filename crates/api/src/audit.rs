@@ -5,9 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a user did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AuditAction {
-    /// Paused an operation, or all work of a TalosCluster by entering `Observe` mode.
+    /// Paused an operation.
     Paused,
     /// Resumed an operation.
     Resumed,
@@ -29,11 +29,19 @@ pub enum AuditAction {
     UpgradeBackupSkipped,
     /// Changed the Talos or Kubernetes version to upgrade to.
     VersionSet,
+    /// Set `spec.mode` to `Observe`.
+    ObserveModeEntered,
+    /// Started work outside the schedule.
+    Started,
+    /// An action of a newer release. The webhook rewrites the whole list, so the value is kept.
+    #[serde(untagged)]
+    #[schemars(skip)]
+    Unknown(String),
 }
 
 impl AuditAction {
     /// The action as a phrase that "by USER" can follow.
-    pub fn phrase(self) -> &'static str {
+    pub fn phrase(&self) -> &str {
         match self {
             Self::Paused => "paused",
             Self::Resumed => "resumed",
@@ -46,6 +54,9 @@ impl AuditAction {
             Self::BackupsDisabled => "backups disabled",
             Self::UpgradeBackupSkipped => "upgrade backup skipped",
             Self::VersionSet => "version set",
+            Self::ObserveModeEntered => "Observe mode entered",
+            Self::Started => "started",
+            Self::Unknown(action) => action,
         }
     }
 }
@@ -74,8 +85,6 @@ impl AuditRecord {
         let (action, user) = (self.action.phrase(), &self.user);
         match self.detail.as_str() {
             "" => format!("{action} by {user}"),
-            // The released actions have none for `start`, which is the only resume with a detail.
-            detail if self.action == AuditAction::Resumed => format!("{detail}, by {user}"),
             detail => format!("{action} by {user} ({detail})"),
         }
     }

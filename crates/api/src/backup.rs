@@ -78,6 +78,10 @@ pub enum BackupTrigger {
     Manual,
     /// Before a step of an upgrade.
     Upgrade,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A verified backup.

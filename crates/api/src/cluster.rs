@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::common::{Condition, DrainOptions, SecretReference, find_condition};
 use crate::conditions::OBSERVING;
+use crate::conditions::words;
 use crate::machine::{ConfigurationEntry, MachineIdentity, TalosMachineSpec};
 use crate::names;
 
@@ -137,23 +138,15 @@ pub struct TalosSpec {
     pub config_secret_ref: Option<SecretReference>,
 }
 
-/// The effect of deleting a TalosCluster on its machines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum DeletionPolicy {
-    /// The machines keep running. Only the objects are deleted.
-    #[default]
-    Orphan,
-    /// The machines are wiped, workers first.
-    Reset,
-}
-
-impl DeletionPolicy {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Orphan => "Orphan",
-            Self::Reset => "Reset",
-        }
+words! {
+    /// The effect of deleting a TalosCluster on its machines.
+    #[derive(Default, Serialize, Deserialize, JsonSchema)]
+    DeletionPolicy {
+        /// The machines keep running. Only the objects are deleted.
+        #[default]
+        Orphan,
+        /// The machines are wiped, workers first.
+        Reset,
     }
 }
 
@@ -391,7 +384,7 @@ pub enum AlarmKind {
     #[serde(rename = "CORRUPT")]
     Corrupt,
     /// An alarm type that this version of Ichor does not recognize.
-    #[serde(rename = "UNKNOWN")]
+    #[serde(rename = "UNKNOWN", other)]
     Unknown,
 }
 
@@ -632,28 +625,22 @@ pub struct OverrideRecord {
     pub owner: Option<crate::overrides::SyncOwner>,
 }
 
-/// How a removal ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum RemovalOutcome {
-    /// The machine left the cluster, and its wipe was confirmed.
-    Wiped,
-    /// The reset started, but the machine did not respond afterward.
-    NotSeenAgain,
-    /// The machine was removed with its data intact.
-    NotWiped,
-    /// The removal was canceled.
-    TakenBack,
-}
-
-impl RemovalOutcome {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Wiped => "Wiped",
-            Self::NotSeenAgain => "NotSeenAgain",
-            Self::NotWiped => "NotWiped",
-            Self::TakenBack => "TakenBack",
-        }
+words! {
+    /// How a removal ended.
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    RemovalOutcome {
+        /// The machine left the cluster, and its wipe was confirmed.
+        Wiped,
+        /// The reset started, but the machine did not respond afterward.
+        NotSeenAgain,
+        /// The machine was removed with its data intact.
+        NotWiped,
+        /// The removal was canceled.
+        TakenBack,
+        /// A value of a newer release.
+        #[serde(other)]
+        #[schemars(skip)]
+        Unknown,
     }
 }
 
@@ -674,7 +661,7 @@ pub struct RemovalRecord {
     pub finished_at: Time,
     /// The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`).
     pub outcome: RemovalOutcome,
-    /// The version of the rules with which the removal ended.
+    /// The version of the rules with which the removal ended. The agent does not read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_version: Option<i32>,
     /// The TalosOperation, if the removal was a reset.
@@ -750,6 +737,12 @@ pub struct TalosClusterStatus {
     /// The version of the agent that wrote this status. An older plugin warns about the difference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_version: Option<String>,
+    /// The format of the cluster's stored objects. The agent migrates them from a lower format, and changes nothing if the format is higher than that of the agent's release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format_version: Option<i32>,
+    /// Set while work that an earlier release of Ichor left waiting needs a resume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration_hold: Option<crate::migration::MigrationHold>,
     /// The number of desired, approved and healthy control planes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_planes: Option<RoleCounts>,

@@ -6,31 +6,24 @@ use k8s_openapi::jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The status of the condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum ConditionStatus {
-    /// The condition is met.
-    True,
-    /// The condition is not met.
-    False,
-    /// The agent cannot determine the condition.
-    Unknown,
+use crate::conditions::words;
+
+words! {
+    /// The status of the condition.
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    ConditionStatus {
+        /// The condition is met.
+        True,
+        /// The condition is not met.
+        False,
+        /// The agent cannot determine the condition.
+        Unknown,
+    }
 }
 
 impl From<bool> for ConditionStatus {
     fn from(holds: bool) -> Self {
         if holds { Self::True } else { Self::False }
-    }
-}
-
-impl ConditionStatus {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::True => "True",
-            Self::False => "False",
-            Self::Unknown => "Unknown",
-        }
     }
 }
 

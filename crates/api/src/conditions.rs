@@ -67,8 +67,6 @@ pub const TRANSITIONING: &str = "Transitioning";
 pub const HEALTHY: &str = "Healthy";
 /// `Progressing` on a TalosOperation: True while the operation runs.
 pub const PROGRESSING: &str = "Progressing";
-/// `Complete` on a TalosOperation that finished successfully.
-pub const COMPLETE: &str = "Complete";
 /// `Failed` on a TalosOperation that ended without success.
 pub const FAILED: &str = "Failed";
 /// [`RecordedReason::NotActedOn`] as text.
@@ -77,7 +75,7 @@ pub const NOT_ACTED_ON: &str = "NotActedOn";
 pub const RESTORED: &str = "Restored";
 /// `UpToDate` on a TalosCluster that requests a version or an installer: every machine runs it.
 pub const UP_TO_DATE: &str = "UpToDate";
-/// `LegacyRules` on a TalosConfigPatch: True while documents keep the meaning that an earlier release gave them.
+/// `LegacyRules` on a TalosConfigPatch: always False. The condition tells the migration that the patch needs no conversion.
 pub const LEGACY_RULES: &str = "LegacyRules";
 /// `Observing` on a TalosCluster in `Observe` mode: True once no work is in progress.
 pub const OBSERVING: &str = "Observing";
@@ -92,7 +90,6 @@ pub const TRIAL_UNHEALTHY: &str = "TrialUnhealthy";
 
 reasons! {
     /// Reasons of `TrialUnhealthy`.
-    #[non_exhaustive]
     TrialReason {
         /// Talos, etcd, the Node or a Kubernetes component is unhealthy. That is expected while a component restarts.
         ComponentUnhealthy,
@@ -113,7 +110,6 @@ reasons! {
 
 reasons! {
     /// Reasons of `ImageChanged` and `ExtensionsLost`.
-    #[non_exhaustive]
     ImageReason {
         /// The machine booted another Talos version, and perhaps another schematic.
         VersionChanged,
@@ -221,6 +217,8 @@ reasons! {
         ExtensionMissing,
         /// `spec.mode` is `Observe`, so no upgrade starts.
         ObserveMode,
+        /// An earlier release of Ichor left the work waiting. Review the work, and run `kubectl ichor resume tcl/NAME`.
+        IchorUpgraded,
     }
 }
 
@@ -372,8 +370,7 @@ reasons! {
         LeaveFailed,
         /// Talos rejected the reset. See the message. Retried every 30 s.
         ResetFailed,
-        /// The response to a call was lost, or the CRDs are outdated. If the message names the CRDs, [update
-        /// them](../upgrade-ichor.md). Otherwise wait up to five minutes past the call's deadline. If it still
+        /// The response to a call was lost. Wait up to five minutes past the call's deadline. If it still
         /// [waits for its sender](safety-model.md#lost-responses), `kubectl ichor why` names the pod to delete.
         OutcomeUnknown,
         /// A different machine responds. Correct `spec.address`.
@@ -415,7 +412,7 @@ reasons! {
         AwaitingWipe,
         /// The machine is dead and not wiped. Power it on, or set `skip-reset=true`.
         SkipResetNeeded,
-        /// The object lacks `allow-delete`, or the removal was refused for an hour or by an earlier release. [Resume or
+        /// The object lacks `allow-delete`, or the removal was refused for an hour. [Resume or
         /// cancel](removal.md#cancel-or-resume).
         Held,
         /// The TalosCluster does not exist. Recreate it and set `adopt-cluster=UID`, or cancel.
@@ -430,12 +427,10 @@ reasons! {
         CannotRejoin,
         /// `spec.mode` of the TalosCluster is `Observe`.
         ObserveMode,
+        /// An earlier release of Ichor left the work waiting. Review the work, and run `kubectl ichor resume tcl/NAME`.
+        IchorUpgraded,
     }
 }
-
-/// The former name of [`BlockedReason`].
-#[deprecated(note = "use BlockedReason")]
-pub type StandstillReason = BlockedReason;
 
 reasons! {
     /// Reasons on an object that an agent stored without acting on it.
@@ -496,6 +491,8 @@ reasons! {
         Restored,
         /// `spec.mode` of the TalosCluster is `Observe`.
         ObserveMode,
+        /// An earlier release of Ichor left the work waiting. Review the work, and run `kubectl ichor resume tcl/NAME`.
+        IchorUpgraded,
     }
 }
 
@@ -528,6 +525,8 @@ reasons! {
         Reverted,
         /// `spec.mode` of the TalosCluster is `Observe`, so changes are not applied.
         ObserveMode,
+        /// An earlier release of Ichor left the work waiting. Review the work, and run `kubectl ichor resume tcl/NAME`.
+        IchorUpgraded,
     }
 }
 
@@ -638,9 +637,6 @@ reasons! {
     LegacyRulesReason {
         /// The patch is read as Talos reads it. The status is `False`.
         TalosRules,
-        /// An [earlier version](../upgrade-ichor.md) read the named documents differently. They keep that meaning
-        /// until you change the patch's spec. The status is `True`.
-        UnchangedSinceUpgrade,
     }
 }
 

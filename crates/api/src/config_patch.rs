@@ -116,6 +116,10 @@ pub enum PatchState {
     Staged,
     /// The patch could not be applied.
     Refused,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The state of a patch on one machine.
@@ -151,6 +155,9 @@ pub struct TalosConfigPatchStatus {
     /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// Set if an earlier release of Ichor did not apply the patch as this release reads it. Machines keep their values until you change the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inactive: Option<crate::migration::InactivePatch>,
     /// The number of machines that run with the patch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<i32>,

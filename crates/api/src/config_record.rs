@@ -41,11 +41,14 @@ pub enum HeldReason {
     KeyUnavailable,
     /// The change cannot be applied to this machine, or could not be undone.
     Unsupported,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// An adopted value that stays on the machine although its patch no longer manages it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct LeftBehind {
     /// The field path or document kind.
     pub map: String,

@@ -10,7 +10,6 @@ use crate::TalosCluster;
 /// One evaluation of all health checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HealthCheckStatus {
     /// The generation of the TalosCluster whose checks were evaluated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -26,7 +25,6 @@ pub struct HealthCheckStatus {
 /// A health check that did not pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct HealthCheckFailure {
     /// Names the check and the cause.
     pub message: String,

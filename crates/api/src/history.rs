@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::conditions::words;
 use crate::upgrade::InstallerChoice;
 
 /// A TalosHistory has no settings.
@@ -19,7 +20,6 @@ use crate::upgrade::InstallerChoice;
     singular = "taloshistory",
     namespaced,
     status = "TalosHistoryStatus",
-    attr = "non_exhaustive",
     doc = "A TalosHistory lists the last 200 changes of the TalosCluster with the same name. The agent writes it, and bases no decision on it. `kubectl ichor history` and `kubectl ichor undo` read it.",
     printcolumn(
         name = "Age",
@@ -27,13 +27,11 @@ use crate::upgrade::InstallerChoice;
         json_path = ".metadata.creationTimestamp"
     )
 )]
-#[non_exhaustive]
 pub struct TalosHistorySpec {}
 
 /// The recorded changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TalosHistoryStatus {
     /// The changes, oldest first. Scheduled and other automatic backups are omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -51,7 +49,6 @@ pub struct TalosHistoryStatus {
 
 /// The Talos version and the installers that the spec of a TalosCluster requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TalosTarget {
     /// The value of `spec.talos.version`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,7 +68,6 @@ fn unvalidated_list(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 /// One change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ChangeRecord {
     /// Identifies the change. For an operation or a removal, this is the UID of its object.
     pub id: String,
@@ -155,7 +151,6 @@ impl ChangeRecord {
 
 /// The last problem that stopped the change, even if the change continued later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ChangeCause {
     /// A condition reason.
     pub reason: String,
@@ -167,107 +162,68 @@ pub struct ChangeCause {
     pub message: String,
 }
 
-/// The type of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum ChangeType {
-    /// An upgrade of Talos, or a new installer.
-    TalosUpgrade,
-    /// An upgrade of Kubernetes.
-    KubernetesUpgrade,
-    /// A return to the previous Talos image.
-    Rollback,
-    /// A reboot of one or more machines.
-    Reboot,
-    /// A shutdown of one machine.
-    Shutdown,
-    /// A wipe that keeps the TalosMachine.
-    Reset,
-    /// An etcd backup that a user requested.
-    Backup,
-    /// A new or edited TalosConfigPatch.
-    Patch,
-    /// The deletion of a TalosConfigPatch.
-    PatchDeletion,
-    /// The first configuration of a new or wiped machine.
-    Join,
-    /// The removal of a machine.
-    Removal,
-    /// A certain or possible etcd restore, until its hold is released.
-    Restore,
-    /// A write that needed the RBAC verb `override`.
-    Override,
-    /// A machine booted a Talos image that Ichor did not install.
-    ImageChange,
-    /// A type of a later release.
-    #[serde(other)]
-    Unknown,
-}
-
-impl ChangeType {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::TalosUpgrade => "TalosUpgrade",
-            Self::KubernetesUpgrade => "KubernetesUpgrade",
-            Self::Rollback => "Rollback",
-            Self::Reboot => "Reboot",
-            Self::Shutdown => "Shutdown",
-            Self::Reset => "Reset",
-            Self::Backup => "Backup",
-            Self::Patch => "Patch",
-            Self::PatchDeletion => "PatchDeletion",
-            Self::Join => "Join",
-            Self::Removal => "Removal",
-            Self::Restore => "Restore",
-            Self::Override => "Override",
-            Self::ImageChange => "ImageChange",
-            Self::Unknown => "Unknown",
-        }
+words! {
+    /// The type of a change.
+    #[derive(Serialize, Deserialize)]
+    ChangeType {
+        /// An upgrade of Talos, or a new installer.
+        TalosUpgrade,
+        /// An upgrade of Kubernetes.
+        KubernetesUpgrade,
+        /// A return to the previous Talos image.
+        Rollback,
+        /// A reboot of one or more machines.
+        Reboot,
+        /// A shutdown of one machine.
+        Shutdown,
+        /// A wipe that keeps the TalosMachine.
+        Reset,
+        /// An etcd backup that a user requested.
+        Backup,
+        /// A new or edited TalosConfigPatch.
+        Patch,
+        /// The deletion of a TalosConfigPatch.
+        PatchDeletion,
+        /// The first configuration of a new or wiped machine.
+        Join,
+        /// The removal of a machine.
+        Removal,
+        /// A certain or possible etcd restore, until its hold is released.
+        Restore,
+        /// A write that needed the RBAC verb `override`.
+        Override,
+        /// A machine booted a Talos image that Ichor did not install.
+        ImageChange,
+        /// A type of a later release.
+        #[serde(other)]
+        Unknown,
     }
 }
 
-/// How a change ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum ChangeResult {
-    /// The change finished.
-    Complete,
-    /// The change failed, and is not retried.
-    Failed,
-    /// A user canceled the change.
-    Canceled,
-    /// A later change took its place.
-    Superseded,
-    /// A sync reverted the override.
-    Reverted,
-    /// The finalizer of a removal was removed by force.
-    Abandoned,
-    /// The machine was removed and wiped.
-    Wiped,
-    /// The machine was reset, but did not reappear.
-    NotSeenAgain,
-    /// The machine was removed without a wipe.
-    NotWiped,
-    /// The object was deleted before the result was recorded, or a later release wrote the result.
-    #[serde(other)]
-    Unknown,
-}
-
-impl ChangeResult {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Complete => "Complete",
-            Self::Failed => "Failed",
-            Self::Canceled => "Canceled",
-            Self::Superseded => "Superseded",
-            Self::Reverted => "Reverted",
-            Self::Abandoned => "Abandoned",
-            Self::Wiped => "Wiped",
-            Self::NotSeenAgain => "NotSeenAgain",
-            Self::NotWiped => "NotWiped",
-            Self::Unknown => "Unknown",
-        }
+words! {
+    /// How a change ended.
+    #[derive(Serialize, Deserialize)]
+    ChangeResult {
+        /// The change finished.
+        Complete,
+        /// The change failed, and is not retried.
+        Failed,
+        /// A user canceled the change.
+        Canceled,
+        /// A later change took its place.
+        Superseded,
+        /// A sync reverted the override.
+        Reverted,
+        /// The finalizer of a removal was removed by force.
+        Abandoned,
+        /// The machine was removed and wiped.
+        Wiped,
+        /// The machine was reset, but did not reappear.
+        NotSeenAgain,
+        /// The machine was removed without a wipe.
+        NotWiped,
+        /// The object was deleted before the result was recorded, or a later release wrote the result.
+        #[serde(other)]
+        Unknown,
     }
 }

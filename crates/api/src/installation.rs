@@ -21,6 +21,10 @@ pub enum InstallationState {
     Booted,
     /// The machine has booted, but does not run the image.
     FellBack,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The last Talos upgrade or rollback that Ichor started on this machine.

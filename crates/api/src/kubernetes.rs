@@ -22,6 +22,10 @@ pub enum KubernetesStep {
     Kubelet,
     /// Apply Talos' own manifests.
     Manifests,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The progress of a Kubernetes upgrade.
@@ -65,6 +69,10 @@ pub enum UnappliedReason {
     Deleted,
     /// Talos no longer generates it. Ichor never deletes objects.
     Obsolete,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 crate::conditions::reasons! {

@@ -470,7 +470,7 @@ pub struct DrainStatus {
     /// When the agent last checked the remaining pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_pass_at: Option<Time>,
-    /// The version of the rules with which the drain started.
+    /// The version of the rules with which the work began. Only the migration reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_version: Option<i32>,
     /// The first 20 remaining pods, sorted by namespace and name.
@@ -635,6 +635,10 @@ pub enum EntryState {
     Conflict,
     /// No patch sets the entry any longer, and it is being reverted.
     TakenBack,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// An entry of a machine's configuration that TalosConfigPatches have set.

@@ -30,7 +30,7 @@ pub const FINALIZER_PREFIX: &str = "ichor.maesh.dev/";
 
 /// Annotation on a TalosMachine or TalosCluster: allows deletion. The value is `true`.
 pub const ALLOW_DELETE: &str = "ichor.maesh.dev/allow-delete";
-/// Annotation on a TalosMachine: cancels a removal, until the machine starts to leave etcd. `remove --cancel` sets
+/// Annotation on a TalosMachine: cancels a removal, until the machine starts to leave etcd. `cancel` sets
 /// it to `true`.
 pub const CANCEL_REMOVAL: &str = "ichor.maesh.dev/cancel-removal";
 /// Annotation on a TalosMachine: resumes a held removal. `remove` sets it to `status.removal.hold`.
@@ -41,11 +41,6 @@ pub const RESUME: &str = "ichor.maesh.dev/resume";
 /// Annotation on a TalosCluster: restarts a canceled automatic rollout. `resume` sets it to
 /// `status.rolloutHold.token`.
 pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
-/// Annotation on a TalosConfigPatch: skips the settle time for one change.
-/// [`--now`](../emergency-override.md#fix-a-bad-patch) sets it, with the UID and generation.
-///
-/// The value is a [`crate::overrides::Urgent`].
-pub const APPLY_NOW: &str = "ichor.maesh.dev/apply-now";
 /// Annotation on a TalosCluster or TalosOperation: lets the cluster's patches, or the operation, start now.
 /// [`start`](rollouts.md#start-a-change-now) sets it to JSON with the UIDs and generations that it covers, the
 /// ignored checks and its expiry.
@@ -57,6 +52,9 @@ pub const START: &str = "ichor.maesh.dev/start";
 pub const ALLOW_UNTESTED: &str = "ichor.maesh.dev/allow-untested";
 /// Annotation on a TalosCluster: releases held automatic upgrades. `resume` sets it to `status.upgrade.hold.token`.
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
+/// Annotation on a TalosCluster: releases the work that is held after an [upgrade of Ichor](../upgrade-ichor.md).
+/// `resume` sets it to `status.formatVersion`.
+pub const RESUME_MIGRATION: &str = "ichor.maesh.dev/resume-migration";
 /// Annotation on a TalosOperation: pauses a rollout until the annotation is removed. `pause` sets it to `true`.
 pub const PAUSE: &str = "ichor.maesh.dev/pause";
 /// Annotation on a TalosOperation: names the TalosMachines that a rollout skips, separated by commas. `resume

@@ -14,7 +14,6 @@ use crate::{TalosCluster, TalosMachine, TalosOperation};
 
 /// A check that blocks work, and that the agent has not seen pass since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Obstacle {
     /// A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
     pub reason: String,

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Condition, SecretReference};
+use crate::conditions::words;
 use crate::machine::ClusterReference;
 use crate::target::MachineTarget;
 
@@ -17,25 +18,16 @@ pub struct MachineReference {
     pub name: String,
 }
 
-/// An action on one machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-pub enum NodeAction {
-    /// Drain, reboot and uncordon the machine.
-    Reboot,
-    /// Drain the machine and power it off.
-    Shutdown,
-    /// Remove and wipe the machine, and leave its TalosMachine unapproved.
-    Reset,
-}
-
-impl NodeAction {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Reboot => "Reboot",
-            Self::Shutdown => "Shutdown",
-            Self::Reset => "Reset",
-        }
+words! {
+    /// An action on one machine.
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    NodeAction {
+        /// Drain, reboot and uncordon the machine.
+        Reboot,
+        /// Drain the machine and power it off.
+        Shutdown,
+        /// Remove and wipe the machine, and leave its TalosMachine unapproved.
+        Reset,
     }
 }
 
@@ -204,7 +196,7 @@ pub struct EtcdSnapshotOperation {
     pub destination: SnapshotLocation,
 }
 
-/// Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster.
+/// Deprecated: use `ichor-agent restore`. Admission refuses a new operation with this field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreOperation {
@@ -283,26 +275,32 @@ pub struct TalosOperationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdSnapshotOperation")]
     pub etcd_snapshot: Option<EtcdSnapshotOperation>,
-    /// Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster.
+    /// Deprecated: use `ichor-agent restore`. Admission refuses a new operation with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdRestoreOperation")]
     pub etcd_restore: Option<EtcdRestoreOperation>,
 }
 
-/// The phase of an operation, or of one machine in it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum OperationPhase {
-    /// Waiting for the cluster lock or a safety rule.
-    #[default]
-    Pending,
-    /// In progress.
-    Running,
-    /// Stopped after a failure, until an administrator resumes it.
-    Paused,
-    /// Finished successfully.
-    Complete,
-    /// Failed, and not retried.
-    Failed,
+words! {
+    /// The phase of an operation, or of one machine in it.
+    #[derive(Default, Serialize, Deserialize, JsonSchema)]
+    OperationPhase {
+        /// Waiting for the cluster lock or a safety rule.
+        #[default]
+        Pending,
+        /// In progress.
+        Running,
+        /// Stopped after a failure, until an administrator resumes it.
+        Paused,
+        /// Finished successfully.
+        Complete,
+        /// Failed, and not retried.
+        Failed,
+        /// A value of a newer release.
+        #[serde(other)]
+        #[schemars(skip)]
+        Unknown,
+    }
 }
 
 /// The progress of the operation on one machine.
@@ -438,7 +436,7 @@ pub struct TalosOperationStatus {
     /// The check that blocks the next machine. It stays recorded while the maintenance window is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Box<crate::obstacle::Obstacle>>,
-    /// The version of the rules by which this rollout ends its waits. An upgrade of Ichor keeps the version, and a resume raises it.
+    /// The version of the rules with which the work began. Only the migration reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_version: Option<i32>,
     /// Digests of the configuration changes for which the agent requested this reboot.
@@ -448,6 +446,9 @@ pub struct TalosOperationStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
 }
+
+/// Why an operation with `spec.etcdRestore` is refused.
+pub const RESTORE_REFUSAL: &str = "spec.etcdRestore is not supported, because a restore runs outside the cluster. To start one, run: kubectl ichor restore --help";
 
 impl TalosOperationSpec {
     /// The name of the operation. `None` unless the spec sets exactly one.
@@ -472,22 +473,10 @@ impl TalosOperationSpec {
         node.is_some_and(|node| node.action == NodeAction::Reset || node.is_override())
             || self.upgrade.is_some()
             || self.rollback.is_some()
-            || self.etcd_restore.is_some()
     }
 }
 
 impl OperationPhase {
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "Pending",
-            Self::Running => "Running",
-            Self::Paused => "Paused",
-            Self::Complete => "Complete",
-            Self::Failed => "Failed",
-        }
-    }
-
     /// Whether the phase is final.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Complete | Self::Failed)

@@ -2,33 +2,33 @@
 
 use std::time::Duration;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::conditions::words;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-
-use crate::names;
 
 /// How long a reverted override needs action, unless its object changes again.
 pub const REVERT_NEEDS_ACTION_FOR: Duration = Duration::from_hours(24);
 
-/// What became of an override.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub enum OverrideState {
-    /// The object has the new values, and no sync has confirmed them.
-    Pending,
-    /// A sync left the new values.
-    Kept,
-    /// A sync restored the old values or the deleted object.
-    Reverted,
-    /// A later change replaced the values.
-    Superseded,
-    /// The record lacks the facts to tell.
-    #[default]
-    #[serde(other)]
-    Unknown,
+words! {
+    /// What became of an override.
+    #[derive(Default, Serialize, Deserialize, JsonSchema)]
+    OverrideState {
+        /// The object has the new values, and no sync has confirmed them.
+        Pending,
+        /// A sync left the new values.
+        Kept,
+        /// A sync restored the old values or the deleted object.
+        Reverted,
+        /// A later change replaced the values.
+        Superseded,
+        /// The record lacks the facts to tell.
+        #[default]
+        #[serde(other)]
+        Unknown,
+    }
 }
 
 impl OverrideState {
@@ -36,22 +36,10 @@ impl OverrideState {
     pub fn is_unknown(&self) -> bool {
         *self == Self::Unknown
     }
-
-    /// The serialized value.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "Pending",
-            Self::Kept => "Kept",
-            Self::Reverted => "Reverted",
-            Self::Superseded => "Superseded",
-            Self::Unknown => "Unknown",
-        }
-    }
 }
 
 /// One changed field. The record has no values, because they may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct FieldDigest {
     /// The field as a JSON pointer, such as `/spec/patch`.
     pub path: String,
@@ -105,7 +93,6 @@ fn canonical(value: &Value) -> Value {
 
 /// An Application, Kustomization, HelmRelease or ResourceSet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SyncOwner {
     /// The kind of the owner.
     pub kind: String,
@@ -113,49 +100,4 @@ pub struct SyncOwner {
     pub namespace: String,
     /// The name of the owner.
     pub name: String,
-}
-
-impl SyncOwner {
-    /// A reference to the owner.
-    pub fn new(kind: &str, namespace: &str, name: &str) -> Self {
-        Self {
-            kind: kind.to_owned(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-        }
-    }
-}
-
-/// The change of a TalosConfigPatch that [`names::APPLY_NOW`] marks. The marker contains the UID and
-/// the generation, so it has no effect on a later change or on a copy of the object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Urgent {
-    /// The spec of the generation.
-    Update,
-    /// The deletion of the generation.
-    Deletion,
-}
-
-impl Urgent {
-    /// The value of the annotation.
-    pub fn marker(self, uid: &str, generation: i64) -> String {
-        match self {
-            Self::Update => format!("{uid}/{generation}"),
-            Self::Deletion => format!("{uid}/{generation}/delete"),
-        }
-    }
-
-    /// Whether the object has the marker for this change.
-    pub fn marks(self, object: &ObjectMeta) -> bool {
-        let found = object
-            .annotations
-            .as_ref()
-            .and_then(|all| all.get(names::APPLY_NOW));
-        let uid = object.uid.as_deref().unwrap_or_default();
-        // A deletion that waits for a finalizer increments the generation.
-        let generation =
-            object.generation.unwrap_or_default() - i64::from(object.deletion_timestamp.is_some());
-        found.is_some_and(|found| *found == self.marker(uid, generation))
-    }
 }

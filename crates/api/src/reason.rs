@@ -81,7 +81,6 @@ macro_rules! table {
     ($($kind:expr => $($name:ident)+;)+) => {
         /// The reason of a condition, of a machine in an operation, or of an item in `kubectl ichor why`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the enum of each condition documents its reasons")]
         pub enum Reason {
             $($($name,)+)+
@@ -117,7 +116,7 @@ macro_rules! table {
 table! {
     Fine =>
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
-        KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
+        KubeletReady StaticPodsReady StableControlPlaneCount TalosRules
         Complete Skipped UnderPressure VersionChanged SchematicChanged;
     // These explain a trial, whose result `ConfigApplied` reports.
     Fine =>
@@ -172,7 +171,7 @@ table! {
         HealthCheckFailed HealthCheckForbidden StorageUnknown MaxUnavailable BackupUnavailable
         DaemonSetNotReady StorageFaulted;
     Needs(Resume) =>
-        Held Failed Paused Restored RaftIndexDecreased AllControlPlanesRebooted
+        Held Failed Paused Restored IchorUpgraded RaftIndexDecreased AllControlPlanesRebooted
         ControlPlanesUnreachable UpgradeStalled UpgradeCanceled MachineSkipped RolledBack
         ExplicitUpgrade InstallFailed InstallUnconfirmed FallbackBoot ManifestFailed;
     Needs(BootImage) =>
@@ -241,7 +240,7 @@ pub fn is_obstacle(reason: &str) -> bool {
 impl From<OperationPhase> for Reason {
     fn from(phase: OperationPhase) -> Self {
         match phase {
-            OperationPhase::Pending => Self::Pending,
+            OperationPhase::Pending | OperationPhase::Unknown => Self::Pending,
             OperationPhase::Running => Self::Running,
             OperationPhase::Paused => Self::Paused,
             OperationPhase::Complete => Self::Complete,

@@ -17,7 +17,6 @@ use crate::{TalosMachine, names};
 /// The state of a machine before a change that has not proved healthy yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Recovery {
     /// When the last change began.
     pub changed_at: Time,
@@ -81,7 +80,6 @@ pub struct Recovery {
 
 /// A port of a pod in the pod network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct PodEndpoint {
     /// The namespace of the pod.
     pub namespace: String,
@@ -95,7 +93,6 @@ pub struct PodEndpoint {
 
 /// The part of a damaging change that has reached the same other machines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SharedChange {
     /// The configuration entries.
     pub entries: Vec<String>,
@@ -106,30 +103,33 @@ pub struct SharedChange {
 /// A boot that waits for extension services.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BootWait {
-    /// The version of the rules for this wait. If an earlier release of Ichor left patches waiting for the boot, they are applied only after a user resumes or reboots the machine.
+    /// The version of the rules with which the work began. Only the migration reads this field.
     pub rules_version: i32,
 }
 
 /// The type of a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum LossKind {
     /// The Node has another name.
     NodeName,
-    /// The Node has a new pressure or network condition, or cannot pull images.
+    /// The Node has a new pressure or network condition.
     NodeCondition,
     /// The pod of a DaemonSet is not Ready.
     DaemonSet,
     /// A health check fails.
     HealthCheck,
+    /// The machine cannot pull images from a registry.
+    ImagePull,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// Something that worked before a change, and does not work now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Loss {
     /// The type of the loss.
     pub kind: LossKind,
@@ -226,11 +226,6 @@ impl Recovery {
                 machines,
             }),
         }
-    }
-
-    /// The start of the oldest loss.
-    pub fn damaged_since(&self) -> Option<&Time> {
-        self.losses.iter().map(|loss| &loss.since).min()
     }
 }
 

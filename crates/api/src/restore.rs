@@ -48,7 +48,7 @@ pub struct RecordedBoot {
     pub boot_id: String,
 }
 
-/// Work that is held after a possible etcd restore.
+/// Work that is held after a possible etcd restore, or after an upgrade of Ichor.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HeldWork {
@@ -58,7 +58,7 @@ pub struct HeldWork {
     pub name: String,
 }
 
-/// The kinds of work that a restore holds.
+/// The kinds of work that can be held.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -73,6 +73,10 @@ pub enum HeldWorkKind {
     Configuration,
     /// The automatic upgrade of the cluster.
     Upgrade,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 impl std::fmt::Display for HeldWork {
@@ -83,6 +87,7 @@ impl std::fmt::Display for HeldWork {
             HeldWorkKind::Join => "join of",
             HeldWorkKind::Configuration => "configuration of",
             HeldWorkKind::Upgrade => "upgrade of",
+            HeldWorkKind::Unknown => "work on",
         };
         write!(f, "{work} {}", self.name)
     }

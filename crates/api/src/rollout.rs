@@ -29,13 +29,13 @@ pub struct RolloutSpec {
     /// Allows automatic reboots of the only control plane or the last worker, and upgrades of the only API server. Only a GitOps service account or a user with the RBAC verb `override` can enable it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
-    /// Moves a layer 2 virtual IP to another control plane before an upgrade or a patch restarts the API server of its holder.
+    /// Moves a layer 2 virtual IP to another control plane before an upgrade or a patch restarts the API server of its holder. Defaults to true.
     #[serde(
         default,
         rename = "moveVirtualIP",
-        skip_serializing_if = "std::ops::Not::not"
+        skip_serializing_if = "Option::is_none"
     )]
-    pub move_virtual_ip: bool,
+    pub move_virtual_ip: Option<bool>,
     /// The periods in which the agent may start automatic work that drains or restarts something. Defaults to any time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
@@ -161,11 +161,16 @@ impl TalosCluster {
             paused: false,
             delay: None,
             allow_downtime: false,
-            move_virtual_ip: false,
+            move_virtual_ip: None,
             windows: Vec::new(),
             health_checks: Vec::new(),
         };
         self.spec.rollout.as_ref().unwrap_or(&DEFAULT)
+    }
+
+    /// The value of `spec.rollout.moveVirtualIP`, or its default.
+    pub fn moves_virtual_ip(&self) -> bool {
+        self.rollout().move_virtual_ip.unwrap_or(true)
     }
 
     /// How many of the cluster's `workers` may be unavailable during a rollout. A percentage rounds

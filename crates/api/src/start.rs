@@ -13,7 +13,6 @@ use crate::{TalosCluster, TalosMachine, names};
 /// The JSON value of the annotation `ichor.maesh.dev/start`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Start {
     /// The UID of the annotated object.
     pub uid: String,
@@ -44,7 +43,6 @@ pub struct Start {
 
 /// The versions of the objects that define an automatic change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inputs {
     /// The generation of the TalosCluster.
     pub cluster: Option<i64>,

@@ -3,6 +3,8 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::conditions::words;
 use sha2::{Digest as _, Sha256};
 
 use crate::common::{Condition, find_condition};
@@ -182,7 +184,7 @@ pub struct UpgradeStatus {
     /// Whether an upgrade is running or waits only for its turn. Meanwhile, no new configuration is staged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub due: bool,
-    /// The version of the rules by which upgrades were last planned. An upgrade that only newer rules allow is held. Patches use this version too, so it rises only when none is waiting.
+    /// The version of the rules under which upgrades and patches began to wait. Only the migration reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules_version: Option<i32>,
     /// The TalosOperation that is running, or whose failure stops the upgrade.
@@ -221,17 +223,23 @@ pub struct UpgradeHold {
     pub continues: bool,
 }
 
-/// How an upgrade ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum UpgradeOutcome {
-    /// The operation finished.
-    Complete,
-    /// The operation failed.
-    Failed,
-    /// The operation was deleted before it finished.
-    Canceled,
-    /// The target changed, or a hold began, before the operation finished.
-    Superseded,
+words! {
+    /// How an upgrade ended.
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    UpgradeOutcome {
+        /// The operation finished.
+        Complete,
+        /// The operation failed.
+        Failed,
+        /// The operation was deleted before it finished.
+        Canceled,
+        /// The target changed, or a hold began, before the operation finished.
+        Superseded,
+        /// A value of a newer release.
+        #[serde(other)]
+        #[schemars(skip)]
+        Unknown,
+    }
 }
 
 /// One upgrade or rollback.

@@ -7,7 +7,6 @@ use crate::TalosMachine;
 
 /// A user volume that a wipe destroys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct WipedVolume {
     /// The name of the volume in the machine configuration.
     pub name: String,
@@ -17,11 +16,14 @@ pub struct WipedVolume {
 
 /// `Directory`: the volume is a directory on EPHEMERAL. `LockedToState`: all its encryption keys depend on STATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "a CRD cannot describe single values")]
 pub enum WipeCause {
     Directory,
     LockedToState,
+    /// A value of a newer release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 impl WipeCause {
@@ -30,6 +32,7 @@ impl WipeCause {
         match self {
             Self::Directory => "a directory volume on EPHEMERAL",
             Self::LockedToState => "a volume whose encryption keys are all locked to STATE",
+            Self::Unknown => "a volume that the wipe destroys",
         }
     }
 }

@@ -323,6 +323,9 @@ pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<
     if matter.is_held(group) {
         return advisor.restored();
     }
+    if matter.on.reason == BlockedReason::IchorUpgraded.as_str() {
+        return advisor.migrated();
+    }
     match ObservingReason::parse(&matter.on.reason) {
         Some(ObservingReason::ObserveMode)
             if !group.cluster.is_some_and(TalosCluster::is_being_deleted) =>

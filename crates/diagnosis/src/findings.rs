@@ -17,7 +17,7 @@ use ichor_text::abridged;
 
 use self::cluster::clusters_own;
 pub use self::cluster::{
-    MISSING, agent, backup_problem, obstacles, restore_hold, reverted_override,
+    MISSING, agent, backup_problem, migration_hold, obstacles, restore_hold, reverted_override,
 };
 pub use self::machine::{
     awaiting_power_on, configuration, control_plane, damage, is_joining, join, since, unready,
@@ -113,10 +113,10 @@ fn has_moved(machine: &TalosMachine) -> bool {
 }
 
 fn is_about_versions(finding: &Finding<'_>) -> bool {
-    use UpgradeReason::{ObserveMode, Restored};
+    use UpgradeReason::{IchorUpgraded, ObserveMode, Restored};
     !matches!(
         UpgradeReason::parse(&finding.on.reason),
-        None | Some(ObserveMode | Restored)
+        None | Some(IchorUpgraded | ObserveMode | Restored)
     )
 }
 

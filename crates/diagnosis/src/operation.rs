@@ -133,7 +133,7 @@ fn is_wait(reason: &str) -> bool {
 /// Whether the machine is in flight, failed or blocked, and not just waiting for its turn.
 fn stands_out(entry: &OperationMachine) -> bool {
     match entry.phase {
-        OperationPhase::Running | OperationPhase::Paused => true,
+        OperationPhase::Running | OperationPhase::Paused | OperationPhase::Unknown => true,
         OperationPhase::Pending => {
             BlockedReason::parse(&entry.reason).is_some()
                 || (is_obstacle(&entry.reason) && RolloutReason::parse(&entry.reason).is_none())
@@ -147,10 +147,6 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'
         return (machine == name).then(|| overall(operation, name));
     }
     let entry = operation.entry(name).filter(|entry| stands_out(entry))?;
-    // Older agents report a reason only for the whole operation.
-    if entry.reason.is_empty() {
-        return Some(overall(operation, name));
-    }
     let message = format!("{}: {}", action(operation), entry.message);
     let finding = Subject::Operation(operation)
         .finding(name, &entry.reason, message)

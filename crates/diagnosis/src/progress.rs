@@ -8,7 +8,6 @@ use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::availability::is_off;
-use ichor_rules::legacy::Capability;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::Version;
 use ichor_upgrade::compatibility::release;
@@ -256,9 +255,7 @@ impl<'a> Progress<'a> {
         use KubernetesStep::{ApiServer, Controllers, Kubelet};
         // The last step keeps the entries of the kubelets.
         let current = operation.map(|o| o.kubernetes_step().min(Kubelet));
-        let is_combined = operation.is_none_or(|o| Capability::CombinedSteps.applies_to(o));
-        let is_used =
-            |step: &KubernetesStep| *step != Controllers || !is_combined || current == Some(*step);
+        let is_used = |step: &KubernetesStep| *step != Controllers || current == Some(*step);
         for step in [ApiServer, Controllers, Kubelet]
             .into_iter()
             .filter(is_used)

@@ -29,6 +29,8 @@ pub enum Procedure {
     Configuration,
     /// The handover of a virtual IP.
     Handover,
+    /// The migration of stored objects.
+    Migration,
 }
 
 /// All fail points, in the order in which their procedures pass them.
@@ -106,6 +108,10 @@ pub const POINTS: &[(Procedure, &str)] = &[
     (Procedure::Configuration, "configure-after-permit"),
     (Procedure::Configuration, "configure-after-call"),
     (Procedure::Configuration, "configure-after-record"),
+    (Procedure::Migration, "migration-after-patch"),
+    (Procedure::Migration, "migration-after-machine"),
+    (Procedure::Migration, "migration-before-marker"),
+    (Procedure::Migration, "migration-after-marker"),
 ];
 
 /// The names of the fail points of `procedures`, in order.

@@ -13,7 +13,6 @@ use ichor_rollout::{
     Change, FailedCheck, Fleet, Health, Hold, Kind, Machine, State, Storage, StorageProblem,
 };
 use ichor_rules::availability::reported_node_ready;
-use ichor_rules::legacy::Capability;
 use ichor_rules::membership::workers;
 use ichor_rules::nodes::NodeSummary;
 use ichor_schedule::window;
@@ -104,8 +103,6 @@ impl Objects<'_> {
             }
             Request::Patch { start, .. } => {
                 let mut change = Change::new(Kind::Patch, true);
-                change.predates_undo =
-                    !cluster.is_some_and(|c| Capability::Undo.applies_to_patches(c));
                 change.start = start.cloned().map(Into::into);
                 (change, None)
             }

@@ -16,7 +16,6 @@ use ichor_rollout::queue::{Edit, Failure, Open, Peer};
 use ichor_rollout::repair::awaits_repair;
 use ichor_rollout::stored::name_of;
 use ichor_rollout::{Machine, Wait};
-use ichor_rules::legacy;
 
 /// The machine that has to finish before `machine` receives `changes`.
 pub fn ahead<'m>(
@@ -187,8 +186,8 @@ pub fn reports_setting(machine: &TalosMachine) -> bool {
         machine.condition(CONFIG_BLOCKED),
     ) {
         (Some(Reason::NeedsUpgrade | Reason::NeedsFile), _) => true,
-        (_, Some(blocked)) if blocked.reason == applied.reason => !machine.is(CONFIG_BLOCKED),
-        _ => legacy::describes_setting(applied, machine.held_changes()),
+        (_, Some(blocked)) => blocked.reason == applied.reason && !machine.is(CONFIG_BLOCKED),
+        _ => false,
     }
 }
 

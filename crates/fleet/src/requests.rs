@@ -11,7 +11,6 @@ use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot;
 use ichor_rollout::{Change, Gate, Hold, Kind, Machine, State};
-use ichor_rules::legacy::Capability;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -37,7 +36,6 @@ pub fn change(
         },
         automatic: obeys_schedule(operation),
         named: !operation.is_automatic() && target(operation).is_some_and(|t| t.machines.is_some()),
-        predates_undo: !Capability::Undo.applies_to(operation),
         start: cluster
             .and_then(|c| Start::of(&operation.metadata, c, now))
             .map(Into::into),
@@ -159,7 +157,7 @@ pub(crate) fn states<'o>(
             State::Booting
         }
         _ if entry.boot_id.is_some() => State::Leaving,
-        OperationPhase::Running => State::Draining,
+        OperationPhase::Running | OperationPhase::Unknown => State::Draining,
         // Earlier releases could send a call before they reported any progress.
         OperationPhase::Pending if has_intent(&entry.name) => State::Sending,
         OperationPhase::Pending => State::Waiting,

@@ -32,17 +32,18 @@ pub struct Live {
 
 /// The reference that the record of a deletion keeps.
 pub fn reference(tracking: &Tracking) -> Option<SyncOwner> {
-    match tracking {
+    let (kind, namespace, name) = match tracking {
         Tracking::ArgoCd(owner) if owner.mark != ArgoCdMark::Elsewhere => {
-            Some(SyncOwner::new("Application", &owner.namespace, &owner.name))
+            ("Application", &owner.namespace, &owner.name)
         }
-        Tracking::Flux(owner) => Some(SyncOwner::new(
-            owner.kind.as_str(),
-            &owner.namespace,
-            &owner.name,
-        )),
-        _ => None,
-    }
+        Tracking::Flux(owner) => (owner.kind.as_str(), &owner.namespace, &owner.name),
+        _ => return None,
+    };
+    Some(SyncOwner {
+        kind: kind.to_owned(),
+        namespace: namespace.clone(),
+        name: name.clone(),
+    })
 }
 
 fn referenced(owner: &SyncOwner) -> Tracking {

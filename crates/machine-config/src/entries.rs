@@ -28,8 +28,6 @@ pub struct Entries {
     /// Documents in which the patch sets only moved settings. They are created only if an earlier
     /// patch deleted them, or if a patch deletes the section that they replace.
     pub(crate) implied: BTreeSet<Entry>,
-    /// Documents that keep the different meaning that an earlier release gave them.
-    pub(crate) legacy: BTreeSet<Entry>,
 }
 
 #[derive(Clone, Eq)]
@@ -159,11 +157,6 @@ impl Entries {
             .unwrap_or(Sensitivity::Public)
     }
 
-    /// The titles of the documents that keep the different meaning that an earlier release gave them.
-    pub fn legacy_documents(&self) -> Vec<String> {
-        self.legacy.iter().map(Entry::title).collect()
-    }
-
     /// The paths of the Kubernetes component images that the patch sets.
     pub fn images(&self) -> Vec<String> {
         let parts = self.parts.iter().filter(|part| part.sets_image);
@@ -282,10 +275,15 @@ pub fn entries(patch: &str) -> Result<Entries, PatchError> {
     PatchError::all(refused).map(|()| found)
 }
 
+/// Parses a patch from a Secret without encrypting its values. The result must not be stored.
+pub fn preview_secret(patch: &str) -> Result<Entries, PatchError> {
+    let (found, refused) = read(patch)?;
+    PatchError::all(refused).map(|()| found)
+}
+
 /// Parses a patch from a Secret, and encrypts its values.
 pub fn secrets(patch: &str, seal: &dyn Seal) -> Result<Entries, PatchError> {
-    let (mut found, refused) = read(patch)?;
-    PatchError::all(refused)?;
+    let mut found = preview_secret(patch)?;
     for part in found
         .parts
         .iter_mut()

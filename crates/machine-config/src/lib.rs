@@ -14,7 +14,6 @@ mod config;
 mod decode;
 pub mod defaults;
 pub mod disruption;
-mod earlier_releases;
 mod entries;
 mod entry;
 mod etcd_arguments;
@@ -36,11 +35,8 @@ mod wanted;
 pub mod yaml;
 
 pub use self::decode::validate;
-pub use self::earlier_releases::{
-    DocumentRules, depends_on_status, document_rules, dormancy, parse, preview_secret,
-};
 pub use self::entries::{
-    Edit, Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot,
+    Edit, Entries, Preview, admit, entries, patch, preview_secret, read, secrets, wait_for_boot,
 };
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
@@ -49,6 +45,7 @@ pub use self::plan::{
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::index::RecordIndex;
+pub use self::record::migrate::had_other_meaning;
 pub use self::record::{
     assumed_record, is_from_patch, is_newer, is_of, is_secret, left_behind, on_record, remembered,
     undecryptable,
@@ -57,6 +54,6 @@ pub use self::risk::{
     Class, Effect, Risk, Sensitivity, guarded_paths, is_only_image, risk, risk_of_replacing,
 };
 pub use self::wanted::{
-    Change, Difference, ParsedPatch, SharedWanted, Wanted, changes, differences, due, governing,
-    inherit, is_held, retries, wanted,
+    Change, Difference, ParsedPatch, SharedWanted, Wanted, changes, differences, dormancy, due,
+    governing, inherit, is_held, retries, wanted,
 };

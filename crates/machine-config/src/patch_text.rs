@@ -58,8 +58,10 @@ pub enum PatchError {
         "the patch is inactive because an earlier release of Ichor stored it without applying it"
     )]
     Dormant,
-    /// An earlier release found the patch unusable, so nobody expects it to be applied.
-    #[error("the patch is inactive because an earlier release of Ichor could not use it")]
+    /// An earlier release found the patch unusable, or read it differently.
+    #[error(
+        "the patch is inactive because an earlier release of Ichor rejected it or read it differently"
+    )]
     RejectedEarlier,
     /// The parser panicked.
     #[error("internal error while parsing the patch. Check the agent's log")]

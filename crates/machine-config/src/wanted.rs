@@ -11,10 +11,7 @@ use crate::forms::{Component, Form, Placed, order_deletions};
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
-use crate::{
-    Entries, Entry, boot, document_rules, dormancy, is_of, is_sealed, on_record, parse, shown,
-    title,
-};
+use crate::{Entries, Entry, boot, entries, is_of, is_sealed, on_record, shown, title};
 
 /// A patch and its parsed entries.
 #[derive(Debug)]
@@ -30,7 +27,7 @@ impl ParsedPatch {
     pub fn new(patch: TalosConfigPatch) -> Self {
         let entries = match (dormancy(&patch), &patch.spec.patch_from) {
             (Some(why), _) => Err(why),
-            (None, None) => parse(&patch.spec.patch, document_rules(&patch), None),
+            (None, None) => entries(&patch.spec.patch),
             (None, Some(_)) => Err(PatchError::Secret(
                 "the patch is stored in a Secret, which only the agent reads".to_owned(),
             )),
@@ -79,6 +76,15 @@ impl ParsedPatch {
     pub(crate) fn name(&self) -> &str {
         self.patch.metadata.name.as_deref().unwrap_or_default()
     }
+}
+
+/// Why `patch` sets nothing until its spec changes, if the migration has made the patch inactive.
+pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
+    Some(if patch.inactive()?.never_applied {
+        PatchError::Dormant
+    } else {
+        PatchError::RejectedEarlier
+    })
 }
 
 /// The value that patches set for each entry, in its recorded form, and the last of these patches.

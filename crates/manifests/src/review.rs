@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ichor_api::operation::RESTORE_REFUSAL;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_k8s::json::text;
 use ichor_machine_config::schema::suggest;
@@ -16,6 +17,8 @@ use crate::{InvalidRules, rules};
 
 /// The namespace of manifests that name none, unless all others name the same one.
 const NAMESPACE: &str = "ichor-clusters";
+
+const RESTORE: &str = "/spec/etcdRestore";
 
 /// Decoded objects, with their defaults and namespace.
 #[derive(Debug, Default)]
@@ -134,6 +137,9 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
         }
         let old = stored.get(&key).and_then(Option::as_ref);
         let mut problems = reviewer.validate(old, &mut object);
+        if old.is_none() && object.pointer(RESTORE).is_some() {
+            problems.push(Problem::new(Severity::Refused, RESTORE, RESTORE_REFUSAL));
+        }
         if !is_refused(&problems) && !is_encrypted(&object) && review.after.insert(&object) {
             problems.extend(reviewer.denial(old, Some(&object)));
             accepted.insert(key.clone(), object);

@@ -37,8 +37,6 @@ pub struct Change {
     pub automatic: bool,
     /// A user chose the machines and their order.
     pub named: bool,
-    /// An earlier release began the change, so the change can block its undo.
-    pub predates_undo: bool,
     /// Set if a user has run `kubectl ichor start`. The change keeps its purpose.
     pub start: Option<Started>,
 }

@@ -54,7 +54,6 @@ impl Fleet {
         let change = &self.change;
         match gate.rule(self.purpose(at)) {
             _ if change.is_waived(gate) => false,
-            _ if gate == Gate::Pods && change.predates_undo => true,
             Rule::Waits | Rule::UnlessFixed => true,
             Rule::Passes => false,
             Rule::IfAutomatic | Rule::IfAutomaticUnlessFix => change.automatic,
@@ -91,7 +90,7 @@ impl Fleet {
             (Kind::Kubernetes(new), _, Some(old)) => {
                 new != old && minor(new).eq(minor(old)) && damaged.state != State::Skipped
             }
-            (Kind::Rollback, Some(_), _) if !change.predates_undo => {
+            (Kind::Rollback, Some(_), _) => {
                 if damaged.is_rolled_back {
                     // Any later loss may be the rollback's own.
                     record.losses.iter().all(|l| l.since <= record.changed_at)

@@ -89,7 +89,6 @@ pub fn observe(record: &mut Recovery, repository: &str, response: Response, now:
     attribute(record);
 }
 
-/// A released client cannot decode a new [`LossKind`], so these have the closest existing one.
 pub(crate) fn losses(record: &Recovery, now: &Time) -> impl Iterator<Item = Loss> {
     let lost = record.registries.iter().filter(|probe| probe.lost);
     lost.map(|probe| {
@@ -99,6 +98,6 @@ pub(crate) fn losses(record: &Recovery, now: &Time) -> impl Iterator<Item = Loss
             probe.settings,
             probe.error.as_deref().unwrap_or_default()
         );
-        record.lose(LossKind::NodeCondition, &probe.repository, &message, now)
+        record.lose(LossKind::ImagePull, &probe.repository, &message, now)
     })
 }

@@ -13,7 +13,6 @@ pub mod drain;
 pub mod etcd;
 pub mod evacuation;
 mod evaluate;
-pub mod legacy;
 pub mod membership;
 pub mod mode;
 pub mod nodes;

@@ -31,12 +31,12 @@ pub fn endpoint(pod: &Pod) -> Option<PodEndpoint> {
     } else {
         DNS_PORT
     };
-    let mut endpoint = PodEndpoint::default();
-    endpoint.namespace = metadata.namespace.clone()?;
-    endpoint.name = metadata.name.clone()?;
-    node_of(pod)?.clone_into(&mut endpoint.node);
-    endpoint.address = SocketAddr::new(status.pod_ip.as_ref()?.parse().ok()?, port).to_string();
-    Some(endpoint)
+    Some(PodEndpoint {
+        namespace: metadata.namespace.clone()?,
+        name: metadata.name.clone()?,
+        node: node_of(pod)?.to_owned(),
+        address: SocketAddr::new(status.pod_ip.as_ref()?.parse().ok()?, port).to_string(),
+    })
 }
 
 /// Those of the `reachable` pods to which a connection from the Node `source` enters or leaves the

@@ -75,18 +75,16 @@ pub(crate) fn names_of(node: &Node) -> impl Iterator<Item = &String> {
     node.metadata.name.iter().chain(node.labels().get(HOSTNAME))
 }
 
+/// The term of the volume's node affinity, if there is exactly one.
+pub(crate) fn sole_term(volume: &PersistentVolume) -> Option<&NodeSelectorTerm> {
+    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
+    let terms = &affinity.required.as_ref()?.node_selector_terms;
+    terms.first().filter(|_| terms.len() == 1)
+}
+
 /// The Node to which `volume` is tied, if there is exactly one.
 pub(crate) fn sole_node<'n>(volume: &PersistentVolume, nodes: &'n [Node]) -> Option<&'n Node> {
-    let required = volume
-        .spec
-        .as_ref()?
-        .node_affinity
-        .as_ref()?
-        .required
-        .as_ref()?;
-    let [term] = &required.node_selector_terms[..] else {
-        return None;
-    };
+    let term = sole_term(volume)?;
     let all = term
         .match_fields
         .iter()

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 
+use crate::affinity::sole_term;
 use crate::stores::{STORES, Store};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,17 +85,7 @@ pub(crate) fn unwatched(volume: &PersistentVolume) -> Option<&str> {
 
 /// Whether the volume selects one Node, as opposed to several or to a zone.
 fn is_pinned(volume: &PersistentVolume) -> Option<bool> {
-    let required = volume
-        .spec
-        .as_ref()?
-        .node_affinity
-        .as_ref()?
-        .required
-        .as_ref()?;
-    let [term] = &required.node_selector_terms[..] else {
-        return None;
-    };
-    let mut all = term.match_expressions.iter().flatten();
+    let mut all = sole_term(volume)?.match_expressions.iter().flatten();
     Some(all.any(|own| {
         (own.key.contains("node") || own.key.contains("host"))
             && matches!(own.values.as_deref(), Some([_]))

@@ -79,8 +79,6 @@ pub struct Seen {
     pub others: Vec<Assessment>,
     /// How to get the data onto other machines.
     pub evacuations: Vec<Evacuation>,
-    /// Whether a Longhorn volume was located by its shards.
-    pub has_shards: bool,
 }
 
 impl Seen {

@@ -2,7 +2,6 @@
 
 use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
 use ichor_api::{TalosCluster, TalosOperation};
-use ichor_rules::legacy::Capability;
 
 use crate::Recovery;
 
@@ -21,16 +20,12 @@ impl Recovery {
             .flat_map(|list| list.split(','))
             .map(str::trim)
             .collect();
-        let passes = |capability: Capability| match operation {
-            Some(operation) => capability.applies_to(operation),
-            None => capability.applies_to_patches(cluster),
-        };
         self.problems.retain(|problem| {
             let is_named = problem
                 .object
                 .as_deref()
                 .is_some_and(|name| ignored.contains(&name));
-            !(is_waived || is_named || problem.harmless_with.is_some_and(passes))
+            !(is_waived || is_named)
         });
     }
 }

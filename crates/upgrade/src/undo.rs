@@ -1,6 +1,6 @@
 //! Plans the undo of an upgrade: what each machine returns to, what stays, and how the spec changes.
 //!
-//! `undo`, `rollback --revert` and the advice of `why` all call [`plan`].
+//! `undo` and the advice of `why` both call [`plan`].
 
 mod kubernetes;
 mod talos;
@@ -381,13 +381,9 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Plans the undo of `subject`. With `follows_spec`, the other component returns too if its version
+/// Plans the undo of `subject`. The other component returns too if its version
 /// in the spec is lower, as after the revert of a commit that raised both.
-pub fn plan<'a>(
-    facts: &Facts<'a>,
-    subject: Subject<'a>,
-    follows_spec: bool,
-) -> Result<Undo, Refusal> {
+pub fn plan<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Result<Undo, Refusal> {
     let own = match subject {
         Subject::Change(change) => Some(component(change).ok_or(Refusal::IsReturn)?),
         Subject::Spec => None,
@@ -402,9 +398,7 @@ pub fn plan<'a>(
         let part = if is_own {
             Some(facts.part(component, subject)?)
         } else {
-            let reverted = facts
-                .reverted(component)
-                .filter(|_| follows_spec && !is_withdrawal);
+            let reverted = facts.reverted(component).filter(|_| !is_withdrawal);
             reverted.and_then(|other| facts.part(component, Subject::Change(other)).ok())
         };
         is_withdrawal &= part.as_ref().is_none_or(|part| !part.has_reached_machines);

@@ -17,7 +17,7 @@ jobs:
       - name: Install the plugin
         env:
           # Use the version of your agent.
-          VERSION: v0.3.0
+          VERSION: v0.4.0
         run: |
           curl --fail --silent --show-error --location \
             "https://github.com/maesh-dev/ichor/releases/download/$VERSION/kubectl-ichor_linux_amd64.tar.gz" |

@@ -29,9 +29,7 @@ pub struct Batch<'a> {
     pub overridden: bool,
     /// Whether an approval first removes the machine's old etcd member.
     pub replace_member: bool,
-    /// Whether a deletion skips the settle time.
-    pub now: bool,
-    /// Whether a deletion also passes the schedule.
+    /// Whether a deletion passes the settle time and the schedule.
     pub start: bool,
     /// Whether an approval also waits for its pull request, and follows the join.
     pub watch: bool,
@@ -46,7 +44,6 @@ impl<'a> Batch<'a> {
             yes,
             overridden: false,
             replace_member: false,
-            now: false,
             start: false,
             watch: false,
         }
@@ -69,7 +66,7 @@ pub async fn run_until(
     let action = batch.action;
     output::only(io.output, &output::CHANGES, words(action).command)?;
     let (mut code, mut approved) = (exit::DONE, Vec::new());
-    crate::actions::write::flow::check_now(batch.now, batch.start, batch.overridden)?;
+    crate::actions::write::flow::check_start(batch.start, batch.overridden)?;
     if batch.names.len() > 1 {
         preflight(session, batch).await?;
     }
@@ -101,7 +98,6 @@ pub async fn run_until(
         };
         let mut call = Call {
             start: start.as_ref().filter(|_| is_last),
-            now: batch.now,
             joining: known.as_deref().map(|fingerprint| Joining {
                 fingerprint,
                 member,
@@ -182,7 +178,6 @@ pub async fn preflight(session: &Session, batch: Batch<'_>) -> Result<(), Error>
             .map_or(name.as_str(), |m| name_of(&m.metadata));
         let mut call = Call {
             override_asked: batch.overridden,
-            now: batch.now,
             ..Call::new(session, batch.action, name)
         };
         if let (Action::Approve, Some(machine)) = (batch.action, &machine)

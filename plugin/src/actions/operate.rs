@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::submit;
-use crate::client::agent::Feature;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::plan::selection::Selection;
@@ -75,9 +74,7 @@ pub async fn run(
     let machines = selection.machines(session, selection.reboot()).await?;
     let request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
     if args.wait_for_storage {
-        Feature::WaitForStorage
-            .require_in(session, &request.spec.cluster_ref.name)
-            .await?;
+        crate::client::resources::check_agent(session, &request.spec.cluster_ref.name).await?;
     }
     let this = Operate {
         session,

@@ -102,20 +102,8 @@ pub async fn set_paused(
     }
     let Words { command, done, .. } = words(action);
     let patch = json!({"spec": {"rollout": {"paused": paused.then_some(true)}}});
-    if cluster.rollout().paused != paused
-        && resources::patch(session, cluster, patch)
-            .await?
-            .rollout()
-            .paused
-            != paused
-        && !session.is_dry()
-    {
-        return Err(Error::failed(format!(
-                "failed to {command} TalosCluster {name}: the API server did not store spec.rollout.paused"
-            )).note(format!(
-                "Check that the CRDs are current:\n  kubectl ichor doctor{}",
-                session.given.flags()
-            )));
+    if cluster.rollout().paused != paused {
+        resources::patch(session, cluster, patch).await?;
     }
     let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
     audit::done(session, command, cluster, &line, io).await?;

@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
 use ichor_api::{ConditionStatus, TalosMachine, names};
-use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
 use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
-use crate::client::access;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -119,33 +118,16 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// Cancels removals.
-pub async fn cancel(
-    session: &Session,
-    args: &RemovalRequest,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    access::preflight_each(
+/// Cancels the removal of the machine `name`.
+pub async fn cancel(session: &Session, name: String, io: &mut Io<'_>) -> Result<u8, Error> {
+    let remove = Remove {
         session,
-        "talosmachines",
-        "patch",
-        args.machines
-            .iter()
-            .skip(1)
-            .map(std::string::String::as_str),
-    )
-    .await?;
-    for name in &args.machines {
-        let remove = Remove {
-            session,
-            args,
-            name: name.clone(),
-            accepted: Vec::new(),
-            overridden: false,
-        };
-        remove.cancel(io).await?;
-    }
-    Ok(exit::DONE)
+        args: &RemovalRequest::default(),
+        name,
+        accepted: Vec::new(),
+        overridden: false,
+    };
+    remove.cancel(io).await
 }
 
 impl Remove<'_> {
@@ -437,30 +419,16 @@ impl Remove<'_> {
         (!self.accepted.is_empty()).then_some((names::ACCEPT_DATA_LOSS, claims))
     }
 
-    /// How to delete a TalosMachine that has no cluster, and no removal to cancel.
-    async fn orphan_advice(&self, machine: &TalosMachine, io: &Io<'_>) -> Option<String> {
-        if machine.is_being_deleted() {
-            return None;
-        }
-        let around = Objects::around(self.session, machine).await;
-        let (group, format) = (around.group(machine), self.session.format(io));
-        let advice = advice::blocked(BlockedReason::ClusterMissing, machine, &group, &format);
-        let lines: Vec<_> = advice.lines().collect();
-        group.is_orphaned().then(|| lines.join("\n"))
-    }
-
     async fn cancel(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let read = resources::machine(self.session, &self.name).await;
         self.session.tell(io);
         let machine = read?;
-        let orphan_advice = self.orphan_advice(&machine, io).await;
         let judge = |m: &TalosMachine| {
             let name = name_of(&m.metadata);
             if !m.is_being_deleted() {
                 return Err(Error::failed(format!(
                     "{name} is not being removed, so there is nothing to cancel"
-                ))
-                .note(orphan_advice.clone().unwrap_or_default()));
+                )));
             }
             if m.is_past_leave() {
                 return Err(Error::refused(too_late(m, self.session)));

@@ -59,7 +59,7 @@ pub async fn ignored_checks(
     if !is_asked || cluster.rollout().health_checks.is_empty() {
         return Ok(Ignored::None);
     }
-    start::require(session, cluster, "talosoperations", "").await?;
+    start::require(session, "talosoperations", "").await?;
     let (digests, lines) = start::failing_checks(cluster);
     if digests.is_empty() {
         io.out_lines(["The health checks that fail when the rollback begins are ignored."]);

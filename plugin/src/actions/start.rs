@@ -12,7 +12,6 @@ use ichor_text::printable;
 use kube::api::ObjectMeta;
 
 use crate::client::access;
-use crate::client::agent::Feature;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -125,7 +124,7 @@ impl WithPatch {
             resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await?;
         let cluster = &patch.spec.cluster_ref.name;
         let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
-        require(session, &scope.cluster, "talosclusters", cluster).await?;
+        require(session, "talosclusters", cluster).await?;
         scope.check()?;
         let others: Vec<_> = scope
             .pending()
@@ -203,13 +202,7 @@ pub fn check_unpaused(operation: &TalosOperation) -> Result<(), Error> {
 }
 
 /// Fails unless the caller may store a marker on this object, and the agent would act on it.
-pub async fn require(
-    session: &Session,
-    cluster: &TalosCluster,
-    resource: &'static str,
-    name: &str,
-) -> Result<(), Error> {
-    Feature::Start.require(session, cluster).await?;
+pub async fn require(session: &Session, resource: &'static str, name: &str) -> Result<(), Error> {
     let review = access::override_of(session, resource, name);
     access::require(session, &review, &["override", "patch"]).await
 }

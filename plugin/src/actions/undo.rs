@@ -1,14 +1,15 @@
-//! Takes back one change, for `undo` and `rollback --revert`.
+//! Takes back one change.
 
 pub mod patch;
 pub mod select;
 pub mod upgrade;
 
-use ichor_api::history::TalosHistoryStatus;
+use ichor_api::history::{ChangeRecord, TalosHistoryStatus};
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_text::printable;
-use ichor_upgrade::undo::Facts;
+use ichor_upgrade::undo::{Facts, component, inferred};
 
 use super::audit::{AuditRecord, GitOpsReport};
 use crate::client::objects::Objects;
@@ -61,6 +62,8 @@ pub struct Scene {
     pub operations: Vec<TalosOperation>,
     pub patches: Vec<TalosConfigPatch>,
     pub history: TalosHistoryStatus,
+    /// The Talos upgrade that the machines remember, if the history has none.
+    pub unrecorded: Option<ChangeRecord>,
 }
 
 impl Scene {
@@ -94,7 +97,13 @@ impl Scene {
                 .patches
                 .iter()
                 .filter(|p| p.spec.cluster_ref.name == group.name);
+            let mut upgrades = history
+                .changes
+                .iter()
+                .filter(|c| component(c) == Some(Component::Talos));
+            let is_recorded = upgrades.any(|upgrade| !upgrade.machines.is_empty());
             Some(Self {
+                unrecorded: inferred(&group.machines).filter(|_| !is_recorded),
                 cluster: group.cluster?.clone(),
                 machines,
                 operations: group.operations.iter().copied().cloned().collect(),

@@ -167,6 +167,9 @@ fn select<'a>(
     let is_held = matters.iter().any(|matter| matter.is_held(group))
         || group.held().iter().any(|work| work.name == name);
     matters.extend(findings::restore_hold(group).filter(|_| is_held));
+    let hold = group.cluster.and_then(|cluster| cluster.migration_hold());
+    let is_listed = hold.is_some_and(|hold| hold.held.iter().any(|work| work.name == name));
+    matters.extend(findings::migration_hold(group).filter(|_| is_listed));
     matters.extend(agent);
     matters
 }

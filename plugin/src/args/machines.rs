@@ -31,7 +31,7 @@ pub struct MachinesArg {
 #[derive(Args, Clone, Debug)]
 pub struct WipeFlags {
     /// If the request is blocked, queue it. It continues automatically once it is safe
-    #[arg(long, alias = "wait")]
+    #[arg(long)]
     pub queue: bool,
     /// Accept losing the data of these PersistentVolumeClaims, each as NAMESPACE/NAME. --yes does not accept that
     #[arg(long, value_name = "CLAIMS", value_delimiter = ',')]
@@ -83,7 +83,7 @@ pub struct SelectionArgs {
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OperateArgs {
     /// Queue the operation if it is blocked. It starts automatically once it is safe
-    #[arg(long, alias = "wait")]
+    #[arg(long)]
     pub queue: bool,
     /// Wait until replicated storage is healthy, as a reboot of several machines always does. Implies --queue
     #[arg(long)]
@@ -91,7 +91,7 @@ pub struct OperateArgs {
     /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
     ///
     /// Also allows booting an image that an unfinished upgrade has installed
-    #[arg(long, alias = "override")]
+    #[arg(long, visible_alias = "override")]
     pub allow_downtime: bool,
     #[command(flatten)]
     pub follow: WatchFlag,

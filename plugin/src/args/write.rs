@@ -26,7 +26,7 @@ impl WriteFlags {
     }
 }
 
-/// For the commands whose bare `--dry-run` was released as a server dry run.
+/// For the commands whose bare `--dry-run` is a server dry run.
 pub fn on_server(flag: clap::Arg) -> clap::Arg {
     flag.default_missing_value("server")
         .help("Change nothing. MODE is server (if omitted), client or none")
@@ -49,9 +49,6 @@ pub struct OverrideFlag {
 /// How soon an overridden patch reaches the machines.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct UrgencyFlags {
-    /// With --override, skip the settle time
-    #[arg(long, hide = true)]
-    pub now: bool,
     /// With --override, pass the settle time, the maintenance windows and spec.rollout.paused
     #[arg(long)]
     pub start: bool,

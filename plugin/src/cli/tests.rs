@@ -9,7 +9,6 @@ use super::*;
 use crate::args::machines::MachineArg;
 use crate::args::parse::{parse_machine, parse_machine_or_node};
 use crate::client::flags::parse_timeout;
-use crate::client::session::DryRun;
 use crate::commands::drain::DrainArgs;
 use crate::commands::plan::{PlanAction, PlanArgs};
 use crate::commands::resume::{Target, parse_resume_target};
@@ -146,13 +145,13 @@ fn boolean_flags_accept_true_and_false() {
         parsed(Cli::command(), args)
     };
     let remove = |line: &str| match parse(line).unwrap().command {
-        Command::Remove(args) => (args.wipe.write.yes, args.wipe.queue, args.cancel),
+        Command::Remove(args) => (args.wipe.write.yes, args.wipe.queue),
         other => panic!("{other:?}"),
     };
-    assert_eq!(remove("x remove cp-1 --yes --wait"), (true, true, false));
+    assert_eq!(remove("x remove cp-1 --yes --queue"), (true, true));
     assert_eq!(
-        remove("x remove --yes=true --wait=false cp-1"),
-        (true, false, false)
+        remove("x remove --yes=true --queue=false cp-1"),
+        (true, false)
     );
     let insecure = |line| parse(line).unwrap().connection.insecure_skip_tls_verify;
     assert!(insecure("x --insecure-skip-tls-verify=true status"));
@@ -183,40 +182,22 @@ fn usage_follows_how_the_program_was_called() {
 }
 
 #[test]
-fn cancel_conflicts_with_wait_and_override() {
-    assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel", "--wait"]).is_err());
-    assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel"]).is_ok());
-    let cli = Cli::try_parse_from(["x", "remove", "cp-1", "--dry-run"]).unwrap();
-    let Command::Remove(remove) = cli.command else {
-        panic!()
-    };
-    assert_eq!(remove.wipe.write.dry_run, DryRun::Client);
-    assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel", "--override"]).is_err());
-}
-
-#[test]
-fn shorthands_and_aliases_are_accepted() {
+fn shorthands_are_accepted() {
     let parse = |line: &str| Cli::try_parse_from(line.split(' ')).map(|cli| cli.command);
-    for line in [
-        "x plan cp-2",
-        "x plan remove tm/cp-2",
-        "x plan -n a remove node/cp-2",
-    ] {
-        let Ok(Command::Plan(PlanArgs { action, machine })) = parse(line) else {
+    for line in ["x plan remove tm/cp-2", "x plan -n a remove node/cp-2"] {
+        let Ok(Command::Plan(PlanArgs {
+            action: PlanAction::Remove(MachineArg { machine }),
+        })) = parse(line)
+        else {
             panic!("{line}")
         };
-        let planned = match action {
-            Some(PlanAction::Remove(MachineArg { machine })) => Some(machine),
-            _ => machine,
-        };
-        assert_eq!(planned.as_deref(), Some("cp-2"), "{line}");
+        assert_eq!(machine, "cp-2", "{line}");
     }
     assert!(parse("x plan").is_err());
     assert!(matches!(
         parse("x drain cp-2"),
         Ok(Command::Drain(DrainArgs { name: Some(_), .. }))
     ));
-    assert!(matches!(parse("x delete a b"), Ok(Command::Remove(r)) if r.machines.len() == 2));
     for help in ["x help", "x help remove", "x --version"] {
         assert_eq!(parse(help).unwrap_err().exit_code(), 0, "{help}");
     }

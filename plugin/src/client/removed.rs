@@ -39,7 +39,7 @@ impl Removal<'_> {
                 " The machine was reset and has not come back online. Power it on to reuse it."
             }
             RemovalOutcome::TakenBack => " The removal was canceled.",
-            RemovalOutcome::Wiped | RemovalOutcome::NotWiped => "",
+            RemovalOutcome::Wiped | RemovalOutcome::NotWiped | RemovalOutcome::Unknown => "",
         };
         let outcome = record.outcome.as_str();
         format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")

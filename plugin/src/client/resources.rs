@@ -130,7 +130,7 @@ pub async fn clusters(
     let query = selecting("metadata.name", name);
     let clusters = list::<LightCluster, TalosCluster>(session, namespace, &query).await?;
     for cluster in &clusters {
-        session.check_agent(cluster);
+        session.check_agent(cluster)?;
     }
     Ok(clusters)
 }
@@ -243,8 +243,14 @@ pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Erro
 /// The TalosCluster called `name`.
 pub async fn cluster(session: &Session, name: &str) -> Result<TalosCluster, Error> {
     let cluster = object(session, "talosclusters", "TalosCluster", name).await?;
-    session.check_agent(&cluster);
+    session.check_agent(&cluster)?;
     Ok(cluster)
+}
+
+/// Refuses an agent that is too old, for a command that needs no permission to read the cluster.
+pub async fn check_agent(session: &Session, name: &str) -> Result<(), Error> {
+    let read = object(session, "talosclusters", "TalosCluster", name).await;
+    read.map_or(Ok(()), |cluster| session.check_agent(&cluster))
 }
 
 /// The TalosCluster `name`, or else the only one in the namespace. `command` is for the hint.

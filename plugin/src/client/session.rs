@@ -57,6 +57,9 @@ impl DryRun {
     }
 }
 
+/// The previous minor version, whose agent acts on every request of this plugin.
+const OLDEST_AGENT: &str = "0.3.0";
+
 /// The verbosity at which every request is logged, as in kubectl.
 const SHOW_REQUESTS: u8 = 6;
 
@@ -97,6 +100,8 @@ pub struct Session {
     pub limit: Option<Duration>,
     /// Applies to every write of the session.
     pub(crate) dry_run: DryRun,
+    /// Whether the command changes something, unless it is a dry run.
+    pub(crate) writes: bool,
     journal: Arc<Mutex<Journal>>,
 }
 
@@ -153,6 +158,7 @@ impl Session {
             env: Env::default(),
             limit: timeout.0,
             dry_run: DryRun::None,
+            writes: false,
             journal,
         }
     }
@@ -360,22 +366,29 @@ impl Session {
         self.journal().warn(text);
     }
 
-    /// Warns once if the agent that wrote the status of `cluster` is newer than the plugin.
-    pub fn check_agent(&self, cluster: &TalosCluster) {
-        let agent = cluster
-            .status
-            .as_ref()
-            .and_then(|status| status.agent_version.as_deref());
-        let versions =
-            [agent.unwrap_or_default(), env!("CARGO_PKG_VERSION")].map(str::parse::<Version>);
-        if let [Ok(agent), Ok(plugin)] = versions
-            && agent > plugin
-        {
-            self.journal().warn(format!(
+    /// Compares the plugin with the agent that wrote the status of `cluster`. Warns once if that agent
+    /// is newer, and refuses a command that writes if that agent is too old to act on every request.
+    pub fn check_agent(&self, cluster: &TalosCluster) -> Result<(), Error> {
+        let Some(status) = cluster.status.as_ref().filter(|s| !s.conditions.is_empty()) else {
+            return Ok(());
+        };
+        let text = status.agent_version.as_deref().unwrap_or("0.1.0");
+        let versions = [text, OLDEST_AGENT, env!("CARGO_PKG_VERSION")].map(str::parse::<Version>);
+        match versions {
+            [Ok(agent), _, Ok(plugin)] if agent > plugin => self.warn(format!(
                 "the Ichor agent ({agent}) is newer than this plugin ({plugin}), so the results may be wrong or incomplete. To upgrade the plugin: {}",
-super::location::upgrade()
-            ));
+                super::location::upgrade()
+            )),
+            [Ok(agent), Ok(oldest), _] if self.writes && agent.minor() < oldest.minor() => {
+                let error = Error::refused(format!(
+                    "nothing was changed, because the Ichor agent ({agent}) could ignore the request. This plugin needs {oldest} or later."
+                ));
+                let compare = Command::new("kubectl ichor version");
+                return Err(error.hint("Upgrade the agent. To compare the versions:", compare));
+            }
+            _ => {}
         }
+        Ok(())
     }
 
     /// How many responses have confirmed that an agent received an override.

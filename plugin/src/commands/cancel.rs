@@ -8,7 +8,7 @@ use ichor_text::{abridged, printable};
 use serde_json::json;
 
 use crate::actions::changes::{self, Change, Filter, Work};
-use crate::actions::remove::{self, RemovalRequest};
+use crate::actions::remove;
 use crate::actions::update::update;
 use crate::actions::write::flow::Call;
 use crate::actions::{audit, upgrade};
@@ -61,14 +61,7 @@ pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Resul
         _ if asks && !io.confirm(&question) => Err(Error::declined()),
         Work::Operation(own) => operation(session, &own, io).await,
         Work::Join(own) => Box::pin(join(session, &own, args, io)).await,
-        Work::Removal => {
-            let args = RemovalRequest {
-                machines: vec![change.name],
-                yes: true,
-                ..RemovalRequest::default()
-            };
-            Box::pin(remove::cancel(session, &args, io)).await
-        }
+        Work::Removal => Box::pin(remove::cancel(session, change.name, io)).await,
     }
 }
 

@@ -144,7 +144,6 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         let storage = crate::plan::storage::read(session, own).await;
         if let Ok(stores) = evidence.storage.insert(storage) {
             stores.waive(own, None);
-            stores.problems.retain(|p| p.harmless_with.is_none());
         }
     }
     Ok(Found {

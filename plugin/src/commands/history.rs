@@ -28,12 +28,6 @@ pub struct HistoryArgs {
     /// Omit the changes that ended more than this long ago, such as 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_period)]
     pub since: Option<i64>,
-    /// Include unfinished changes in JSON and YAML. The table always has them
-    #[arg(long)]
-    pub unfinished: bool,
-    /// Include every type of change in JSON and YAML, such as ImageChange. The table always has them
-    #[arg(long)]
-    pub all_types: bool,
     /// Include all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
@@ -100,18 +94,13 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
         .and_then(|named| machine_named(named, &machines));
     let mut entries = report::entries(&clusters, &operations, &timelines);
     entries.retain(|entry| {
+        let has_ended = entry.state == State::Done || entry.finished_at.is_some();
         let is_recent = |since: i64| {
             entry
                 .finished_at
                 .is_some_and(|end| seconds_between(end, format.clock.now) <= since)
         };
-        let is_in_period = match entry.state {
-            State::Done => args.since.is_none_or(is_recent),
-            _ if entry.finished_at.is_some() => args.since.is_none_or(is_recent),
-            _ => args.unfinished || form.is_none(),
-        };
-        is_in_period
-            && (args.all_types || form.is_none() || entry.has_released_type())
+        (!has_ended || args.since.is_none_or(is_recent))
             && (args.name.is_none()
                 || args
                     .name
@@ -140,7 +129,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
     Ok(exit::DONE)
 }
 
-/// Continues without a list that is forbidden, or that an older installation does not serve.
+/// Continues without a list that is forbidden.
 fn optional<T>(
     listed: Result<T, Error>,
     kinds: &str,
@@ -154,7 +143,6 @@ fn optional<T>(
             ));
             Ok(None)
         }
-        Err(error) if error.is_not_found() => Ok(None),
         listed => listed.map(Some),
     }
 }

@@ -30,16 +30,11 @@ use crate::view::render;
 /// Changes nothing.
 #[derive(Args, Clone, Debug)]
 #[command(
-    subcommand_negates_reqs = true,
-    override_usage = "kubectl ichor plan <COMMAND>",
     after_help = examples!("plan upgrade --talos v1.14.1", "plan remove cp-1 -o wide", "plan reboot --role worker")
 )]
 pub struct PlanArgs {
     #[command(subcommand)]
-    pub action: Option<PlanAction>,
-    /// A TalosMachine, by name, Node or address
-    #[arg(value_name = "MACHINE", required = true, hide = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
-    pub machine: Option<String>,
+    pub action: PlanAction,
 }
 
 /// What can be planned.
@@ -73,10 +68,7 @@ pub enum PlanAction {
 pub async fn run(session: &Session, args: &PlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::TABLES, "plan")?;
     let (format, wide) = (session.format(io), io.output == Some(Output::Wide));
-    let default = PlanAction::Remove(MachineArg {
-        machine: args.machine.clone().unwrap_or_default(),
-    });
-    let (machine, action) = match args.action.as_ref().unwrap_or(&default) {
+    let (machine, action) = match &args.action {
         PlanAction::Remove(MachineArg { machine }) => (machine, None),
         PlanAction::Upgrade(args) => {
             return Box::pin(upgrade(session, args, io)).await;
@@ -151,9 +143,12 @@ pub async fn upgrade(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) ->
         Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
         _ => io.out_lines(preview.lines(io.output == Some(Output::Wide))),
     }
-    Ok(if preview.is_blocked() || !preview.obstacles.is_empty() {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
+    let has_failure = preview.waits.iter().any(|wait| wait.is_failure);
+    Ok(
+        if preview.is_blocked() || !preview.obstacles.is_empty() || has_failure {
+            exit::WAIT
+        } else {
+            exit::DONE
+        },
+    )
 }

@@ -16,16 +16,12 @@ use crate::ui::io::Io;
 /// Drain machines, remove them from the cluster and wipe them
 #[derive(Args, Clone, Debug)]
 #[command(
-    alias = "delete",
     after_help = examples!("remove cp-1 -w", "remove cp-1 --dry-run")
 )]
 pub struct RemoveArgs {
     /// Names of TalosMachines. Node names are accepted except with --yes
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<String>,
-    /// Cancel a removal that has not reached an irreversible step
-    #[arg(long, hide = true, conflicts_with_all = ["queue", "override_"])]
-    pub cancel: bool,
     #[command(flatten)]
     pub wipe: WipeFlags,
     #[command(flatten)]
@@ -34,8 +30,5 @@ pub struct RemoveArgs {
 
 pub async fn run(session: &Session, args: &RemoveArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let request = args.wipe.request(args.machines.clone(), Afterward::Deleted);
-    if args.cancel {
-        return remove::cancel(session, &request, io).await;
-    }
     remove::run(session, &request, args.git.override_, io).await
 }

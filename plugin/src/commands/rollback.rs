@@ -1,7 +1,5 @@
 //! `kubectl ichor rollback`: returns machines to the Talos image before their last upgrade.
 
-mod revert;
-
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
@@ -47,13 +45,8 @@ pub struct RollbackArgs {
     /// TalosMachines, by name, Node or address
     ///
     /// A TalosCluster or its last upgrade selects all of its upgraded machines
-    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "revert"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<crate::client::kinds::Named>,
-    /// Undo the last Talos upgrade on every machine, and set the spec back, as undo does
-    ///
-    /// Opens a pull request if the cluster is managed from Git
-    #[arg(long, conflicts_with_all = ["role", "selector"])]
-    pub revert: bool,
     /// Pass the health checks that fail now
     #[arg(long)]
     pub ignore_checks: bool,
@@ -74,20 +67,6 @@ pub struct RollbackArgs {
     pub write: WriteFlags,
 }
 
-impl RollbackArgs {
-    /// Converts to the selection that `reboot` uses.
-    pub fn selection(&self) -> SelectionArgs {
-        SelectionArgs {
-            machines: self.machines.iter().map(|own| own.name.clone()).collect(),
-            all: self.all || self.revert,
-            pending: false,
-            role: self.role.clone(),
-            selector: self.selector.clone(),
-            scope: self.scope.clone(),
-        }
-    }
-}
-
 const HOLD: &str = "An upgrade to the current image stops if it is still running. Automatic upgrades are then held until the target version changes or you resume them.";
 
 /// Lists the machines and their images, asks for confirmation, and requests the operation.
@@ -100,7 +79,14 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
             "a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes",
         ));
     }
-    let mut selection = args.selection();
+    let mut selection = SelectionArgs {
+        machines: args.machines.iter().map(|m| m.name.clone()).collect(),
+        all: args.all,
+        pending: false,
+        role: args.role.clone(),
+        selector: args.selector.clone(),
+        scope: args.scope.clone(),
+    };
     let whole = Box::pin(named_cluster(session, args)).await?;
     if whole.is_some() {
         (selection.machines, selection.all, selection.scope.of) = (Vec::new(), true, whole);
@@ -110,9 +96,6 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    if args.revert {
-        return Box::pin(revert::run(session, &cluster, &machines, args, io)).await;
-    }
     let all = resources::machines(
         session,
         Some(&session.namespace),
@@ -203,8 +186,7 @@ async fn named_cluster(session: &Session, args: &RollbackArgs) -> Result<Option<
             let mut history = cluster.upgrade_history().iter();
             let last =
                 history.rfind(|record| record.component == Component::Talos && record.to.is_some());
-            let is_revertible = args.revert && own.spec.upgrade.is_some() && own.installs_talos();
-            if !is_revertible && last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
+            if last.map(|record| &record.uid) != own.metadata.uid.as_ref() {
                 return Err(Error::refused(format!(
                     "cannot roll back TalosOperation {}, because it is not the cluster's last Talos upgrade",
                     name_of(&own.metadata)

@@ -64,11 +64,11 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     let mut listed = Vec::new();
     if let Some(operation) = operation {
         check_unpaused(operation)?;
-        start::require(session, cluster, "talosoperations", &change.name).await?;
+        start::require(session, "talosoperations", &change.name).await?;
         listed.extend(describe(operation, &change.title, scope));
     }
     if !patches.is_empty() {
-        start::require(session, cluster, "talosclusters", name).await?;
+        start::require(session, "talosclusters", name).await?;
         listed.extend(describe_patches(&patches, scope, operation.is_some()));
     }
     io.out_lines(&listed);

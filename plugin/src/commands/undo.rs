@@ -6,8 +6,7 @@ use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord, GitOpsReport};
 use crate::actions::undo::select::{self, Chosen};
-use crate::actions::undo::upgrade::{self, Only};
-use crate::actions::undo::{Done, Options, Scene, patch};
+use crate::actions::undo::{Done, Options, Scene, patch, upgrade};
 use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_undo_target;
 use crate::args::examples;
@@ -30,7 +29,7 @@ use crate::view::undo::Report;
 pub struct UndoArgs {
     /// The TalosOperation of an upgrade, even if it was deleted, tcp/NAME or tcl/NAME. Defaults to the newest change
     ///
-    /// tcl/NAME stands for a target in the spec that no operation has begun to apply
+    /// tcl/NAME stands for a target in the spec that no operation has begun to apply, and talos-VERSION for a Talos upgrade that the history lacks
     #[arg(value_name = "CHANGE", value_parser = parse_undo_target, add = ArgValueCompleter::new(complete_undo_target))]
     pub change: Option<Named>,
     /// Pass the health checks that fail now
@@ -86,7 +85,7 @@ pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<
     let done = match chosen {
         Chosen::Patch(name) => Box::pin(patch::run(session, scene, name, options, io)).await,
         Chosen::Upgrade(change) => {
-            Box::pin(upgrade::run(session, scene, change, Only::All, options, io)).await
+            Box::pin(upgrade::run(session, scene, change, options, io)).await
         }
     };
     io.output = form;

@@ -221,8 +221,11 @@ impl Rendered<'_> {
         if pairs.iter().all(|(own, wanted)| own == wanted) {
             return Ok(Some(value));
         }
+        let may_match = |(pattern, name): &(&String, &String)| {
+            wildcard(pattern).is_ok_and(|glob| glob.is_match(name))
+        };
         match variables {
-            Some(variables) if pairs.iter().all(|(own, wanted)| wildcard(own, wanted)) => {
+            Some(variables) if pairs.iter().all(may_match) => {
                 let file = self
                     .origin(&value)
                     .unwrap_or_else(|| self.source.directory());

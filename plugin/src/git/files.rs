@@ -67,7 +67,7 @@ impl Checkout {
                 ignore.add(prefix, &self.text(&format!("{prefix}.sourceignore"))?);
             }
             ignore.add("", &source.ignore);
-            index.files.retain(|file| !ignore.excludes(file));
+            ignore.filter(&mut index.files);
         }
         Ok(index)
     }

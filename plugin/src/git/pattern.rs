@@ -3,74 +3,26 @@
 //! Git's own matching does not fit: unlike Git, Flux can re-include a file whose parent directory
 //! is excluded, and its documentation relies on that.
 
-/// Bounds the work for a pattern with many `{a,b}` groups.
-const ALTERNATIVES: usize = 1024;
+use std::collections::BTreeSet;
 
-/// Matches `*`, `?`, `[a-z]` and `\`. A `*` also matches `/`.
-pub(super) fn wildcard(pattern: &str, text: &str) -> bool {
-    let (mut pattern, mut text) = (pattern, text.chars());
-    let mut star = None;
-    loop {
-        if let Some(rest) = pattern.strip_prefix('*') {
-            pattern = rest;
-            star = Some((rest, text.clone()));
-            continue;
-        }
-        let Some(character) = text.next() else {
-            return pattern.is_empty();
-        };
-        if let Some(rest) = consume(pattern, character) {
-            pattern = rest;
-        } else if let Some((rest, skipped)) = &mut star {
-            skipped.next();
-            (pattern, text) = (*rest, skipped.clone());
-        } else {
-            return false;
-        }
-    }
+use globset::{GlobBuilder, GlobSet};
+
+/// Compiles a pattern of Argo CD, in which `*` also matches `/`, and `**` means the same.
+pub(super) fn wildcard(pattern: &str) -> Result<GlobSet, globset::Error> {
+    let pattern = pattern.replace("**", "*");
+    let mut glob = GlobBuilder::new(&pattern);
+    GlobSet::new([glob.backslash_escape(true).empty_alternates(true).build()?])
 }
 
-/// The rest of `pattern`, if its first element matches `character`.
-fn consume(pattern: &str, character: char) -> Option<&str> {
-    if let Some(class) = pattern.strip_prefix('[') {
-        let (class, rest) = class.split_once(']')?;
-        let negated = class.strip_prefix(['!', '^']);
-        let class: Vec<char> = negated.unwrap_or(class).chars().collect();
-        let (mut class, mut found) = (class.as_slice(), false);
-        while let [low, '-', high, more @ ..] | [low @ high, more @ ..] = class {
-            found |= (*low..=*high).contains(&character);
-            class = more;
-        }
-        return (found == negated.is_none()).then_some(rest);
-    }
-    let literal = pattern.strip_prefix('\\').unwrap_or(pattern);
-    pattern
-        .strip_prefix('?')
-        .or(literal.strip_prefix(character))
-}
-
-/// Expands `{a,b}` groups. Returns `None` if there are too many combinations.
-pub(super) fn alternatives(pattern: &str) -> Option<Vec<String>> {
-    let (mut pending, mut done) = (vec![pattern.to_owned()], Vec::new());
-    while let Some(pattern) = pending.pop() {
-        if let Some((before, rest)) = pattern.rsplit_once('{')
-            && let Some((group, after)) = rest.split_once('}')
-        {
-            let choices = group.split(',').take(ALTERNATIVES + 1);
-            pending.extend(choices.map(|choice| format!("{before}{choice}{after}")));
-        } else {
-            done.push(pattern);
-        }
-        if pending.len() + done.len() > ALTERNATIVES {
-            return None;
-        }
-    }
-    Some(done)
-}
-
-/// The rules of `.sourceignore` files and `spec.ignore`, each with its directory.
+/// The rules of `.sourceignore` files and `spec.ignore`.
 #[derive(Debug, Default)]
-pub(super) struct Ignore(Vec<(String, String)>);
+pub(super) struct Ignore(Vec<Rule>);
+
+#[derive(Debug)]
+struct Rule {
+    files: GlobSet,
+    excludes: bool,
+}
 
 /// The manifest-like files that Flux excludes when a source has no rules of its own.
 const DEFAULTS: [&str; 12] = [
@@ -93,43 +45,51 @@ impl Ignore {
     pub fn add(&mut self, prefix: &str, text: &str) {
         let lines = text.lines().map(str::trim_end);
         let rules = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        self.0
-            .extend(rules.map(|rule| (prefix.to_owned(), rule.to_owned())));
+        self.0.extend(rules.map(|rule| Rule::new(prefix, rule)));
     }
 
-    pub fn excludes(&self, file: &str) -> bool {
+    /// Removes the excluded files.
+    pub fn filter(mut self, files: &mut BTreeSet<String>) {
         if self.0.is_empty() {
-            return DEFAULTS.iter().any(|rule| rule_matches(rule, file));
+            self.add("", &DEFAULTS.join("\n"));
         }
-        let last = self.0.iter().rfind(|(prefix, rule)| {
-            let rule = rule.strip_prefix('!').unwrap_or(rule);
-            file.strip_prefix(prefix.as_str())
-                .is_some_and(|file| rule_matches(rule, file))
-        });
-        last.is_some_and(|(_, rule)| !rule.starts_with('!'))
+        let last = |file: &String| self.0.iter().rfind(|rule| rule.files.is_match(file));
+        files.retain(|file| last(file).is_none_or(|rule| !rule.excludes));
     }
 }
 
-/// Whether a rule matches the file or one of its parent directories.
-fn rule_matches(rule: &str, file: &str) -> bool {
-    let mut names: Vec<&str> = file.split('/').collect();
-    if rule.ends_with('/') {
-        names.pop();
+impl Rule {
+    /// A rule matches a file or one of its parent directories. An invalid rule matches nothing.
+    fn new(prefix: &str, line: &str) -> Self {
+        let rule = line.strip_prefix('!').unwrap_or(line);
+        // A final `**/` matches the same directories as `*/`.
+        let rule = rule
+            .strip_suffix("**/")
+            .map_or(rule.to_owned(), |start| format!("{start}*/"));
+        // Unlike globs, ignore rules have no `{a,b}` groups.
+        let path = rule
+            .trim_end_matches('/')
+            .replace('{', "[{]")
+            .replace('}', "[}]");
+        let depth = if path.contains('/') { "" } else { "**/" };
+        let path = format!(
+            "{}{depth}{}",
+            globset::escape(prefix),
+            path.trim_start_matches('/')
+        );
+        let patterns = [
+            Some(format!("{path}/**/*")),
+            (!rule.ends_with('/')).then_some(path),
+        ];
+        let globs = patterns.iter().flatten().flat_map(|pattern| {
+            let mut glob = GlobBuilder::new(pattern);
+            glob.backslash_escape(true).literal_separator(true).build()
+        });
+        Self {
+            files: GlobSet::new(globs).unwrap_or_default(),
+            excludes: !line.starts_with('!'),
+        }
     }
-    let rule = rule.trim_end_matches('/');
-    if !rule.contains('/') {
-        return names.iter().any(|name| wildcard(rule, name));
-    }
-    // The numbers of leading names that the rule so far can match, in ascending order.
-    let mut reached = vec![0];
-    for part in rule.split('/').filter(|part| !part.is_empty()) {
-        let fits = |at: &usize| names.get(*at).is_some_and(|name| wildcard(part, name));
-        reached = match reached.first().copied() {
-            Some(first) if part == "**" => (first..names.len()).collect(),
-            _ => reached.into_iter().filter(fits).map(|at| at + 1).collect(),
-        };
-    }
-    !reached.is_empty()
 }
 
 #[cfg(test)]
@@ -149,19 +109,31 @@ mod tests {
             ("a/**/[^n]*l", "a/ml.yaml", "a/n.yaml"),
             ("a/*.yaml", "a/m.yaml", "a/b/m.yaml"),
             ("\\!a", "!a", "a"),
+            ("{a,b}", "{a,b}", "a"),
+            ("a/**/", "a/b/c/m.yaml", "a/m.yaml"),
+            ("a/**", "a/b/m.yaml", "b/a/m.yaml"),
         ] {
             let mut ignore = Ignore::default();
             ignore.add("", rules);
-            assert!(
-                ignore.excludes(excluded) && !ignore.excludes(kept),
-                "{rules}"
-            );
+            let mut files = [excluded, kept].map(str::to_owned).into();
+            ignore.filter(&mut files);
+            assert_eq!(Vec::from_iter(files), [kept], "{rules}");
         }
     }
 
     #[test]
-    fn groups_expand_within_a_bound() {
-        assert_eq!(alternatives("*.{yaml,yml}").unwrap(), ["*.yml", "*.yaml"]);
-        assert_eq!(alternatives(&"{a,b}".repeat(40)), None);
+    fn a_star_of_argo_cd_also_matches_a_slash() {
+        for (pattern, matching, other) in [
+            ("*.{yaml,yml}", "a/m.yml", "m.json"),
+            ("**/m.yaml", "a/b/m.yaml", "m.yaml"),
+            ("{a/,}m[0-3].y?ml", "m2.yaml", "b/m2.yaml"),
+            (&"{a,b}".repeat(40), &"ab".repeat(20), "ab"),
+        ] {
+            let glob = wildcard(pattern).unwrap();
+            assert!(
+                glob.is_match(matching) && !glob.is_match(other),
+                "{pattern}"
+            );
+        }
     }
 }

@@ -15,7 +15,6 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::workloads::outline;
 use ichor_rules::drain::{DrainPolicy, Operator, budgets_of, controller};
-use ichor_rules::legacy::Capability;
 use ichor_rules::nodes::foreign_worker;
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage as local_data;
@@ -97,9 +96,7 @@ pub async fn plan_in(
         kept(&reader, machine, node.as_deref().filter(|_| !reboot)),
     );
     let (mut seen, mut unseen) = seen?;
-    seen.is_dead = !reboot
-        && judge::is_dead(machine)
-        && Capability::LeaveUnreadyPods.applies_to_drain(machine);
+    seen.is_dead = !reboot && judge::is_dead(machine);
     let mut kept = kept?;
     if judge::is_dead(machine) || machine.consents(names::JOIN_AGAIN) {
         kept.excuse_pools();

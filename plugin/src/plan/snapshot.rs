@@ -40,7 +40,8 @@ impl Snapshot {
             Box::pin(reader.list(&session.namespace, Some(&of_cluster))),
             Box::pin(lock(session, name)),
         );
-        let cluster = cluster?.inspect(|cluster| session.check_agent(cluster));
+        let cluster = cluster?;
+        cluster.iter().try_for_each(|c| session.check_agent(c))?;
         Ok(Self {
             cluster,
             machines: machines?,

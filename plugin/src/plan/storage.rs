@@ -23,8 +23,7 @@ pub async fn warning(session: &Session, machine: &TalosMachine) -> Option<String
         Recovery::read(&reader).await.ok()
     };
     let recovery = tokio::time::timeout(TIMEOUT, Box::pin(read)).await.ok()??;
-    let mut problems = recovery.beyond(node_of(machine).as_deref());
-    problems.retain(|problem| problem.harmless_with.is_none());
+    let problems = recovery.beyond(node_of(machine).as_deref());
     (!problems.is_empty()).then(|| {
         format!("Warning: volumes may go offline, because {}. A reboot or shutdown of one machine waits for storage only with --wait-for-storage.", Problem::list(&problems))
     })

@@ -8,6 +8,7 @@ pub mod obstacles;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::READY;
+use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -50,7 +51,7 @@ pub struct Preview {
     /// Where the upgrade would stop if the cluster stayed as it is. These do not prevent setting the versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub obstacles: Vec<Obstacle>,
-    /// Everything that the next machine would wait for. These do not change the exit code.
+    /// Everything that the next machine would wait for. Only a loss or a failing health check changes the exit code.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Obstacle>,
     /// The pause or the window among them.
@@ -85,6 +86,9 @@ pub struct Obstacle {
     pub machine: Option<String>,
     /// The cause.
     pub message: String,
+    /// Whether this is a wait for a loss or a failing health check.
+    #[serde(skip)]
+    pub is_failure: bool,
 }
 
 impl Obstacle {
@@ -93,19 +97,17 @@ impl Obstacle {
             reason: reason.as_str(),
             machine: machine.map(str::to_owned),
             message,
+            is_failure: false,
         }
-    }
-
-    /// The released form of a wait in `notes`.
-    pub fn warning(&self) -> String {
-        let cause = self.message.trim_start_matches("waiting for ");
-        format!("Warning: the upgrade would wait for {cause}")
     }
 }
 
 impl From<&Wait> for Obstacle {
     fn from(wait: &Wait) -> Self {
-        Self::new(wait.reason(), None, wait.to_string())
+        Self {
+            is_failure: matches!(wait.gate(), Gate::Losses | Gate::HealthChecks),
+            ..Self::new(wait.reason(), None, wait.to_string())
+        }
     }
 }
 
@@ -114,7 +116,7 @@ impl From<&Wait> for Obstacle {
 pub enum ApiInterruption {
     /// The cluster has one control plane.
     SoleControlPlane,
-    /// `spec.rollout.moveVirtualIP` is not set.
+    /// `spec.rollout.moveVirtualIP` is false.
     HandoverDisabled,
     /// Ichor cannot move the cluster's virtual IP.
     HandoverUnsupported,
@@ -183,8 +185,6 @@ impl Preview {
         } else if wait.gate() == Gate::Pause && matches!(self.closed, Some(Closed::Paused(_))) {
             // The pause of the cluster also holds its operation.
             return;
-        } else if matches!(wait.gate(), Gate::Losses | Gate::HealthChecks) {
-            self.notes.push(Obstacle::from(wait).warning());
         }
         self.waits.push(wait.into());
     }
@@ -275,6 +275,9 @@ fn holds(
         cluster
             .restore_hold()
             .map(|_| "etcd may have been restored"),
+        cluster
+            .holds_upgrade_after_migration()
+            .then_some(HOLD_CAUSE),
         hold.map(|hold| hold.message.as_str()),
     ];
     let mut holds: Vec<_> = causes

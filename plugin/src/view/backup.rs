@@ -64,7 +64,7 @@ pub fn size(bytes: i64) -> String {
 pub fn progress(operation: &TalosOperation) -> String {
     let state = match operation.phase() {
         OperationPhase::Pending | OperationPhase::Paused => "queued",
-        OperationPhase::Running => "in progress",
+        OperationPhase::Running | OperationPhase::Unknown => "in progress",
         OperationPhase::Complete => "done",
         OperationPhase::Failed => "FAILED",
     };

@@ -142,7 +142,7 @@ pub fn title(change: &ChangeRecord) -> String {
         ChangeType::Restore if is_certain => "etcd restore".to_owned(),
         ChangeType::Restore => "possible etcd restore".to_owned(),
         ChangeType::Override => format!("override of {name}"),
-        _ => format!("{} {name}", change.kind),
+        ChangeType::Unknown => format!("{} {name}", change.kind),
     }
 }
 
@@ -157,6 +157,6 @@ pub fn exception(change: &ChangeRecord) -> Option<&'static str> {
         ChangeResult::Abandoned => "abandoned",
         ChangeResult::NotSeenAgain => "not seen again",
         ChangeResult::NotWiped => "not wiped",
-        _ => "result unknown",
+        ChangeResult::Unknown => "result unknown",
     })
 }

@@ -66,8 +66,7 @@ impl Preview {
             )
         }];
         let is_new = |wait: &&Obstacle| {
-            self.notes.contains(&wait.warning())
-                || self.obstacles.iter().all(|o| o.reason != wait.reason)
+            wait.is_failure || self.obstacles.iter().all(|o| o.reason != wait.reason)
         };
         let obstacles = self
             .obstacles
@@ -101,8 +100,7 @@ impl Preview {
             lines.extend(interrupted.iter().map(|line| format!("  {line}")));
         }
         lines.extend((!self.notes.is_empty()).then(String::new));
-        let is_new = |note: &&String| self.waits.iter().all(|wait| wait.warning() != **note);
-        lines.extend(off.iter().chain(&self.notes).filter(is_new).cloned());
+        lines.extend(off.iter().chain(&self.notes).cloned());
         escaped(lines)
     }
 

@@ -26,7 +26,8 @@ fn report(cluster: &Cluster, words: &str) -> Value {
 fn history_lists_a_scheduled_backup_as_automatic() {
     let cluster = Cluster::start();
     configure(&cluster);
-    let entry = &report(&cluster, "history")[0];
+    let entries = report(&cluster, "history");
+    let entry = entries.as_array().unwrap().last().unwrap();
     assert_eq!(entry["key"], KEY);
     assert_eq!(entry["requestedBy"], "system:ichor:automatic");
     let table = ichor(&cluster, "history -o wide").out;

@@ -113,6 +113,17 @@ impl Repository {
 }
 
 #[test]
+fn a_restore_is_refused_unless_git_already_has_it() {
+    let repository = Repository::new();
+    let restore = "apiVersion: ichor.maesh.dev/v1alpha1\nkind: TalosOperation\nmetadata: {name: old}\nspec:\n  clusterRef: {name: demo}\n  etcdRestore: {machineRef: {name: cp-1}, source: {file: a.db}}\n";
+    repository.write("restore.yaml", restore);
+    let refused = repository.check("--from HEAD");
+    assert_prints(&refused, 4, &["spec.etcdRestore is not supported"]);
+    repository.commit();
+    assert_prints(&repository.check("--from HEAD"), 0, &[]);
+}
+
+#[test]
 fn the_examples_pass_once_they_have_a_key() {
     for setup in ["argocd", "flux", "single-node"] {
         let directory = examples().join(setup).join("talos/demo");

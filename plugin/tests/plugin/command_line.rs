@@ -97,19 +97,21 @@ fn status_shows_an_operation() {
 }
 
 #[test]
-fn added_names_do_the_same_as_the_released_ones() {
-    for (added, released) in [
-        ("config delete-patch p1", "delete-patch p1"),
-        ("config reapply w-1", "config apply w-1"),
+fn both_spellings_of_an_override_do_the_same() {
+    for (first, second) in [
+        (
+            "config delete-patch p1 --override",
+            "override delete-patch p1",
+        ),
         ("reboot w-1 --allow-downtime", "reboot w-1 --override"),
     ] {
-        let [added, released] = [added, released].map(|words| {
+        let [first, second] = [first, second].map(|words| {
             let cluster = Cluster::start();
             let out = cluster.exits(0, words).out;
             (out, cluster.writes(), cluster.created()["spec"].take())
         });
-        assert!(!added.0.is_empty());
-        assert_eq!(added, released);
+        assert!(!first.0.is_empty());
+        assert_eq!(first, second);
     }
 }
 

@@ -215,7 +215,7 @@ fn blocked_removal_writes_nothing_without_wait() {
     assert!(ran.out.starts_with("Not yet: "), "{}", ran.out);
     let next = "\n  kubectl ichor add NAME --address ADDRESS --role controlplane --of demo";
     assert!(ran.err.contains(next), "{}", ran.err);
-    server.exits(0, "remove cp-1 --yes --wait");
+    server.exits(0, "remove cp-1 --yes --queue");
     assert!(deleted(&server));
 }
 
@@ -225,7 +225,7 @@ fn refused_removal_writes_nothing_even_with_wait() {
     for key in ["tm/cp-2", "tm/cp-3", "tm/cp-4"] {
         server.remove(key);
     }
-    server.exits(3, "remove cp-1 --yes --wait");
+    server.exits(3, "remove cp-1 --yes --queue");
     assert!(server.writes().is_empty());
 }
 
@@ -319,12 +319,12 @@ fn left() -> Value {
 fn removal_can_be_canceled_until_the_machine_leaves_etcd() {
     let server = demo();
     assert_eq!(
-        ichor(&server, "remove cp-1 --cancel").code,
+        ichor(&server, "cancel cp-1").code,
         1,
         "it is not being removed"
     );
     removing(&server, &json!({"removal": {"step": "Drain"}}));
-    server.exits(0, "remove cp-1 --cancel");
+    server.exits(0, "cancel cp-1");
     assert_eq!(
         server.get("tm/cp-1")["metadata"]["annotations"]["ichor.maesh.dev/cancel-removal"],
         "true"
@@ -335,12 +335,12 @@ fn removal_can_be_canceled_until_the_machine_leaves_etcd() {
         &json!({"intent": {"step": "LeaveEtcd", "operation": "o", "instance": "i", "deadline": "2026-01-02T00:00:00Z"}}),
     );
     // Request the cancellation now. Otherwise the agent would retry the step before a user could.
-    let ran = server.exits(0, "remove cp-1 --cancel");
+    let ran = server.exits(0, "cancel cp-1");
     assert!(ran.err.contains("step LeaveEtcd"), "{}", ran.err);
     assert_eq!(server.writes().len(), 1);
     let server = demo();
     removing(&server, &left());
-    let ran = server.exits(3, "remove cp-1 --cancel");
+    let ran = server.exits(3, "cancel cp-1");
     assert!(ran.err.contains("step Reset"), "{}", ran.err);
     assert!(server.writes().is_empty());
 }
@@ -350,7 +350,7 @@ fn cancel_detects_a_concurrent_etcd_leave() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     server.race("PATCH", 1, "tm/cp-1", json!({"status": left()}));
-    server.exits(3, "remove cp-1 --cancel");
+    server.exits(3, "cancel cp-1");
     assert_eq!(server.writes().len(), 1);
 }
 
@@ -373,7 +373,7 @@ fn removal_status_reports_a_machine_released_without_a_wipe() {
     let server = demo();
     let released = json!({"machine": "cp-0", "hardwareUUID": "u"});
     server.patch_status(DEMO, json!({"notWiped": [released]}));
-    let ran = server.exits(0, "removal status cp-0");
+    let ran = server.exits(0, "status cp-0");
     insta::assert_snapshot!(ran.out);
 }
 
@@ -426,7 +426,6 @@ fn usage_errors_exit_2() {
         "nonsense",
         "plan remove",
         "plan remove cp-1 -o name",
-        "remove cp-1 --cancel --wait",
         "status --request-timeout x",
         "status --as-uid 1",
     ] {
@@ -537,7 +536,7 @@ fn watching_a_removal_ends_when_the_machine_is_deleted() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Finish"}}));
     delete_when_watched(&server);
-    let ran = server.exits(0, "removal status cp-1 -w");
+    let ran = server.exits(0, "status cp-1 -w");
     insta::assert_snapshot!(ran.out);
     assert!(!ran.out.contains('\x1b'), "no escapes on a pipe");
 }
@@ -548,8 +547,9 @@ fn watch_distinguishes_canceled_from_completed_removals() {
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     let mut last = server.get("tm/cp-1");
     last["metadata"]["annotations"]["ichor.maesh.dev/cancel-removal"] = json!("true");
+    server.exits(0, "cancel cp-1");
     delete_when_watched(&server);
-    let ran = server.exits(0, "remove cp-1 --cancel --watch");
+    let ran = server.exits(0, "status cp-1 -w");
     insta::assert_snapshot!(ran.out);
     server.api.put(last);
     delete_when_watched(&server);
@@ -561,7 +561,7 @@ fn missing_watch_permission_is_reported() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     forbid(&server, "watch=true");
-    let ran = server.exits(3, "removal status cp-1 -w");
+    let ran = server.exits(3, "status cp-1 -w");
     assert!(
         ran.err.contains("watch talosmachines") && ran.err.contains("--user=eve"),
         "{}",

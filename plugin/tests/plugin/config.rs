@@ -218,39 +218,6 @@ fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
 }
 
 #[test]
-fn the_plan_of_an_unchanged_patch_keeps_its_meaning_from_an_earlier_release() {
-    let cluster = Cluster::start();
-    let text = "machine: {sysctls: {a: b}}\n---\n{apiVersion: v1alpha1, kind: SysfsConfig}";
-    cluster.patch_spec(P1, json!({"patch": text}));
-    let ready = || {
-        json!({"status": {"conditions": [{
-            "type": "Ready", "status": "True", "reason": "Applied", "message": "1 machines run with it",
-            "observedGeneration": cluster.get(P1)["metadata"]["generation"], "lastTransitionTime": "2026-01-01T00:00:00Z",
-        }]}})
-    };
-    cluster.patch(P1, ready());
-    record(&cluster);
-    let mut patch = cluster.get(P1);
-    assert_eq!(planned(&cluster, &patch, "action")[1], json!(["Unchanged"]));
-    patch["spec"]["priority"] = json!(7);
-    assert!(plan(&cluster, 0, patch, "").out.contains("SysfsConfig"));
-
-    let source = json!({"secretKeyRef": {"name": "s", "key": "k"}});
-    cluster.patch_spec(P1, json!({"patch": null, "patchFrom": source}));
-    cluster.patch(P1, ready());
-    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"k": text}});
-    let mut patch = cluster.get(P1);
-    let shows_document = |patch: &Value| {
-        let out = plan(&cluster, 0, format!("{secret}\n---\n{patch}"), "").out;
-        assert!(out.contains("machine.sysctls"), "{out}");
-        out.contains("SysfsConfig")
-    };
-    assert!(!shows_document(&patch));
-    patch["spec"]["priority"] = json!(7);
-    assert!(shows_document(&patch));
-}
-
-#[test]
 fn the_plan_warns_that_a_component_can_wait_for_a_new_file() {
     let cluster = Cluster::start();
     let kubelet = "kubelet: {extraArgs: {a: /var/a}}";

@@ -1,14 +1,13 @@
 //! Walks every command, and checks that all share one grammar.
 
 use clap::{Arg, Command};
-use ichor_fake_kubernetes::objects::object;
-use ichor_fake_kubernetes::resources::HISTORY;
+use ichor_fake_kubernetes::objects::condition;
 use kubectl_ichor::cli::{help, parsed};
 use serde_json::json;
 
 use crate::output_formats::CASES;
 use crate::reference::commands;
-use crate::support::{Cluster, ichor_env};
+use crate::support::{Cluster, ichor, ichor_env};
 
 /// Commands that write, but have no `--dry-run`.
 const NO_DRY_RUN: [(&str, &str); 6] = [
@@ -28,7 +27,7 @@ const NO_WATCH: [(&str, &str); 4] = [
     ("cancel", "stops work"),
 ];
 
-/// Commands whose bare `--dry-run` was released as a server dry run.
+/// Commands whose bare `--dry-run` is a server dry run.
 const ON_SERVER: [&str; 5] = [
     "approve",
     "reject",
@@ -38,12 +37,11 @@ const ON_SERVER: [&str; 5] = [
 ];
 
 /// Arguments that accept fewer spellings than others with their value name.
-const NARROWER: [(&str, &str); 3] = [
+const NARROWER: [(&str, &str); 2] = [
     (
         "config import: machine",
         "has no cluster in which to find a Node",
     ),
-    ("removal status: machine", "is an older spelling of status"),
     (": request_timeout", "is kubectl's flag, which has no days"),
 ];
 
@@ -63,6 +61,7 @@ fn mode(line: &str) -> String {
         parsed(help::command(), words.collect())
             .expect(line)
             .dry_run
+            .unwrap()
     )
 }
 
@@ -113,19 +112,8 @@ fn every_command_that_writes_has_the_shared_flags() {
 }
 
 #[test]
-fn a_separate_word_keeps_its_released_meaning() {
-    for command in [
-        "approve",
-        "reject",
-        "update-patch",
-        "config delete-patch",
-        "override approve",
-        "-n reboot approve --yes=true",
-    ] {
-        assert_eq!(mode(&format!("{command} --dry-run none x")), "None");
-        assert_eq!(mode(&format!("{command} x --dry-run none")), "None");
-        assert_eq!(mode(&format!("{command} --dry-run server x")), "Server");
-    }
+fn a_word_after_dry_run_is_a_name() {
+    assert_eq!(mode("approve --dry-run none"), "Server");
     for command in ["reboot", "start", "remove approve"] {
         assert_eq!(mode(&format!("{command} --dry-run none")), "Client");
     }
@@ -203,23 +191,28 @@ fn help_has_the_examples_and_flags_in_45_lines() {
 }
 
 #[test]
-fn a_request_that_the_agent_would_ignore_is_refused() {
-    for (version, line) in [
-        ("v0.1.0", "reboot w-1 --wait-for-storage"),
-        ("v0.1.0", "resume w-1 --accept-loss"),
-        ("v0.1.0", "delete-patch p1 --override --now"),
-        ("v0.2.0", "delete-patch p1 --override --start"),
-        ("v0.2.0", "start tcp/p1 -y"),
-    ] {
-        let cluster = Cluster::start();
-        cluster.patch_status("talosclusters/demo", json!({"agentVersion": version}));
-        assert!(cluster.exits(3, line).err.contains("too old"));
-        assert_eq!(cluster.writes(), [""; 0]);
-        if version == "v0.2.0" {
+fn only_writes_need_the_agent_of_the_previous_minor_version() {
+    for (version, code) in [(None, 3), (Some("v0.2.0"), 3), (Some("v0.3.0"), 0)] {
+        let start = || {
+            let cluster = Cluster::start();
+            let conditions = [condition("Ready", "True", "AllHealthy")];
+            let status = json!({"agentVersion": version, "conditions": conditions});
+            cluster.patch_status("talosclusters/demo", status);
             cluster
-                .api
-                .put(object(HISTORY, "demo", json!({"spec": {}})));
-            cluster.exits(0, line);
+        };
+        for line in [
+            "reboot w-1 --wait-for-storage",
+            "config delete-patch p1 --override --start",
+            "start tcp/p1 -y",
+            "pause tcl/demo",
+        ] {
+            let cluster = start();
+            let ran = cluster.exits(code, line);
+            assert_eq!(ran.err.contains("could ignore"), code == 3, "{ran:?}");
+            assert_eq!(cluster.writes().is_empty(), code == 3);
         }
+        let accepted = ichor(&start(), "resume w-1 --accept-loss");
+        assert_eq!(accepted.err.contains("could ignore"), code == 3);
+        start().exits(0, "status");
     }
 }

@@ -19,7 +19,6 @@ mod lifecycle;
 mod operations;
 mod output_formats;
 mod reference;
-mod released;
 mod replacing;
 mod report;
 mod rollouts;

@@ -280,6 +280,7 @@ fn an_older_plugin_warns_once_about_a_newer_agent() {
             "pause tcl/demo",
         ] {
             let cluster = cluster();
+            cluster.set_conditions(DEMO, &[["Ready", "True", "AllHealthy"]]);
             cluster.patch_status(DEMO, json!({"agentVersion": agent}));
             let ran = ichor(&cluster, words);
             assert_eq!(

@@ -51,7 +51,10 @@ fn the_prompts_to_join_and_to_resume_name_an_unhealthy_etcd() {
     let mut healthy = condition("Healthy", "False", "EtcdUnhealthy");
     healthy["message"] = json!("cp-3 is down");
     let hold = json!({"operation": "configuration-a", "cause": "c", "token": "t"});
-    cluster.patch_status(DEMO, json!({"conditions": [healthy], "rolloutHold": hold}));
+    cluster.patch_status(
+        DEMO,
+        json!({"agentVersion": "v0.3.0", "conditions": [healthy], "rolloutHold": hold}),
+    );
     for words in ["approve cp-new", "resume tcl/demo"] {
         let ran = ichor_asked(&cluster, words, Some("n"));
         let prompt = ran.err.split_once("[y/N]").unwrap().0;

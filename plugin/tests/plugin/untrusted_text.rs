@@ -126,9 +126,9 @@ fn objects_and_errors_add_no_control_characters_or_lines() {
     for name in hostile_names() {
         let server = cluster(&name, json!({}));
         for command in [
-            "plan cp-1",
-            "plan cp-1 -o wide",
-            "plan worker-1",
+            "plan remove cp-1",
+            "plan remove cp-1 -o wide",
+            "plan remove worker-1",
             "why",
             "why old",
             "why -o json",
@@ -152,7 +152,13 @@ fn objects_and_errors_add_no_control_characters_or_lines() {
         );
 
         server.always("", status(400, "BadRequest", &name));
-        for command in ["plan cp-1", "why", "status", "drain cp-1", "config diff"] {
+        for command in [
+            "plan remove cp-1",
+            "why",
+            "status",
+            "drain cp-1",
+            "config diff",
+        ] {
             assert_inert(&server, command);
         }
     }
@@ -185,7 +191,7 @@ fn a_pasted_command_passes_each_name_as_one_argument() {
             cluster(&name, json!({})),
             cluster(&name, json!({"maxUnavailable": 0})),
         );
-        for command in ["plan cp-1", "why worker-1"] {
+        for command in ["plan remove cp-1", "why worker-1"] {
             assert_eq!(
                 pasted(&other, command, "kubectl describe"),
                 ["describe", "pdb", &name, "-n", "shop"]

@@ -29,7 +29,7 @@ fn report(cluster: &Cluster, reason: UpgradeReason, upgrade: &Value) {
         DEMO,
         json!({
             "metadata": {"generation": 2}, "spec": {"talos": {"version": "v1.14.1"}},
-            "status": {"conditions": [condition], "upgrade": upgrade},
+            "status": {"agentVersion": "v0.3.0", "conditions": [condition], "upgrade": upgrade},
         }),
     );
 }
@@ -108,11 +108,17 @@ fn why_and_the_watch_report_every_reason_that_needs_action() {
         .filter(|r| r.needs_action() && **r != UpgradeReason::Restored)
     {
         report(&cluster, *reason, &json!({"talosVersion": "v1.13.9"}));
+        let hold =
+            json!({"since": "2026-01-01T00:00:00Z", "held": [{"kind": "Upgrade", "name": "demo"}]});
+        let hold = (*reason == UpgradeReason::IchorUpgraded).then_some(hold);
+        cluster.patch_status(DEMO, json!({"migrationHold": hold}));
         let item = &cluster.json(4, "why")["items"][0];
         assert_eq!(item["reason"], reason.as_str());
         assert!(item["advice"]["command"].is_string(), "{item}");
         cluster.exits(4, "upgrade -w");
     }
+    cluster.patch_status(DEMO, json!({"migrationHold": null}));
+    report(&cluster, UpgradeReason::UpgradeCanceled, &json!({}));
     let status = ichor(&cluster, "status").out;
     let lines: Vec<_> = status.lines().collect();
     assert!(
@@ -136,6 +142,7 @@ fn a_canceled_upgrade_is_listed_once_and_can_be_resumed() {
         }),
     );
     cluster.patch_status(DEMO, json!({"canceledRollouts": [{"operation": "o", "uid": "1", "canceledAt": at, "done": ["cp-1"]}]}));
+    cluster.remove("tcp/p1");
     let history = cluster.json(0, "history");
     assert_eq!(
         json!([

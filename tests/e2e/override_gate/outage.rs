@@ -65,32 +65,20 @@ fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletion
         );
 
         let is_deletion_confirmed = async || {
-            let mut own = patch.clone();
-            own["metadata"]["name"] = "by-hand".into();
-            let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(&file, own.to_string()).unwrap();
-            let ran = env
-                .kubectl_as("admin", &["create", "-f", file.path().to_str().unwrap()])
-                .await;
-            assert_eq!(ran.code, 0, "{ran:?}");
-            let delete = [
-                "delete-patch",
-                "by-hand",
-                "--override",
-                "--now",
-                "--yes",
-                "-o",
-                "json",
-            ];
+            let delete = "config delete-patch by-git --override --yes -o json";
+            let delete: Vec<_> = delete.split(' ').collect();
             json_of(&env.ichor("admin", &delete).await)["agentConfirmed"].clone()
         };
         assert_eq!(is_deletion_confirmed().await, false);
 
         agents.start_again(None).await.unwrap();
         agents.wait_ready(1, minute).await.unwrap();
+        env.git().sync().await.unwrap();
+        assert_eq!(is_deletion_confirmed().await, true);
+        env.git().sync().await.unwrap();
+        assert_eq!(env.kubectl_as("viewer", &get).await.code, 0);
         write(None);
         env.git().sync().await.unwrap();
         assert_eq!(env.kubectl_as("viewer", &get).await.code, 1);
-        assert_eq!(is_deletion_confirmed().await, true);
     });
 }

@@ -31,6 +31,7 @@ pub enum Needs {
     Approve,
     List,
     Agent,
+    Refused,
 }
 
 impl Needs {
@@ -42,6 +43,7 @@ impl Needs {
             Self::Approve => "`approve`",
             Self::List => "`list` on the checked objects",
             Self::Agent => "Being the agent",
+            Self::Refused => "Always refused",
         }
     }
 }

@@ -70,6 +70,7 @@ TalosCluster:
   - {field: resume, needs: override, values: [token]}
   - {field: resume-rollout, values: [token]}
   - {field: resume-upgrade, values: [token]}
+  - {field: resume-migration, values: [token]}
   - {field: skip-storage-wait, values: ["true"]}
   - {field: ignore-storage, values: [a/b]}
   - {field: start, needs: override, values: [token]}
@@ -111,11 +112,10 @@ TalosConfigPatch:
   - {field: spec.patchFrom, values: [{secretKeyRef: {name: a, key: b}}], with: {patch: null}}
   - {field: spec.priority, values: [1]}
   - {field: spec.target, values: [*role, *machines, *selector], with: {target: null}}
-  - {field: apply-now, needs: override, values: [token]}
 TalosOperation:
   - {field: spec.clusterRef, values: [{name: other}]}
   - field: spec.etcdRestore
-    needs: override
+    needs: refused
     with: &no-node {node: null}
     values:
       - {machineRef: {name: a}, skipHashCheck: true, source: {file: a}}

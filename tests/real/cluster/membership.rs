@@ -125,7 +125,7 @@ async fn remove_the_leaders_node(cluster: &Cluster) -> usize {
     let started = Instant::now();
     run(
         cluster,
-        &format!("kubectl ichor remove cp-{node} --yes --wait"),
+        &format!("kubectl ichor remove cp-{node} --yes --queue"),
     )
     .await;
     until_machines(
@@ -181,7 +181,7 @@ async fn lose_power(cluster: &Cluster, victim: usize) {
     until_machines(cluster, "the API to respond", 2 * MINUTE, |_| true).await;
     run(
         cluster,
-        &format!("kubectl ichor remove cp-{victim} --yes --wait"),
+        &format!("kubectl ichor remove cp-{victim} --yes --queue"),
     )
     .await;
     // An agent that does not detect dead connections waits for its watches to expire, after 290 s.

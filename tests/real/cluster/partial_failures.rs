@@ -82,7 +82,7 @@ fn a_wrong_rule_for_flannel_is_reverted_on_the_first_machine() {
         reverts_a_wrong_firewall_rule(cluster, 4789).await;
         run(cluster, "kubectl -n ichor-system scale deploy/ichor-agent --replicas=0
             kubectl -n ichor-system wait pods -l app.kubernetes.io/name=ichor-agent --for=delete --timeout=2m
-            kubectl ichor config delete-patch firewall --override --now --yes").await;
+            kubectl ichor config delete-patch firewall --override --start --yes").await;
     });
 }
 

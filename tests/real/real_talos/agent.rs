@@ -99,7 +99,7 @@ async fn play() {
         },
     )
     .await;
-    let ran = env.kubectl(&["ichor", "remove", "cp-4", "--cancel"]).await;
+    let ran = env.kubectl(&["ichor", "cancel", "cp-4"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     // The machine does not count as a voter until its object is recreated.
     let voter = |machine: &TalosMachine| {

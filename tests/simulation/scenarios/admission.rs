@@ -4,8 +4,7 @@ use ichor_api::names;
 use serde_json::{Value, json};
 
 use super::scenario;
-use crate::api::resources::{CLUSTER, OPERATION};
-use crate::clock;
+use crate::api::resources::OPERATION;
 use crate::world::Topology::Dedicated;
 use crate::world::World;
 
@@ -24,20 +23,11 @@ fn installer(world: &World) -> Value {
     json!({"upgrade": {"image": image, "target": {"machines": ["worker-1"]}}})
 }
 
-fn record_override(world: &World, verb: &str) {
-    let record = json!({"verb": verb, "kind": "TalosOperation", "name": "up", "user": "alice", "time": clock::stamp()});
-    let status = json!({"status": {"overrides": [record]}});
-    world.api.patch(CLUSTER, &world.cluster(), &status);
-}
-
 #[test]
 fn a_privileged_operation_without_a_record_changes_nothing() {
     scenario(Dedicated, async |world| {
         world.api.settings().records_admissions = false;
         world.edit_cluster(json!({"talos": {"version": world.machine("cp-1").system().version}}));
-        // An administrator created an earlier operation with the same name.
-        record_override(world, "create");
-        clock::seconds(2).await;
         let node =
             json!({"machineRef": {"name": "worker-1"}, "action": "Reboot", "override": true});
         let rollback = json!({"rollback": {"target": {"machines": ["worker-1"]}}});
@@ -63,11 +53,15 @@ fn a_privileged_operation_without_a_record_changes_nothing() {
 }
 
 #[test]
-fn what_the_previous_release_admitted_runs_and_history_names_the_user_if_known() {
+fn history_names_the_user_of_an_operation_if_the_webhook_has_recorded_one() {
     scenario(Dedicated, async |world| {
         world.api.settings().records_admissions = false;
         create(world, "up", &json!({}), installer(world));
-        record_override(world, "create");
+        world.edit(
+            OPERATION,
+            "up",
+            json!({"status": {"admission": {"machineUID": "", "requestedBy": "alice"}}}),
+        );
         assert!(world.end_of("up").await.starts_with("Complete"));
         let node = json!({"machineRef": {"name": "worker-2"}, "action": "Reboot"});
         world.create(OPERATION, "plain", json!({"node": node}));

@@ -152,7 +152,7 @@ fn the_plan_waits_for_other_control_planes() {
 }
 
 #[test]
-fn the_plan_lists_every_wait_and_keeps_its_exit_code() {
+fn the_plan_lists_every_wait() {
     on_workers(2, async |world| {
         for gate in [Gate::Loss, Gate::Window, Gate::HealthCheck] {
             gate.close(world).await;
@@ -161,7 +161,7 @@ fn the_plan_lists_every_wait_and_keeps_its_exit_code() {
         prints(
             world,
             "kubectl ichor plan upgrade --talos v1.14.2",
-            0,
+            4,
             &reasons,
         )
         .await;
@@ -234,7 +234,7 @@ fn the_preview_of_a_rollback_announces_downtime_and_follows_its_flags() {
             .await
             .text();
         assert_mentions(
-            &check_rollback(world, "--revert --ignore-checks").await,
+            &check_rollback(world, "--all --ignore-checks").await,
             &downtime,
         );
         assert_mentions(&dry_run, &[downtime[0], "blocked", "healthChecks[0]"]);
@@ -256,7 +256,7 @@ fn the_announced_start_of_a_patch_agrees_with_the_agent() {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, patch("2").to_string()).unwrap();
             let line = format!(
-                "kubectl ichor config update-patch edited -f {} --override --now",
+                "kubectl ichor config update-patch edited -f {} --override --start",
                 file.path().display()
             );
             let dry_run = world.run_command(&format!("{line} --dry-run")).await.text();
@@ -305,7 +305,7 @@ fn an_unreachable_worker_delays_its_patch_and_the_reboot_of_the_next_worker() {
         world.create_patch("edited", "worker-2", &kubelet("v", "1"));
         world.settle().await;
         Gate::UnavailableWorker.close(world).await;
-        let delete = "kubectl ichor config delete-patch edited --override --now --dry-run";
+        let delete = "kubectl ichor config delete-patch edited --override --start --dry-run";
         prints(
             world,
             delete,

@@ -6,7 +6,7 @@ use super::alerts::clears;
 use super::closed_window;
 use super::operations::next_operation;
 use super::steps::{free, holder, is_cordoned, on_workers, protect, without_workers};
-use crate::api::resources::{CLUSTER, OPERATION, PATCH};
+use crate::api::resources::{OPERATION, PATCH};
 use crate::clock;
 use crate::world::World;
 
@@ -100,23 +100,18 @@ fn an_upgrade_that_2a6af6d_paused_waits_for_a_resume() {
         world.machine("cp-1").break_image(Some("v1.36.4"));
         world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
         let paused = world.operation_with("ComponentNotReady").await;
-        // That release stored neither field.
-        let mut history = world.cluster()["status"]["upgrade"]["history"].clone();
-        history[0].as_object_mut().unwrap().remove("requestedBy");
-        world.edit(
-            CLUSTER,
-            "demo",
-            json!({"status": {"upgrade": {"history": history}}}),
-        );
+        world.stop_agents();
+        super::steps::unmark(world, 0);
         world.edit(
             OPERATION,
             paused.name(),
             json!({"status": {"rulesVersion": null}}),
         );
+        world.start_agents(crate::world::Resumed::ByAnotherPod);
         world.machine("cp-1").break_image(None);
         clock::minutes(5).await;
         assert_eq!(world.calls("ApplyConfiguration"), ["cp-1"]);
-        world.follow_advice("ComponentNotReady").await;
+        world.follow_advice("IchorUpgraded").await;
         world.settle().await;
     });
 }

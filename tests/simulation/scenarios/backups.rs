@@ -146,20 +146,14 @@ fn a_failed_upload_is_retried_before_the_next_scheduled_time() {
 fn an_operation_cannot_choose_a_destination_or_restore() {
     on_workers(0, async |world| {
         let place = json!({"s3": {"endpoint": "https://s3.invalid", "bucket": "backups", "key": "exported"}});
-        for (spec, replacement) in [
-            (
-                json!({"etcdSnapshot": {"destination": place}}),
-                "spec.backup",
-            ),
-            (
-                json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": place}}),
-                "kubectl ichor restore",
-            ),
-        ] {
-            let ended = run(world, spec).await;
-            assert_eq!(ended.reason("Failed"), "NotActedOn");
-            assert_mentions(text(&ended["status"]["message"]), &[replacement]);
-        }
+        let ended = run(world, json!({"etcdSnapshot": {"destination": place}})).await;
+        assert_eq!(ended.reason("Failed"), "NotActedOn");
+        assert_mentions(text(&ended["status"]["message"]), &["spec.backup"]);
+        // Admission refuses a new restore, but an earlier release may have stored one.
+        let restore = json!({"machineRef": {"name": "cp-1"}, "source": place});
+        world.create(OPERATION, "stored", json!({"etcdRestore": restore}));
+        let end = world.end_of("stored").await;
+        assert_mentions(&end, &["Failed", "kubectl ichor restore"]);
         world.edit_cluster(json!({"backup": null}));
         world
             .until(2, "the status is removed", || {

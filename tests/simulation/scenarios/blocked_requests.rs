@@ -59,7 +59,7 @@ fn a_shutdown_is_canceled_even_if_a_response_is_lost() {
             assert_eq!(created(world), before + 1, "{lost}");
         }
         end_request_faults(world);
-        for (flag, code) in [("--queue", 0), ("--wait", 0), ("-w", 130)] {
+        for (flag, code) in [("--queue", 0), ("-w", 130)] {
             let line = format!("kubectl ichor shutdown cp-2 {flag}");
             let limit = Some(std::time::Duration::from_mins(1));
             assert_eq!(world.run_for(&line, limit).await.code, code, "{flag}");

@@ -92,9 +92,7 @@ async fn attempt(world: &World, (action, name): Step) -> bool {
         .object(MACHINE, name)
         .is_some_and(|machine| machine.is_deleted())
     {
-        world
-            .types(&format!("kubectl ichor remove {name} --cancel"))
-            .await;
+        world.types(&format!("kubectl ichor cancel {name}")).await;
         managed_again(world, &before).await;
     }
     is_done

@@ -7,7 +7,7 @@ use super::operations::{reboot_all, until_reason};
 use super::steps::{
     bind_volume, create, free, is_cordoned, on_workers, prints, protect, run_pod, store,
 };
-use crate::api::resources::{DATABASE, LONGHORN_REPLICA, LONGHORN_VOLUME, MACHINE, NODE, POD};
+use crate::api::resources::{DATABASE, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, POD};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::World;
@@ -170,29 +170,16 @@ fn the_gates_are_checked_again_after_a_long_drain() {
 }
 
 #[test]
-fn the_budget_of_a_pod_on_a_dead_worker_blocks_only_an_earlier_releases_removal() {
-    for is_earlier in [false, true] {
-        on_workers(2, async |world| {
-            protect(world, "worker-1").await;
-            remove(world, "worker-1");
-            world
-                .machine_with("worker-1", "Removal", "DrainFailed")
-                .await;
-            if is_earlier {
-                world.edit(
-                    MACHINE,
-                    "worker-1",
-                    json!({"status": {"drain": {"rulesVersion": null}}}),
-                );
-            }
-            world.cut_power("worker-1").await;
-            if is_earlier {
-                clock::minutes(10).await;
-                world.follow_advice("DrainFailed").await;
-            }
-            world
-                .machine_with("worker-1", "Removal", "SkipResetNeeded")
-                .await;
-        });
-    }
+fn the_budget_of_a_pod_on_a_dead_worker_does_not_block_its_removal() {
+    on_workers(2, async |world| {
+        protect(world, "worker-1").await;
+        remove(world, "worker-1");
+        world
+            .machine_with("worker-1", "Removal", "DrainFailed")
+            .await;
+        world.cut_power("worker-1").await;
+        world
+            .machine_with("worker-1", "Removal", "SkipResetNeeded")
+            .await;
+    });
 }

@@ -95,9 +95,9 @@ fn a_patch_takes_the_holder_last_and_moves_the_address_once() {
 }
 
 #[test]
-fn without_the_setting_the_address_stays_and_the_plan_says_so() {
+fn with_the_setting_off_the_address_stays_and_the_plan_says_so() {
     assert!(is_interrupted(AllPurpose, V1_14, async |world| {
-        world.edit_cluster(json!({"rollout": {"moveVirtualIP": null}}));
+        world.edit_cluster(json!({"rollout": {"moveVirtualIP": false}}));
         prints(
             world,
             "kubectl ichor plan upgrade --kubernetes v1.36.4",

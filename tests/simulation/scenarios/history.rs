@@ -8,6 +8,7 @@ use super::steps::{
     assert_mentions, break_network, crash_agents, delete, end_request_faults, fail_requests,
     on_workers, prints,
 };
+use super::undo::{last_upgrade, undo_last};
 use super::{closed_window, scenario_with};
 use crate::api::resources::{CLUSTER, EVENT, HISTORY, MACHINE, OPERATION, PATCH};
 use crate::api::{RequestFault, items, text};
@@ -117,12 +118,13 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                     )
                     .await;
                 }
-                assert_eq!(listed(world, "").await, ["Patch Done"]);
                 assert_eq!(
-                    listed(world, "--unfinished").await,
+                    listed(world, "").await,
                     ["Upgrade NeedsAction", "Patch Done"]
                 );
-                world.screen("rollback --revert -w").await;
+                world
+                    .screen(&format!("undo {} -w", last_upgrade(world)))
+                    .await;
                 clock::minutes(10).await;
 
                 let canary = &world.calls("Upgrade")[0];
@@ -301,7 +303,7 @@ fn a_watch_that_outlasts_its_upgrade_shows_the_versions_of_the_rollback() {
         let undo = async {
             world.operation_with("AwaitingDaemonSets").await;
             clock::minutes(3).await;
-            world.types("kubectl ichor rollback --revert").await;
+            world.types(&undo_last(world)).await;
         };
         world.types("kubectl ichor upgrade --talos v1.14.3").await;
         let shown = ["rollback requested", "Talos v1.14.3 to v1.14.2"];

@@ -45,8 +45,8 @@ fn dry_run_needs_no_value_and_keeps_its_modes() {
         for arguments in [
             "cp-4 --dry-run",
             "--dry-run cp-4",
-            "--dry-run server cp-4",
-            "cp-4 --dry-run none",
+            "--dry-run=server cp-4",
+            "cp-4 --dry-run=none",
         ] {
             world
                 .types(&format!("kubectl ichor reject {arguments}"))

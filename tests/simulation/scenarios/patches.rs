@@ -121,7 +121,7 @@ fn canceled_removal_keeps_the_rollback_and_repeats_the_trial() {
         world.reach("after-Trial", "worker-1").await;
         remove(world, "worker-1");
         clock::minutes(7).await;
-        world.types("kubectl ichor remove worker-1 --cancel").await;
+        world.types("kubectl ichor cancel worker-1").await;
         world
             .until(5, "the machine is back", || {
                 world

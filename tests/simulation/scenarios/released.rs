@@ -2,10 +2,12 @@
 //! the work that was in flight.
 //!
 //! Each file in `tests/releases/*/clusters` holds a whole cluster, and the calls that the release's
-//! own agent made when it continued from that file. The current agent must make the same calls.
+//! own agent made when it continued from that file. The current agent must make the same calls. If
+//! the migration holds the work, the agent makes them only after a resume.
 
 mod capture;
 mod history;
+mod migration;
 mod situations;
 
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use serde_json::{Value, json};
 use self::capture::capture;
 use self::situations::Situation;
 use super::is_long;
+use super::steps::prints;
 use crate::clock;
 use crate::clock::simulate;
 use crate::world::{SavedWorld, World};
@@ -48,7 +51,7 @@ fn check(situation: Situation, name: &str, releases: &[&str]) {
     if std::env::var_os("ICHOR_CAPTURE").is_some() && !newest.exists() {
         let cluster = capture(situation);
         let fixture = json!(Fixture {
-            calls: replay(situation, &cluster),
+            calls: replay(situation, &cluster).0,
             cluster
         });
         // One line for each object.
@@ -61,14 +64,50 @@ fn check(situation: Situation, name: &str, releases: &[&str]) {
         )
         .unwrap();
     }
+    let read = |release| -> Fixture {
+        serde_json::from_slice(&std::fs::read(path(release)).unwrap()).unwrap()
+    };
     let count = if is_long() { releases.len() } else { 1 };
-    for file in releases.iter().rev().take(count).map(path) {
-        let fixture: Fixture = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
-        assert_eq!(replay(situation, &fixture.cluster), fixture.calls);
+    let newest = read(releases.last().unwrap()).calls;
+    for release in releases.iter().rev().take(count) {
+        let fixture = read(release);
+        let (calls, after_the_resume) = replay(situation, &fixture.cluster);
+        let Some(after_the_resume) = after_the_resume else {
+            assert_eq!(calls, fixture.calls, "{release}");
+            continue;
+        };
+        assert!(RELEASES[..3].contains(release), "{release} needs no resume");
+        let early = [calls.untouched, calls.without_the_cause].concat();
+        let in_flight = situation.machine_in_flight();
+        let is_started = |call: &String| in_flight.is_none_or(|name| !call.ends_with(name));
+        assert!(!early.iter().any(is_started), "{release}: {early:?}");
+        // A resumed Kubernetes upgrade takes the current steps, as that of the newest release does.
+        let expected = if situation == Situation::PausedKubernetesUpgrade {
+            &newest
+        } else {
+            &fixture.calls
+        };
+        assert_eq!(
+            sorted([&early, &after_the_resume, &calls.after_the_command]),
+            sorted([
+                &expected.untouched,
+                &expected.without_the_cause,
+                &expected.after_the_command,
+                &situation.unblocked_calls(),
+            ]),
+            "{release}"
+        );
     }
 }
 
-fn replay(situation: Situation, cluster: &Value) -> Calls {
+fn sorted<const N: usize>(periods: [&Vec<String>; N]) -> Vec<&String> {
+    let mut calls: Vec<_> = periods.into_iter().flatten().collect();
+    calls.sort();
+    calls
+}
+
+/// Also returns the calls after the resume, if the migration has held work.
+fn replay(situation: Situation, cluster: &Value) -> (Calls, Option<Vec<String>>) {
     let (topology, workers, version) = situation.cluster();
     let change = |options: &mut SimOptions, _: &mut Settings| {
         (options.workers, options.version, options.spare) = (workers, version, false);
@@ -82,6 +121,17 @@ fn replay(situation: Situation, cluster: &Value) -> Calls {
         let untouched = calls_until_idle(world, async {}).await;
         assert!(world.leader().is_some());
         let without_the_cause = calls_until_idle(world, situation.end_cause(world)).await;
+        let mut after_the_resume = None;
+        // The resume after a restore releases both holds.
+        let is_held = !world.cluster()["status"]["migrationHold"].is_null();
+        if is_held && situation != Situation::RestoreHold {
+            let resume = async {
+                let resume = "kubectl ichor resume tcl/demo";
+                prints(world, "kubectl ichor why", 4, &["IchorUpgraded", resume]).await;
+                world.types(&format!("{resume} --yes")).await;
+            };
+            after_the_resume = Some(calls_until_idle(world, resume).await);
+        }
         let after_the_command = calls_until_idle(world, situation.command(world)).await;
         if situation == Situation::EarlierChanges {
             history::assert_history_continues(world, cluster).await;
@@ -97,7 +147,7 @@ fn replay(situation: Situation, cluster: &Value) -> Calls {
                 && !world.recorded_calls().is_empty(),
             "the work must wait unless it is in flight, and then continue: {calls:?}"
         );
-        calls
+        (calls, after_the_resume)
     })
 }
 

@@ -55,7 +55,7 @@ fn an_emergency_fix_starts_at_once_and_the_upgrade_keeps_waiting() {
             );
             prints(
                 world,
-                &format!("{fix} --now --dry-run"),
+                &format!("{fix} --dry-run"),
                 0,
                 &["which opens on", "kubectl ichor start tcp/pods"],
             )
@@ -73,7 +73,7 @@ fn an_emergency_fix_starts_at_once_and_the_upgrade_keeps_waiting() {
             assert_eq!(having(world, "251"), 0);
             assert_eq!(world.calls("Upgrade"), [""; 0]);
             let status = &world.cluster()["status"];
-            assert_mentions(&status["audit"].to_string(), &["Resumed", "patch pods"]);
+            assert_mentions(&status["audit"].to_string(), &["Started", "patch pods"]);
             assert_eq!(status["overrides"], Value::Null);
         });
     }

@@ -35,7 +35,7 @@ pub fn add_extension(world: &World) {
 
 /// The type, the state and the cause of each change of `object`, sorted.
 async fn rows(world: &World, object: &str) -> Vec<String> {
-    let line = format!("kubectl ichor history {object} --unfinished -o json");
+    let line = format!("kubectl ichor history {object} -o json");
     let rows: Vec<Value> = serde_json::from_str(&world.run_quietly(&line).await.stdout).unwrap();
     let describe = |row: &Value| {
         let words = [&row["type"], &row["state"], &row["cause"]["reason"]].map(text);

@@ -404,6 +404,12 @@ pub fn left_as(world: &World, resource: Resource, name: &str, reason: &str) {
     );
 }
 
+/// Makes the cluster look as if a release with this rules version had last written its status.
+pub fn unmark(world: &World, rules_version: i32) {
+    let status = json!({"formatVersion": null, "upgrade": {"rulesVersion": rules_version}});
+    world.edit(CLUSTER, "demo", json!({"status": status}));
+}
+
 pub async fn etcd_leader(world: &World) -> String {
     let mut statuses = world.sim.etcd_statuses().await.into_iter();
     statuses

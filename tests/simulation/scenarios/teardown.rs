@@ -132,12 +132,7 @@ async fn follow_advice(world: &World, line: &str, code: u8) {
 #[test]
 fn the_advice_for_a_machine_without_a_cluster_deletes_only_its_object() {
     with_workers(async |world| {
-        for (line, code) in [
-            ("why", 4),
-            ("why stray", 4),
-            ("status stray", 0),
-            ("remove stray --cancel", 1),
-        ] {
+        for (line, code) in [("why", 4), ("why stray", 4), ("status stray", 0)] {
             let spec =
                 json!({"clusterRef": {"name": "other"}, "role": "worker", "address": "192.0.2.99"});
             create(world, MACHINE, "stray", Value::Null, spec);
@@ -160,7 +155,7 @@ fn the_advice_for_a_machine_without_a_cluster_deletes_only_its_object() {
         for (name, command, code) in [
             ("worker-1", "remove", 4),
             ("worker-2", "status", 0),
-            ("cp-3", "remove --cancel", 1),
+            ("cp-3", "why", 4),
         ] {
             ready(world, name, "False", "ClusterMissing").await;
             follow_advice(world, &format!("kubectl ichor {command} {name}"), code).await;

@@ -113,7 +113,7 @@ fn upgrades() {
 fn an_upgrade_and_its_rollback() {
     everywhere(async |world| {
         each(world, &[Request::TalosUpgrade]).await;
-        world.types("kubectl ichor rollback --revert").await;
+        world.types(&super::undo::undo_last(world)).await;
         finish(world).await;
     });
 }

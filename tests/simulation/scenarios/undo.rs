@@ -32,6 +32,11 @@ pub fn last_upgrade(world: &World) -> String {
     created.rfind(is_automatic).unwrap().name().to_owned()
 }
 
+/// The command that undoes that upgrade.
+pub fn undo_last(world: &World) -> String {
+    format!("kubectl ichor undo {}", last_upgrade(world))
+}
+
 /// The entry of `spec.upgrades.installers` that gives `role` these extensions.
 fn entry(world: &World, role: &str, extensions: &[&str]) -> Value {
     let schematic =
@@ -84,20 +89,15 @@ fn a_bad_kubernetes_patch_release_is_undone_and_talos_stays() {
     for is_reverted in [false, true] {
         on_workers(2, async |world| {
             world.edit_cluster(json!({"kubernetes": {"version": "v1.36.3"}}));
-            upgrade(world, "talos", "v1.14.2").await;
+            let talos = upgrade(world, "talos", "v1.14.2").await;
             world.faults().network_fails_with = Some("kubelet:v1.36.4");
             world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
             world.operation_with("NotRecovered").await;
             clock::minutes(5).await;
-            let undo = format!("kubectl ichor undo {}", last_upgrade(world));
-            if is_reverted {
-                world.edit_cluster(json!({"kubernetes": {"version": "v1.36.3"}}));
-                clock::minutes(2).await;
-            }
-            assert_eq!(advice(world).await, undo);
+            let undo = undo_last(world);
             prints(
                 world,
-                "kubectl ichor rollback --revert --dry-run",
+                &format!("kubectl ichor undo {talos} --dry-run"),
                 0,
                 &[
                     "Talos v1.14.1 to v1.14.2",
@@ -105,6 +105,11 @@ fn a_bad_kubernetes_patch_release_is_undone_and_talos_stays() {
                 ],
             )
             .await;
+            if is_reverted {
+                world.edit_cluster(json!({"kubernetes": {"version": "v1.36.3"}}));
+                clock::minutes(2).await;
+            }
+            assert_eq!(advice(world).await, undo);
             let line = format!("{undo} -w --context responder");
             prints(world, &line, 0, &["will return to Kubernetes v1.36.3"]).await;
             world.settle().await;
@@ -125,17 +130,15 @@ fn an_extension_that_never_starts_is_undone_only_on_its_machine() {
             let entry = entry(world, "worker", &["siderolabs/tailscale"]);
             world.edit_cluster(json!({"upgrades": {"installers": [entry]}}));
             clock::minutes(20).await;
-            let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+            let undo = undo_last(world);
             if is_reverted {
                 world.edit_cluster(json!({"upgrades": {"installers": null}}));
                 clock::minutes(2).await;
             }
             assert_eq!(advice(world).await, undo);
             let stuck = world.calls("Upgrade").pop().unwrap();
-            for command in ["rollback --all", "rollback --revert"] {
-                let preview = world
-                    .types(&format!("kubectl ichor {command} --dry-run"))
-                    .await;
+            for command in ["kubectl ichor rollback --all", &undo] {
+                let preview = world.types(&format!("{command} --dry-run")).await;
                 assert!(
                     preview.contains(&format!("\n{stuck} will return to:"))
                         || preview.starts_with(&stuck)
@@ -170,13 +173,11 @@ fn a_downgrade_outside_ichor_is_listed_and_is_not_spread() {
             &["v1.14.2 to v1.14.1 on worker-1"],
         )
         .await;
-        for (flags, count) in [("history", 0), ("history --all-types", 1)] {
-            let entries = document(world, flags).await;
-            let changes = items(&entries)
-                .iter()
-                .filter(|own| own["type"] == "ImageChange");
-            assert_eq!(changes.count(), count);
-        }
+        let entries = document(world, "history").await;
+        let changes = items(&entries)
+            .iter()
+            .filter(|e| e["type"] == "ImageChange");
+        assert_eq!(changes.count(), 1);
         world.types(&advice(world).await).await;
         world.settle().await;
         assert_eq!(world.calls("Upgrade")[3..], ["worker-1"]);
@@ -420,7 +421,7 @@ fn a_dead_etcd_after_an_upgrade_is_undone_before_any_wipe() {
         };
         let undone = async {
             clock::minutes(20).await;
-            let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+            let undo = undo_last(world);
             for view in ["why".to_owned(), format!("why {}", machine.name)] {
                 let why = world
                     .run_command(&format!("kubectl ichor {view}"))
@@ -482,8 +483,8 @@ fn the_undo_of_a_late_machine_leaves_the_others_however_often_it_is_repeated() {
         world.types("kubectl ichor resume tcl/demo").await;
         world.settle().await;
         let undo = format!("kubectl ichor undo {} -w", last_upgrade(world));
-        for command in [&undo, &undo, "kubectl ichor rollback --revert -w"] {
-            world.types(command).await;
+        for _ in 0..3 {
+            world.types(&undo).await;
             clock::minutes(10).await;
             assert_eq!(versions(world), ["v1.14.2", "v1.14.1", "v1.14.2"]);
         }
@@ -543,7 +544,7 @@ fn the_advice_knows_the_earlier_version_after_the_operation_was_deleted() {
             world.operation_with("NotRecovered").await;
             delete(world, OPERATION, &last_upgrade(world));
             clock::minutes(5).await;
-            let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+            let undo = undo_last(world);
             let preview = world.run_command(&format!("{undo} --dry-run")).await;
             assert_eq!(preview.code == 0, can_return);
             let why = world.run_command("kubectl ichor why -o json").await.stdout;
@@ -582,7 +583,7 @@ fn a_revert_that_was_canceled_halfway_is_finished_by_a_rollback() {
         install("siderolabs/zfs");
         clock::minutes(30).await;
         world.settle().await;
-        let undo = format!("kubectl ichor undo {}", last_upgrade(world));
+        let undo = undo_last(world);
         install("siderolabs/iscsi-tools");
         let has_begun = || extensions().contains(&before[0]);
         world.until(30, "a worker has returned", has_begun).await;

@@ -2,10 +2,10 @@
 
 use ichor_fake_talos::TalosVersion::V1_14;
 use ichor_talos::ApplyMode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::configuration::fixture::on_cluster;
-use super::steps::prints;
+use super::steps::{prints, unmark};
 use crate::api::resources::CLUSTER;
 use crate::clock;
 use crate::world::Resumed::BySamePod;
@@ -87,7 +87,7 @@ fn an_unknown_talos_target_does_not_block_a_kubernetes_patch_release() {
 }
 
 /// Requests a Kubernetes patch release beside a blocked Talos target, for which `reason` is already reported.
-async fn reported(world: &World, reason: &str, upgrade: Value) {
+async fn reported(world: &World, reason: &str, rules_version: i32) {
     world.edit_cluster(json!({"talos": {"version": "v1.15.0"}}));
     world.up_to_date("UnknownVersion").await;
     world.stop_agents();
@@ -103,8 +103,9 @@ async fn reported(world: &World, reason: &str, upgrade: Value) {
     world.edit(
         CLUSTER,
         "demo",
-        json!({"status": {"conditions": conditions, "upgrade": upgrade}}),
+        json!({"status": {"conditions": conditions}}),
     );
+    unmark(world, rules_version);
     world.start_agents(BySamePod);
     clock::minutes(20).await;
 }
@@ -112,25 +113,20 @@ async fn reported(world: &World, reason: &str, upgrade: Value) {
 #[test]
 fn a_kubernetes_patch_release_starts_after_a_passing_blocker() {
     super::scenario(Single, async |world| {
-        reported(world, "MachineUnknown", json!({})).await;
+        reported(world, "MachineUnknown", 5).await;
         assert!(world.machine("cp-1").config().contains("kubelet:v1.36.4"));
     });
 }
 
 #[test]
-fn a_kubernetes_patch_release_that_12f40bf1_blocked_waits_for_an_edit() {
-    for reason in ["UnknownVersion", "MachineUnknown", "InstallerMismatch"] {
+fn a_kubernetes_patch_release_that_12f40bf1_blocked_waits_for_a_resume() {
+    for reason in ["UnknownVersion", "InstallerMismatch"] {
         super::scenario(Single, async |world| {
-            reported(world, reason, json!({"rulesVersion": 2})).await;
+            reported(world, reason, 2).await;
             assert_eq!(world.calls("ApplyConfiguration"), [""; 0]);
-            assert!(
-                world.cluster()["status"]
-                    .to_string()
-                    .contains("waits for an edit")
-            );
-            world.edit_cluster(json!({"kubernetes": {"version": "v1.36.5"}}));
+            world.follow_advice("IchorUpgraded").await;
             clock::minutes(20).await;
-            assert!(world.machine("cp-1").config().contains("kubelet:v1.36.5"));
+            assert!(world.machine("cp-1").config().contains("kubelet:v1.36.4"));
         });
     }
 }

@@ -51,7 +51,7 @@ fn a_user_who_cannot_change_the_spec_reverts_nothing() {
         world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
         let upgrade = world.operation_with("WindowClosed").await;
         for flags in ["--context editor", "--context viewer --dry-run=server"] {
-            let line = format!("kubectl ichor rollback --revert {flags}");
+            let line = format!("kubectl ichor undo {} {flags}", upgrade.name());
             prints(world, &line, 3, &["permission denied"]).await;
         }
         clock::seconds(30).await;

@@ -91,7 +91,7 @@ impl World {
     /// `None` while the API is down.
     async fn views(&self) -> Option<Views> {
         let mut changes = BTreeMap::<_, ChangeViews>::new();
-        for row in items(&self.document("history --unfinished").await?) {
+        for row in items(&self.document("history").await?) {
             let (name, is_done) = (text(&row["change"]["name"]), row["state"] == "Done");
             let (resource, prefix) = match text(&row["change"]["kind"]) {
                 "TalosConfigPatch" => (PATCH, "tcp"),

@@ -28,7 +28,6 @@ impl World {
             &self.object(SECRET, "configuration").unwrap(),
             &json!({"data": {"controlplane.yaml": joining}}),
         );
-        self.edit_cluster(json!({"rollout": {"moveVirtualIP": true}}));
         let is_known = || {
             let machines = self.api.list(MACHINE);
             machines[0]["status"]["apiServer"]["holdsVirtualIP"] == true

@@ -38,7 +38,7 @@ fn backups_continue_with_a_full_database_a_lost_member_and_a_held_lock() {
         backups.disable().await.unwrap();
 
         // The next test's set-up deletes the PodDisruptionBudget, which would let the wipe start.
-        plugin(env, "remove worker-1 --cancel", 0).await;
+        plugin(env, "cancel worker-1", 0).await;
         env.managed_again(&worker).await;
         env.until_unlocked().await;
     });

@@ -2,10 +2,6 @@
 //!
 //! Needs kube-apiserver: it applies the current schemas and defaults to the stored objects.
 
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-
-use ichor_bed::assets::own_program;
 use ichor_bed::bed::BedOptions;
 use ichor_bed::docs;
 use ichor_bed::shared::SharedBed;
@@ -15,25 +11,15 @@ use ichor_test_env::compatibility::fixture::upgrade;
 use ichor_test_env::compatibility::previous::build;
 use serde_json::{Value, json};
 
+use super::previous::Launcher;
+
 /// The last release whose import left patched settings in the base configuration.
 const RELEASE: &str = "e004a3ce";
-const LAUNCHER: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent");
-const SELECTED: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/migrated-agent.path");
+const AGENT: Launcher = Launcher("migrated");
 const READY: &str = "kubectl wait tcp --all --for=condition=Ready --timeout=5m";
 
-/// Chooses the program that new pods run.
-fn select(agent: &Path) {
-    std::fs::write(SELECTED, agent.to_str().unwrap()).unwrap();
-}
-
 fn options() -> BedOptions {
-    // The bed may run a copy of the launcher, so the choice is in a separate file.
-    let script = format!("#!/bin/sh\nexec \"$(cat '{SELECTED}')\" \"$@\"\n");
-    std::fs::write(LAUNCHER, script).unwrap();
-    std::fs::set_permissions(LAUNCHER, std::fs::Permissions::from_mode(0o755)).unwrap();
-    select(&build(RELEASE).join("ichor-agent"));
-    let mut options = super::previous::current();
-    options.agent_program = Some(LAUNCHER.into());
+    let mut options = AGENT.options(RELEASE);
     // The scaled trial of six seconds can expire on a busy host.
     options
         .agent_args
@@ -63,7 +49,7 @@ fn the_upgrade_sends_nothing_and_the_advice_of_doctor_cleans_the_join_secret() {
             run(&command).await;
         }
 
-        select(&own_program("ichor-agent", "ICHOR_AGENT", |line| eprintln!("{line}")).await.unwrap());
+        AGENT.select_current().await;
         upgrade(env).await;
         for name in &env.voters {
             env.until_machine(name, "record Talos' default", |machine| {

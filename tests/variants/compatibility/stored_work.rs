@@ -75,10 +75,10 @@ async fn request_kubernetes(env: &TestEnv) {
 }
 
 /// Waits for the upgrade, and checks that each machine was configured once in each of its steps.
-async fn until_kubernetes_is_upgraded(env: &TestEnv, control_plane_steps: usize) {
+async fn until_kubernetes_is_upgraded(env: &TestEnv) {
     env.until_cluster("UpToDate", ConditionStatus::True, "VersionsMatch")
         .await;
-    let mut steps = ["cp-1", "cp-2", "cp-3"].repeat(control_plane_steps);
+    let mut steps = ["cp-1", "cp-2", "cp-3"].repeat(2);
     steps.extend(WORKERS);
     let calls: Vec<_> = steps
         .iter()
@@ -102,7 +102,10 @@ fn an_automatic_kubernetes_upgrade_of_2a6af6d_finishes() {
         load(env, "2a6af6d", "kubernetes-upgrade", &objects).await;
 
         upgrade(env).await;
-        until_kubernetes_is_upgraded(env, 3).await;
+        until_reason(env, &name, "IchorUpgraded").await;
+        assert_eq!(env.changing_calls(), ["ApplyConfiguration of cp-1"]);
+        kubectl(env, "ichor resume tcl/demo").await;
+        until_kubernetes_is_upgraded(env).await;
         until_phase(env, &name, OperationPhase::Complete).await;
         assert_eq!(operations(env).await, [name]);
     });
@@ -123,6 +126,9 @@ fn a_rolling_reboot_of_2a6af6d_finishes() {
         load(env, "2a6af6d", "rollout", &objects).await;
 
         upgrade(env).await;
+        until_reason(env, "rolling", "IchorUpgraded").await;
+        assert_eq!(env.changing_calls(), ["Reboot of worker-1"]);
+        kubectl(env, "ichor resume tcl/demo").await;
         assert_eq!(until_complete(env, "rolling").await, [""; 0]);
         assert_eq!(
             env.changing_calls(),
@@ -144,8 +150,7 @@ fn an_upgrade_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         registry.set_fault(KUBERNETES, None);
 
         is_held_until_resumed(env, 4).await;
-        // The resume begins a new operation, which has no separate step for the controllers.
-        until_kubernetes_is_upgraded(env, 2).await;
+        until_kubernetes_is_upgraded(env).await;
     });
 }
 

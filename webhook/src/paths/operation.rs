@@ -3,7 +3,7 @@
 //! Permissions are checked here, and `status.admission` proves that to the controller. The
 //! controller checks the safety rules again while it holds the cluster lock.
 
-use ichor_api::operation::NodeAction;
+use ichor_api::operation::{NodeAction, RESTORE_REFUSAL};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
@@ -23,7 +23,7 @@ pub const CLUSTER_MISMATCH: &str = "cluster-mismatch";
 pub const OVERRIDE_GATE: &str = "override-gate";
 /// The rule that requires the verb `override` for a reset.
 pub const RESET_GATE: &str = "reset-gate";
-/// The rule that requires the verb `override` for a restore.
+/// The rule that refuses `spec.etcdRestore`.
 pub const RESTORE_GATE: &str = "restore-gate";
 /// The gate before an upgrade or a rollback.
 pub const UPGRADE_GATE: &str = "upgrade-gate";
@@ -43,24 +43,20 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         return Err(Refusal::rule(
             ONE_OPERATION,
             format!(
-                "TalosOperation {} must specify exactly one of node, reboot, upgrade, rollback, etcdSnapshot or etcdRestore",
+                "TalosOperation {} must specify exactly one of node, reboot, upgrade, rollback or etcdSnapshot",
                 request.name()
             ),
         ));
     }
+    if spec.etcd_restore.is_some() {
+        return Err(Refusal::rule(RESTORE_GATE, RESTORE_REFUSAL));
+    }
     super::mode::operation(judge, request, &wanted).await?;
     let cluster = &spec.cluster_ref.name;
-    let named = [
-        spec.node.as_ref().map(|node| &node.machine_ref),
-        spec.etcd_snapshot
-            .as_ref()
-            .and_then(|snapshot| snapshot.machine_ref.as_ref()),
-        spec.etcd_restore
-            .as_ref()
-            .map(|restore| &restore.machine_ref),
-    ];
+    let named = spec.node.as_ref().map(|node| &node.machine_ref);
+    let source = || spec.etcd_snapshot.as_ref()?.machine_ref.as_ref();
     let mut machine = None;
-    if let Some(reference) = named.into_iter().flatten().next() {
+    if let Some(reference) = named.or_else(source) {
         machine = judge
             .reader
             .get::<TalosMachine>(&request.namespace, &reference.name)
@@ -95,9 +91,6 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         } else {
             None
         }
-    } else if spec.etcd_restore.is_some() {
-        let why = "an etcd restore discards every change made after the snapshot";
-        Some((RESTORE_GATE, "talosclusters", cluster, why))
     } else if spec.upgrade.is_some() || spec.rollback.is_some() {
         let why = "an installer image runs as root on the machines";
         Some((UPGRADE_GATE, "talosclusters", cluster, why))

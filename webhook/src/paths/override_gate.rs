@@ -2,7 +2,6 @@
 //! or has the RBAC verb `override`.
 
 use ichor_api::names;
-use ichor_api::overrides::Urgent;
 use ichor_gitops::tracking::{
     CannotTell, INSTALLATION_ID, TRACKING_ID, Tracking, TrackingDecision,
 };
@@ -37,14 +36,6 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         return Ok(Admitted::exempt("consent"));
     }
     let is_holder = request.holds == Some(true);
-    // The deletion that follows its marker is recorded instead.
-    let is_marker_of_deletion = |object| policy::is_urgent(object, Urgent::Deletion);
-    if is_holder
-        && policy::only_marks_urgent(request)
-        && (write.new.is_some_and(is_marker_of_deletion) || overridden.is_none())
-    {
-        return Ok(Admitted::default());
-    }
     if !write.kind.is_tracked()
         || (is_holder && overridden.is_some() && policy::only_resumes(request))
     {

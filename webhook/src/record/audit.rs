@@ -39,10 +39,7 @@ pub(super) fn actions(kind: Kind, request: &Request) -> Vec<Action> {
 fn start(request: &Request) -> Option<Action> {
     let start: ichor_api::start::Start =
         serde_json::from_str(request.newly_set(names::START)?).ok()?;
-    let mut parts = vec![format!(
-        "started outside the schedule until {}",
-        start.expires.0
-    )];
+    let mut parts = vec![format!("outside the schedule until {}", start.expires.0)];
     parts.extend(start.settled.iter().map(|name| format!("patch {name}")));
     if !start.ignored_checks.is_empty() {
         parts.push(format!(
@@ -50,7 +47,7 @@ fn start(request: &Request) -> Option<Action> {
             ichor_text::count(start.ignored_checks.len(), "health check")
         ));
     }
-    Some((AuditAction::Resumed, parts.join(", ")))
+    Some((AuditAction::Started, parts.join(", ")))
 }
 
 fn storage_waivers(request: &Request) -> impl Iterator<Item = Action> {
@@ -79,9 +76,8 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
     let Some(old) = old else {
         return Some(actions);
     };
-    // Released plugins cannot read a TalosCluster that has a new value of the action.
     if new.is_observed() && !old.is_observed() {
-        actions.push((AuditAction::Paused, "entered Observe mode".to_owned()));
+        actions.push((AuditAction::ObserveModeEntered, String::new()));
     }
     match (&old.spec.backup, &new.spec.backup) {
         (Some(_), None) => actions.push((AuditAction::BackupsDisabled, String::new())),

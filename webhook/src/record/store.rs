@@ -217,7 +217,7 @@ async fn append_audit(
     for new in records {
         // A repetition replaces its record, so that neither retries nor an editor can fill the list.
         list.retain(|old| {
-            (old.action, &old.uid, &old.user) != (new.action, &new.uid, &new.user)
+            (&old.action, &old.uid, &old.user) != (&new.action, &new.uid, &new.user)
                 || (old.detail != new.detail && new.action != AuditAction::Skipped)
         });
         list.push(new.clone());

@@ -185,16 +185,18 @@ fn node(action: &str, machine: &str, more: &Value) -> Value {
     operation("o1", json!({"node": patched(node, more.clone())}))
 }
 
-fn restore() -> Value {
-    operation(
-        "o1",
-        json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": {"file": "a.db"}}}),
-    )
+#[tokio::test]
+async fn a_restore_is_refused_even_with_override() {
+    let restore = json!({"machineRef": {"name": "cp-1"}, "source": {"file": "a.db"}});
+    let wanted = operation("o1", json!({"etcdRestore": restore}));
+    let response = create(&FakeApi::demo(), OPERATION, OTTO, &wanted).await;
+    let parts = ["kubectl ichor restore", "[rule: restore-gate]"];
+    assert_refused("restore", &response, 403, &parts);
 }
 
 #[tokio::test]
 async fn override_must_be_granted_on_the_target_object() {
-    let cases: [(&str, Value, &str, &str, &str); 10] = [
+    let cases: [(&str, Value, &str, &str, &str); 9] = [
         (
             "override",
             node("Reboot", "worker-1", &json!({"override": true})),
@@ -247,13 +249,6 @@ async fn override_must_be_granted_on_the_target_object() {
             "talosmachines",
             "gone",
             "reset-gate",
-        ),
-        (
-            "restore",
-            restore(),
-            "talosclusters",
-            "demo",
-            "restore-gate",
         ),
         (
             "upgrade",
@@ -358,7 +353,6 @@ async fn operation_machine_must_belong_to_its_cluster() {
     for what in [
         json!({"node": {"machineRef": machine, "action": "Reboot"}}),
         json!({"etcdSnapshot": {"machineRef": machine, "destination": {"file": "a.db"}}}),
-        json!({"etcdRestore": {"machineRef": machine, "source": {"file": "a.db"}}}),
     ] {
         let response = create(&api, OPERATION, OTTO, &operation("o1", what)).await;
         assert_refused(

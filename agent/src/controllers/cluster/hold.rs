@@ -1,7 +1,5 @@
 //! Lists the work that an etcd restore holds, and reacts when a hold starts or ends.
 
-use std::sync::atomic::Ordering;
-
 use ichor_api::operation::NodeAction;
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine, TalosOperation};
@@ -58,9 +56,6 @@ impl RestoreCheck {
     }
 
     pub(super) async fn react(&self, ctx: &Context, before: &TalosCluster, after: &TalosCluster) {
-        ctx.observed
-            .outdated_crds
-            .store(after.restore_detection().is_none(), Ordering::Relaxed);
         if before.restore_hold() == after.restore_hold() {
             return;
         }

@@ -6,7 +6,7 @@ use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::{OBSERVING, ObservingReason};
 use ichor_api::installation::InstallReason;
 use ichor_api::operation::{OperationMachine, OperationPhase};
-use ichor_api::{TalosCluster, TalosClusterStatus, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_lock::{Holder, LeaseKey, LeaseRecord, LeaseStore as _};
@@ -21,7 +21,7 @@ use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::safeguards::mode;
 use crate::status::activity::operations;
-use crate::status::{Conditions, write};
+use crate::status::{Conditions, write_partial};
 
 /// Why the agent cannot tell whether work is in progress.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub(super) async fn update(
         if was.is_none() {
             return Ok(cluster);
         }
-        let written = store(ctx, &cluster, |status| {
+        let written = write_partial(&ctx.client, &cluster, |status| {
             status.conditions.retain(|c| c.type_ != OBSERVING);
         })
         .await?;
@@ -80,7 +80,7 @@ pub(super) async fn update(
         }
     };
     let is_idle = reason == ObservingReason::ObserveMode;
-    let written = store(ctx, &cluster, |status| {
+    let written = write_partial(&ctx.client, &cluster, |status| {
         let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
         conditions.set(OBSERVING, is_idle.into(), reason.as_str(), &message);
     })
@@ -92,19 +92,6 @@ pub(super) async fn update(
     if was.is_none() {
         ctx.wake_machines(&namespace, &name);
     }
-    Ok(written)
-}
-
-/// Writes the status, but leaves `observedGeneration` to the pass that updates the other conditions.
-async fn store(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    change: impl FnOnce(&mut TalosClusterStatus),
-) -> kube::Result<TalosCluster> {
-    let mut earlier = cluster.clone();
-    earlier.metadata.generation = cluster.status.as_ref().and_then(|s| s.observed_generation);
-    let mut written = write(&ctx.client, &earlier, change).await?;
-    written.metadata.generation = cluster.metadata.generation;
     Ok(written)
 }
 

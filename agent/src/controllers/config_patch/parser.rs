@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{DocumentRules, Entries, ParsedPatch, document_rules, dormancy, parse};
+use ichor_machine_config::{Entries, ParsedPatch, dormancy, entries, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
@@ -14,8 +14,8 @@ use crate::runtime::context::Context;
 /// The results of the last run.
 #[derive(Default)]
 pub(crate) struct Parser {
-    /// By the digest of the text, by whether it came from a Secret, and by its rules.
-    parsed: HashMap<(Vec<u8>, bool, DocumentRules), Result<Entries, PatchError>>,
+    /// By the digest of the text, and by whether it came from a Secret.
+    parsed: HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>,
     /// The ignored paths of each patch that sets component images, by its UID.
     images: HashMap<Option<String>, Vec<String>>,
     /// Whether a text was parsed that the run before did not have.
@@ -68,8 +68,7 @@ impl Parser {
             return Err(why);
         }
         let (text, is_secret) = (text(ctx, patch).await?, patch.spec.patch_from.is_some());
-        let rules = document_rules(patch);
-        let id = (Sha256::digest(&text).to_vec(), is_secret, rules);
+        let id = (Sha256::digest(&text).to_vec(), is_secret);
         let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
         } else {
@@ -77,7 +76,7 @@ impl Parser {
             let ctx = ctx.clone();
             let task = ichor_clock::blocking::spawn(move || {
                 let key = ctx.key.get().filter(|_| is_secret);
-                parse(&text, rules, key.map(|key| key as _))
+                key.map_or_else(|| entries(&text), |key| secrets(&text, key))
             });
             task.await.unwrap_or(Err(PatchError::Internal))
         };
@@ -99,17 +98,11 @@ async fn manages_kubernetes(ctx: &Context, patch: &TalosConfigPatch) -> Option<b
 
 /// The text of `patch`. For a patch in a Secret, also loads the encryption key.
 async fn text(ctx: &Context, patch: &TalosConfigPatch) -> Result<String, PatchError> {
-    let Some(source) = &patch.spec.patch_from else {
-        return Ok(patch.spec.patch.clone());
-    };
-    let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
-    let from = &source.secret_key_ref;
-    let text = ctx
-        .credentials
-        .patch(namespace, &from.name, &from.key)
-        .await;
+    let text = ctx.credentials.patch(patch).await;
     let text = text.map_err(|error| PatchError::Secret(error.to_string()))?;
-    let key = ctx.encryption_key().await;
-    key.map_err(|error| PatchError::Secret(error.to_string()))?;
+    if patch.spec.patch_from.is_some() {
+        let key = ctx.encryption_key().await;
+        key.map_err(|error| PatchError::Secret(error.to_string()))?;
+    }
     Ok(text)
 }

@@ -14,6 +14,7 @@ use super::change::Change;
 use super::parser::Parser;
 use super::status::{self, MachineView};
 use super::uid;
+use crate::migrate;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
 use crate::status::write;
@@ -105,11 +106,22 @@ impl Reporter {
 
         self.has_skipped_waits = false;
         let (mut items, mut postponed, mut writes) = (0, None, Vec::new());
+        let mut is_migrating = false;
         let numbered = patches.iter().enumerate().cycle();
         for (position, said) in numbered.skip(self.next).take(patches.len()) {
             let Some(patch) = found.get(&uid(&said.patch)) else {
                 continue;
             };
+            let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
+            let cluster = &patch.spec.cluster_ref.name;
+            // The migration of such a patch runs when its TalosCluster is created.
+            let is_orphan = ctx.watched_cluster(namespace, cluster).is_none();
+            if !migrate::is_done(ctx, namespace, cluster)
+                || (is_orphan && migrate::has_old_status(patch))
+            {
+                is_migrating = true;
+                continue;
+            }
             tokio::task::coop::consume_budget().await;
             let new = status::of(patch, said, &views, parser.ignored_images(patch), &failed);
             match Change::between(patch.status.as_ref(), &new) {
@@ -133,7 +145,8 @@ impl Reporter {
         let responses = futures::stream::iter(writes).buffer_unordered(CONCURRENT_WRITES);
         let responses: Vec<Option<TalosConfigPatch>> = responses.collect().await;
 
-        let is_complete = postponed.is_none() && responses.iter().all(Option::is_some);
+        let is_complete =
+            !is_migrating && postponed.is_none() && responses.iter().all(Option::is_some);
         self.reported = is_complete.then_some(versions);
         self.writes_waits = writes_waits && !is_complete;
         self.next = postponed.unwrap_or_default();

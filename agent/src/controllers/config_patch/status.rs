@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use ichor_api::common::set_condition;
-use ichor_api::conditions::{
-    CONFIG_APPLIED, ConfigurationReason, LEGACY_RULES, LegacyRulesReason, PatchReason, READY,
-};
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::EntryState;
@@ -15,17 +13,16 @@ use ichor_diagnosis::findings::patch::LISTED;
 use ichor_fleet::queue::reports_setting;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    DocumentRules, Entries, Entry, ParsedPatch, RecordIndex, Wanted, boot, document_rules,
-    on_record, retries, risk,
+    Entries, Entry, ParsedPatch, RecordIndex, Wanted, boot, on_record, retries, risk,
 };
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
-use ichor_rules::legacy::REJECTED_EARLIER;
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text as text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
+use crate::migrate::{INACTIVE_MARK, mark_as_current};
 use crate::procedures::configure::{held_reason, refusal, reverted};
 use crate::runtime::time;
 
@@ -120,12 +117,7 @@ pub(super) fn of(
     let total = text::count(meant, "machine");
     let (reason, message) = match &said.entries {
         Err(why) => inactive(patch, why),
-        Ok(entries)
-            if meant == 0
-                && entries.is_empty()
-                && entries.legacy_documents().is_empty()
-                && ignored_images.is_empty() =>
-        {
+        Ok(entries) if meant == 0 && entries.is_empty() && ignored_images.is_empty() => {
             (PatchReason::Applied, "the patch sets nothing".to_owned())
         }
         Ok(_) if meant == 0 => {
@@ -170,15 +162,6 @@ pub(super) fn of(
             list(ignored_images)
         )
     };
-    let legacy = legacy_rules(said);
-    let message = match &legacy {
-        Some((LegacyRulesReason::UnchangedSinceUpgrade, _)) => {
-            format!(
-                "some documents keep their meaning from before the Ichor upgrade (see the condition {LEGACY_RULES}); {message}"
-            )
-        }
-        _ => message,
-    };
     told.truncate(LISTED);
     let generation = patch.metadata.generation;
     let stored = patch.status.as_ref();
@@ -196,44 +179,17 @@ pub(super) fn of(
         generation,
         now,
     );
-    if let Some((reason, message)) = &legacy {
-        let is_legacy = (*reason != LegacyRulesReason::TalosRules).into();
-        set_condition(
-            all,
-            LEGACY_RULES,
-            is_legacy,
-            reason.as_str(),
-            message,
-            generation,
-            now,
-        );
+    if patch.inactive().is_none() {
+        mark_as_current(all, generation);
     }
     TalosConfigPatchStatus {
         conditions,
         observed_generation: stored.and_then(|status| status.observed_generation),
+        inactive: patch.inactive(),
         applied: Some(applied),
         staged: Some(staged),
         refused: Some(refused),
         machines: told,
-    }
-}
-
-/// The condition that `document_rules` reads back. `None` while an earlier release's patch cannot be read.
-fn legacy_rules(said: &ParsedPatch) -> Option<(LegacyRulesReason, String)> {
-    match said.entries.as_ref().map(Entries::legacy_documents) {
-        Ok(documents) if !documents.is_empty() => Some((
-            LegacyRulesReason::UnchangedSinceUpgrade,
-            format!(
-                "these documents are still read as before the Ichor upgrade, which differs from Talos: {}. To apply them as written, {}",
-                list(&documents),
-                change_spec(&said.patch)
-            ),
-        )),
-        Err(_) if document_rules(&said.patch) == DocumentRules::Legacy => None,
-        _ => Some((
-            LegacyRulesReason::TalosRules,
-            "the patch is read as Talos reads it".to_owned(),
-        )),
     }
 }
 
@@ -247,15 +203,14 @@ fn change_spec(patch: &TalosConfigPatch) -> String {
     format!("change the patch's spec, for example by {example}")
 }
 
-/// The condition of a patch that sets nothing. `dormancy` reads it back.
+/// The condition of a patch that sets nothing. A repeated migration reads it back.
 fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String) {
     let activate = format!("{why}. To activate it, {}", change_spec(patch));
     match why {
         PatchError::Dormant => (PatchReason::NotActedOn, activate),
-        PatchError::RejectedEarlier => (
-            PatchReason::Unusable,
-            format!("{activate} {REJECTED_EARLIER}"),
-        ),
+        PatchError::RejectedEarlier => {
+            (PatchReason::Unusable, format!("{activate} {INACTIVE_MARK}"))
+        }
         _ => (
             PatchReason::Unusable,
             format!("{why}. Machines keep the patch's earlier values until it is fixed"),
@@ -448,7 +403,6 @@ fn progress_of(
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
     use serde_json::json;
 
     use super::*;
@@ -470,30 +424,6 @@ mod tests {
             let wanted = ichor_machine_config::wanted(&patches, &machine);
             let view = MachineView::new(Arc::new(wanted), &machine);
             assert_eq!(progress(&patches[0], &view, &[]).unwrap().state, expected);
-        }
-    }
-
-    #[test]
-    fn the_reported_condition_keeps_only_dormant_patches_dormant() {
-        let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "worker"}});
-        let mut patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
-        for (why, stays) in [
-            (PatchError::Dormant, true),
-            (PatchError::RejectedEarlier, true),
-            (PatchError::Empty, false),
-        ] {
-            let (reason, message) = inactive(&patch, &why);
-            let all = &mut patch.status.get_or_insert_default().conditions;
-            set_condition(
-                all,
-                READY,
-                false.into(),
-                reason.as_str(),
-                &message,
-                None,
-                Timestamp::now(),
-            );
-            assert_eq!(ichor_machine_config::dormancy(&patch), stays.then_some(why));
         }
     }
 }

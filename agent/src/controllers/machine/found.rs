@@ -1,16 +1,14 @@
 //! Writes the result of a probe to a TalosMachine's status.
 
 use ichor_api::api_server::ApiServerStatus;
-use ichor_api::common::{find_condition, one_line};
+use ichor_api::common::one_line;
 use ichor_api::conditions::{
-    CONFIG_APPLIED, CONTROL_PLANE_READY, ConfigurationReason, JOINED, MachineReadyReason,
-    NotJoinedReason, READY, SchedulableReason,
+    CONTROL_PLANE_READY, JOINED, MachineReadyReason, NotJoinedReason, READY, SchedulableReason,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
+use ichor_api::migration::RULES_VERSION;
 use ichor_api::recovery::{BootWait, Recovery};
-use ichor_api::rules_version::CURRENT;
 use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::legacy::Capability;
 use ichor_rules::unique::Same;
 
 use crate::probe::control_plane;
@@ -142,7 +140,12 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         status.identity = Some(identity);
     }
     if let Some(waits) = found.awaits_services {
-        status.boot_wait = waits.then(|| boot_wait(status));
+        let rules_version = RULES_VERSION;
+        let wait = status
+            .boot_wait
+            .take()
+            .unwrap_or(BootWait { rules_version });
+        status.boot_wait = waits.then_some(wait);
     }
     let plain = |version: String| one_line(&version, 64);
     if let Some(version) = found.talos_version {
@@ -185,21 +188,4 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     } else {
         all.retain(|c| c.type_ != CONTROL_PLANE_READY);
     }
-}
-
-fn boot_wait(status: &TalosMachineStatus) -> BootWait {
-    status.boot_wait.clone().unwrap_or_else(|| {
-        // Only an earlier release leaves a status with installer facts but without this list.
-        let is_inherited = status.wiped_volumes.is_none()
-            && status.installer.is_some()
-            && find_condition(&status.conditions, CONFIG_APPLIED)
-                .is_some_and(|c| c.reason == ConfigurationReason::Waiting.as_str());
-        let mut wait = BootWait::default();
-        wait.rules_version = if is_inherited {
-            Capability::PatchDuringBoot.withheld()
-        } else {
-            CURRENT
-        };
-        wait
-    })
 }

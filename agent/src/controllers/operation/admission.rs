@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use ichor_api::operation::OperationAdmission;
-use ichor_api::{TalosCluster, TalosOperation};
-use kube::ResourceExt as _;
+use ichor_api::TalosOperation;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
@@ -41,12 +39,6 @@ pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<V
     if !operation.spec.is_privileged() {
         return Ok(Verdict::Run);
     }
-    let cluster = ctx.reader.cluster_of(operation).await?;
-    if let Some(user) = cluster.as_ref().and_then(|c| overridden_by(c, operation)) {
-        let admission = OperationAdmission::by(user);
-        write(&ctx.client, operation, |s| s.admission = Some(admission)).await?;
-        return Ok(Verdict::Wait(SHORT_WAIT));
-    }
     if age >= WAIT || operation.is_being_deleted() {
         return Ok(Verdict::Decline(
             "the operation was not run, because it requires the RBAC verb override and has no admission record: an older agent pod admitted it, or the webhook was interrupted. Create a new operation when all agent pods run this release",
@@ -60,21 +52,9 @@ pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<V
     Ok(Verdict::Wait(SHORT_WAIT))
 }
 
-/// Older admission policies do not protect the annotation, so it covers only what the agent creates.
+/// Only the admission policy protects the annotation, so it covers only what the agent creates.
 fn is_from_agent(operation: &TalosOperation) -> bool {
     let upgrade = operation.spec.upgrade.as_ref();
     operation.is_automatic()
         && (!operation.spec.is_privileged() || upgrade.is_some_and(|u| u.image.is_empty()))
-}
-
-/// The previous release applies the same rules, but records the user only in `status.overrides`.
-fn overridden_by<'c>(cluster: &'c TalosCluster, operation: &TalosOperation) -> Option<&'c str> {
-    let (name, created) = (operation.name_any(), operation.creation_timestamp()?);
-    let record = cluster.status.as_ref()?.overrides.iter().find(|record| {
-        (record.verb.as_str(), record.kind.as_str()) == ("create", "TalosOperation")
-            && record.name == name
-            // An earlier record belongs to a deleted operation with the same name.
-            && record.time >= created
-    })?;
-    Some(&record.user)
 }

@@ -191,6 +191,9 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
             "{name} has left the cluster without being wiped, so it keeps its data and keys"
         )),
         RemovalOutcome::TakenBack => Report::failed(format!("the reset of {name} was canceled")),
+        RemovalOutcome::Unknown => {
+            Report::failed(format!("the result of the reset of {name} is unknown"))
+        }
     }
 }
 

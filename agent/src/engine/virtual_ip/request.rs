@@ -140,7 +140,6 @@ impl<S: Send + Sync> Request for Apply<S> {
         before: &TalosMachine,
     ) -> Rechecked<TalosMachine, Self::Ready> {
         let now = current(ctx, before).await?;
-        // An outdated CRD drops the record.
         let live = Live::read(ctx, &now).await.filter(|live| {
             now.handover().is_some()
                 && live.boot_id == self.seen.boot_id

@@ -32,6 +32,7 @@ use super::trial::{self, Verdict};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::safeguards::Checked;
+use crate::safeguards::restore::Hold;
 
 /// How often a trial is repeated after something other than the change has ended it.
 const TRIAL_RETRIES: i32 = 3;
@@ -60,8 +61,8 @@ pub(super) struct Observed {
     pub is_restored: bool,
     /// The time until the patches count as settled.
     pub settles_in: Option<Duration>,
-    /// Why no change may start, in `Observe` mode.
-    pub halt: Option<String>,
+    /// Why no change may start, in `Observe` mode or after a migration.
+    pub halt: Option<Hold>,
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
@@ -154,7 +155,7 @@ pub(super) struct Readings<'a> {
     pub settle: Duration,
     pub settles_in: Duration,
     pub settled: bool,
-    pub halt: Option<String>,
+    pub halt: Option<Hold>,
     pub record: Record,
     pub planned: Result<Planned, PlanError>,
     pub health: Result<(), Unhealthy>,
@@ -357,7 +358,6 @@ pub(super) fn assess(
             recorded,
             is_outdated: record != Record::of(&machine),
             is_reverting,
-            // An outdated CRD drops the count.
             retries_trial: record.is_trial_disturbed
                 && retries.is_some_and(|count| count < TRIAL_RETRIES),
             awaits_trial,

@@ -15,9 +15,9 @@ use super::decide::{Step, next};
 use super::new_pods::expect_registries;
 use super::node;
 use super::observe::observe;
-use super::record::{Record, is_in_progress};
+use super::record::is_in_progress;
 use super::repair::Lender;
-use super::report::{OUTDATED_CRD, Scope, report, set_applied, set_trial_health, verdict};
+use super::report::{Scope, report, set_applied, set_trial_health, verdict};
 use super::send::Reconfigure;
 use super::state::{State, Timer};
 use crate::engine::Outcome;
@@ -87,9 +87,10 @@ impl Procedure for Configure<'_> {
                         Reason::NotWell,
                         format!("the machine is unhealthy ({why}), and its repair waits: {cause}"),
                     ),
-                    _ => {
-                        Step::Blocked(Reason::ObserveMode, format!("changes are pending: {cause}"))
-                    }
+                    _ => Step::Blocked(
+                        waiting(cause.reason()),
+                        format!("changes are pending: {cause}"),
+                    ),
                 }
             }
             (step, _) => step,
@@ -205,13 +206,7 @@ impl Procedure for Configure<'_> {
                 Ok(Outcome::Again)
             }
             Step::UpdateRecord => {
-                let written =
-                    write(&ctx.client, machine, |status| observed.record.store(status)).await?;
-                // The API server silently drops the fields that a CRD does not define.
-                if Record::of(&written) != observed.record {
-                    let status = report(ctx, &written, Reason::Refused, OUTDATED_CRD);
-                    return Ok(run.block(ctx, status).await?.into());
-                }
+                write(&ctx.client, machine, |status| observed.record.store(status)).await?;
                 if let Some(warning) = &observed.warning {
                     events::configuration_warning(ctx, machine, warning.reason, &warning.note)
                         .await;
@@ -312,10 +307,10 @@ impl Procedure for Configure<'_> {
 
 /// The reason to report while `cause` keeps a change from starting.
 fn waiting(cause: BlockedReason) -> Reason {
-    if cause == BlockedReason::ObserveMode {
-        Reason::ObserveMode
-    } else {
-        Reason::Waiting
+    match cause {
+        BlockedReason::ObserveMode => Reason::ObserveMode,
+        BlockedReason::IchorUpgraded => Reason::IchorUpgraded,
+        _ => Reason::Waiting,
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_fleet::patch::{outstanding, settle_time};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
@@ -15,7 +15,6 @@ use ichor_machine_config::disruption::only_boot_changes;
 use ichor_machine_config::repair::only_fixes;
 use ichor_machine_config::{ParsedPatch, Wanted, on_record};
 use ichor_rollout::stored::undoes_at_boot;
-use ichor_rules::legacy::Capability;
 use ichor_rules::taken_back::with_taken_back;
 
 use super::admit::Start;
@@ -37,8 +36,11 @@ use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal;
 use crate::runtime::time::elapsed;
+use crate::safeguards::mode;
+use crate::safeguards::restore::Hold;
 use crate::status::activity::operations;
 use crate::status::overwrite;
+use ichor_api::restore::HeldWorkKind;
 use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
@@ -227,10 +229,9 @@ pub(super) async fn observe(
         .zip(boot_id)
         .is_some_and(|(tried, now)| tried != now);
     // The end of a trial needs no exception, because no gate holds it.
-    let is_halted =
-        cluster.is_observed() && !is_reverting && overwrite::overwritten(&machine).is_none();
+    let is_safe_to_halt = !is_reverting && overwrite::overwritten(&machine).is_none();
     let readings = Readings {
-        halt: is_halted.then(|| ichor_rules::mode::cause(&cluster)),
+        halt: halt(ctx, &cluster, &machine).filter(|_| is_safe_to_halt),
         is_new_boot,
         repair,
         has_turn: before.is_some() && repair.is_some(),
@@ -265,8 +266,8 @@ pub(super) async fn observe(
     if let (Some(cause), snapshot) = (&observed.halt, &mut observed.snapshot) {
         // Unlike `blocked`, a gate first records the earlier change as applied.
         let would_send = snapshot.plan.as_ref().is_ok_and(|plan| plan.text.is_some());
-        snapshot.gate = would_send.then(|| cause.clone());
-        snapshot.blocked = (!would_send).then(|| cause.clone());
+        snapshot.gate = would_send.then(|| cause.to_string());
+        snapshot.blocked = (!would_send).then(|| cause.to_string());
     }
     let is_starting = is_starting && observed.halt.is_none();
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
@@ -297,20 +298,36 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
-/// Whether the rules of the machine's wait, or of a user's operation on it, allow patches during a boot.
+/// Why no change may start on the machine. After a migration, a reboot that is not held still gets
+/// the changes that it waits for, or else the machine could boot with a value that has failed.
+fn halt(ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> Option<Hold> {
+    if cluster.is_observed() {
+        return Some(Hold::Observed(ichor_rules::mode::cause(cluster)));
+    }
+    let name = machine.name_any();
+    let hold = mode::check_migration(cluster, HeldWorkKind::Configuration, &name).err()?;
+    let operations = ctx.operations_around(machine);
+    let unfinished = operations.iter().filter(|o| !o.phase().is_over());
+    let mut entries = unfinished.filter_map(|operation| operation.entry(&name));
+    let is_awaited =
+        entries.any(|entry| entry.reason == ichor_api::reason::Reason::Staging.as_str());
+    (!is_awaited).then_some(hold)
+}
+
+/// Whether the machine's boot is stuck or belongs to a running operation, so that patches may repair it.
 fn may_unblock_boot(ctx: &Context, machine: &TalosMachine) -> bool {
     let wait = machine.status.as_ref().and_then(|s| s.boot_wait.as_ref());
-    let (operations, capability) = (ctx.operations_around(machine), Capability::PatchDuringBoot);
+    let operations = ctx.operations_around(machine);
     let is_resumed = operations
         .iter()
-        .filter(|o| o.phase() == OperationPhase::Running && capability.applies_to(o))
+        .filter(|o| o.phase() == OperationPhase::Running)
         .flat_map(|o| o.entries())
         .any(|entry| entry.name == machine.name_any() && entry.boot_id.is_some());
     // Services also wait for a moment in an ordinary boot, which must not let a change pass its gates.
     let is_stuck = machine.condition(READY).is_some_and(|ready| {
         elapsed(&ready.last_transition_time) >= ctx.settings.configuration_watch
     });
-    wait.is_some_and(|wait| (capability.is_in(Some(wait.rules_version)) && is_stuck) || is_resumed)
+    wait.is_some() && (is_stuck || is_resumed)
 }
 
 /// `machine` and `others`, sorted by name.

@@ -264,5 +264,3 @@ pub(super) fn set_applied(
         all.retain(|condition| condition.type_ != CONFIG_BLOCKED);
     }
 }
-
-pub const OUTDATED_CRD: &str = "the installed TalosMachine CRD is older than the agent and cannot record this change. Update the CRDs";

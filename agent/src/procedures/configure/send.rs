@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{BlockedReason, IntentStep, TRIAL_UNHEALTHY};
+use ichor_api::conditions::{IntentStep, TRIAL_UNHEALTHY};
 use ichor_api::machine::{ConfigurationEntry, Intent, TalosMachineStatus};
 use ichor_lock::Permit;
 use ichor_machine_config::{Effect, Trial, on_record};
@@ -13,7 +13,6 @@ use super::assess::Observed;
 use super::decide::{Step, next};
 use super::observe::observe;
 use super::repair;
-use super::report::OUTDATED_CRD;
 use super::state::State;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
@@ -104,12 +103,6 @@ impl Request for Reconfigure {
         let mut now = Box::pin(observe(ctx, &key, before.order, run, Some(before))).await?;
         // The intent that was just observed has not been sent yet.
         run.state.untried = false;
-        let plan = before.snapshot.plan.as_ref();
-        // An outdated CRD drops the record, or its version.
-        let has_version =
-            |entries: &[ConfigurationEntry]| entries.iter().any(|own| own.version.is_some());
-        let has_record = has_version(on_record(&now.machine))
-            || !plan.is_ok_and(|plan| has_version(&plan.entries));
         now.snapshot.intent = None;
         now.snapshot.is_outdated = false;
         now.snapshot.lock_held = true;
@@ -126,10 +119,6 @@ impl Request for Reconfigure {
             text(before).is_some() && text(before) == text(&now) && before.boot_id == now.boot_id;
         let new = text(&now);
         let ready = match (talos, new, decision) {
-            _ if !has_record => Err(Unsent::Refused(
-                BlockedReason::OutcomeUnknown,
-                OUTDATED_CRD.to_owned(),
-            )),
             (Some((client, base)), Some((new, effect)), Step::Send) if is_same => {
                 let mode = match effect {
                     Effect::Live => ApplyMode::Now,

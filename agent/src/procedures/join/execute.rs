@@ -80,6 +80,7 @@ impl Procedure for Join<'_> {
                     let reason = match refused.reason {
                         BlockedReason::Restored => JoiningReason::Restored,
                         BlockedReason::ObserveMode => JoiningReason::ObserveMode,
+                        BlockedReason::IchorUpgraded => JoiningReason::IchorUpgraded,
                         BlockedReason::MultipleEtcdClusters => JoiningReason::EtcdUnhealthy,
                         _ => JoiningReason::ClusterLockHeld,
                     };

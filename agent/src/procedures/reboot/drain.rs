@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::Running;
-use ichor_rules::legacy::Capability;
 use ichor_text::count;
 
 use super::observe::Observed;
@@ -55,9 +54,7 @@ pub(super) async fn forecast(
         return Ok(None);
     };
     if run.state.drain.started.is_some()
-        || !(observed.operation.is_automatic()
-            && observed.operation.is_rollout()
-            && Capability::DrainLimit.applies_to(&observed.operation))
+        || !(observed.operation.is_automatic() && observed.operation.is_rollout())
         || machine.pending_installation().is_some()
     {
         return Ok(None);

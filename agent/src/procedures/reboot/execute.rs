@@ -26,9 +26,13 @@ use crate::probe::facts::{Answer, TargetFact};
 use crate::probe::{look, node_fact};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::safeguards::mode;
+use crate::safeguards::restore::Hold;
 use crate::status::events;
 use ichor_api::reason::Reason;
+use ichor_api::restore::HeldWorkKind;
 use ichor_machine_config::boot::is_reverting;
+use kube::ResourceExt as _;
 
 /// Reboots or shuts down the named machine.
 pub struct Reboot<'a>(pub Arc<dyn Rollout>, pub &'a str);
@@ -78,9 +82,16 @@ impl Procedure for Reboot<'_> {
     }
 }
 
-/// In `Observe` mode, the step that replaces `step` on a machine that can still be left unchanged.
+/// The step that replaces `step` on a machine that can still be left unchanged, in `Observe` mode or
+/// while the reboot of a single machine is held after a migration.
 fn halt(observed: &Observed, step: &Step) -> Option<Step> {
-    let cluster = observed.cluster.as_ref().filter(|c| c.is_observed())?;
+    let (cluster, operation) = (observed.cluster.as_ref()?, &observed.operation);
+    let hold = if cluster.is_observed() {
+        Hold::Observed(ichor_rules::mode::cause(cluster))
+    } else {
+        let hold = mode::check_migration(cluster, HeldWorkKind::Operation, &operation.name_any());
+        hold.err().filter(|_| !operation.is_rollout())?
+    };
     let (machine, snapshot) = (observed.machine.as_ref()?, &observed.snapshot);
     let has_begun = snapshot.left_boot.is_some()
         || matches!(snapshot.intent, Some((_, true)))
@@ -97,8 +108,8 @@ fn halt(observed: &Observed, step: &Step) -> Option<Step> {
             | Step::Install(InstallStep::Pause(_))
     );
     (!has_begun && !only_records).then(|| Step::Blocked {
-        reason: BlockedReason::ObserveMode,
-        message: ichor_rules::mode::cause(cluster),
+        reason: hold.reason(),
+        message: hold.to_string(),
     })
 }
 
@@ -230,10 +241,7 @@ async fn execute(
                 report(ctx, observed, Running, Reason::Drain, message, None).await?;
                 return Ok(soon);
             }
-            if !note_daemon_sets(ctx, observed).await? {
-                let reason = Reason::OutcomeUnknown;
-                return block(ctx, run, observed, Paused, reason, OUTDATED_CRD).await;
-            }
+            note_daemon_sets(ctx, observed).await?;
             downtime::announce(ctx, observed).await?;
             // Before the call, which may stop the API server.
             if observed.orders.request.is_override() && observed.operation.spec.node.is_some() {
@@ -319,33 +327,26 @@ async fn execute(
     }
 }
 
-const OUTDATED_CRD: &str = "the reboot was not requested because the installed TalosOperation CRD is older than the agent and cannot record the machine's DaemonSets. \
-    Update the CRDs";
-
-/// Records the DaemonSets to wait for after the reboot. Only a working Node has any. Returns false
-/// if the API server dropped the record.
-async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool, PassError> {
+/// Records the DaemonSets to wait for after the reboot. Only a working Node has any.
+async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<(), PassError> {
     if !observed.snapshot.shutdown {
         observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
     }
     if observed.snapshot.shutdown || observed.snapshot.node_ready != Some(true) {
-        return Ok(true);
+        return Ok(());
     }
     let running = observed
         .baseline
         .as_ref()
         .map(|record| record.daemon_sets.clone())
         .unwrap_or_default();
-    let is_recorded = |observed: &Observed| {
-        observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) == running
-    };
-    if !is_recorded(observed) {
+    if observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) != running {
         let name = &observed.snapshot.machine;
         let mut progress = Progress::new(name, Running, Reason::Drain, "requesting the reboot");
         progress.daemon_sets = Some(&running);
         observed.operation = record(ctx, observed, progress).await?;
     }
-    Ok(is_recorded(observed))
+    Ok(())
 }
 
 pub(super) async fn not_sent(

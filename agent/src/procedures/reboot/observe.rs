@@ -12,7 +12,6 @@ use ichor_machine_config::boot::is_reverting;
 use ichor_rollout::Hold;
 use ichor_rules::Check;
 use ichor_rules::availability::{Repair, Symptoms};
-use ichor_rules::legacy::Capability;
 use ichor_rules::owners::member_id_of;
 use ichor_rules::peers::Peers;
 use ichor_rules::taken_back::with_taken_back;
@@ -421,8 +420,7 @@ async fn probe(
             peers: Some(&peers),
             symptoms,
             allows_downtime: request.is_override() || (may_be_last && !found.is_control_plane()),
-            counts_foreign_nodes: !snapshot.shutdown
-                && Capability::ForeignWorkers.applies_to(operation),
+            counts_foreign_nodes: !snapshot.shutdown,
             waits_for_others: !operation.is_rollout(),
             requester: &run.operation.uid,
             lists_clusters: false,

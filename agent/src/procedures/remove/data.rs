@@ -5,7 +5,7 @@ use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosMachine, names};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
-use ichor_rules::{Check, legacy};
+use ichor_rules::Check;
 use ichor_storage::{Seen, cannot_tell, local_data, read};
 use ichor_talos::TalosClient;
 use kube::Client;
@@ -86,16 +86,6 @@ fn is_blocked(machine: &TalosMachine) -> bool {
 /// the storage recovers. Accepting the loss is itself fresh consent.
 pub(super) fn defers_hold(machine: &TalosMachine, checks: &[Check]) -> bool {
     is_blocked(machine) && (checks.iter().any(|c| !c.passes()) || !accepted(machine).is_empty())
-}
-
-/// Whether a release that did not read Longhorn's shards has blocked the removal. Upgrading Ichor must
-/// not start that removal.
-pub(super) fn predates_shards(machine: &TalosMachine, seen: &Seen) -> bool {
-    seen.has_shards
-        && is_blocked(machine)
-        && machine
-            .condition(REMOVAL)
-            .is_some_and(legacy::predates_shards)
 }
 
 fn accepted(machine: &TalosMachine) -> &str {

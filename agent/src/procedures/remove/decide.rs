@@ -185,7 +185,7 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(blocked(
             BlockedReason::Held,
             format!(
-                "the removal was blocked for {} or by an earlier release of Ichor, and continues only if it is confirmed again",
+                "the removal was blocked for {}, and continues only if it is confirmed again",
                 minutes(s.limits.hold_after)
             ),
         ));

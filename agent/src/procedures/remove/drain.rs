@@ -3,7 +3,6 @@
 use futures::FutureExt as _;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
-use ichor_rules::legacy::Capability;
 use ichor_text::count;
 
 use super::observe::Observed;
@@ -79,8 +78,7 @@ pub(super) async fn drain(
             .map(|c| c.drain_options(machine))
             .unwrap_or_default(),
         dead: observed.snapshot.dead,
-        leaves_unready: observed.snapshot.dead
-            && Capability::LeaveUnreadyPods.applies_to_drain(machine),
+        leaves_unready: observed.snapshot.dead,
         agent_namespace: own_namespace(ctx, cluster),
         previous: machine.status.as_ref().and_then(|s| s.drain.clone()),
         state: &mut run.state.drain,

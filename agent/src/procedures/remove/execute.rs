@@ -363,7 +363,8 @@ async fn acquire(
         Ok(lock) => lock,
         Err(refused) => {
             let (reason, message) = (refused.reason, &refused.message);
-            block(ctx, key, run, observed, reason, message, false).await?;
+            let undo_cordon = reason == BlockedReason::IchorUpgraded;
+            block(ctx, key, run, observed, reason, message, undo_cordon).await?;
             return Ok(Outcome::After(refused.again));
         }
     };

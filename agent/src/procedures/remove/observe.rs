@@ -208,9 +208,6 @@ pub(super) async fn observe(
     {
         checks.extend(Box::pin(rejoin::rule(ctx, &machine, cluster)).await?);
     }
-    let predates_shards = kept
-        .as_ref()
-        .is_some_and(|kept| data::predates_shards(&machine, kept));
     let unfit_pools = kept.as_ref().and_then(data::unfit_pools);
     // A dead machine keeps its disk, and one in maintenance mode is already wiped.
     if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
@@ -218,11 +215,7 @@ pub(super) async fn observe(
     }
     let is_refused = counts_towards_hold(&facts, &checks);
     let refused = removal.and_then(|r| r.blocked_since.as_ref()).map(elapsed);
-    waits.refused = if predates_shards {
-        Some(ctx.settings.hold_after)
-    } else {
-        refused.filter(|_| !data::defers_hold(&machine, &checks))
-    };
+    waits.refused = refused.filter(|_| !data::defers_hold(&machine, &checks));
     let timed_out = run.state.drain_key.as_deref();
     if matches!(run.state.drain.fact, DrainFact::TimedOut { .. })
         && drain_moved(client, &machine, cluster.as_ref(), timed_out).await

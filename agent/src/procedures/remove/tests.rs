@@ -443,6 +443,7 @@ fn samples_cover_every_step_and_blocked_reason() {
         R::ReadsTooSlow,
         R::Restored,
         R::ObserveMode,
+        R::IchorUpgraded,
         R::MultipleEtcdClusters,
         // Used only by operations.
         R::OtherMayLeave,

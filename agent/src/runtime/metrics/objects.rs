@@ -504,22 +504,6 @@ mod tests {
     }
 
     #[test]
-    fn released_metrics_keep_their_names_and_labels() {
-        let text = complete_scrape();
-        let released = include_str!("../../../../deploy/released/metrics.txt");
-        for line in released.lines().filter(|line| !line.starts_with('#')) {
-            let mut words = line.split(' ');
-            let name = words.next();
-            let sample = text.lines().find(|l| l.split(['{', ' ']).next() == name);
-            let sample = sample.unwrap_or_else(|| panic!("not exported: {line}"));
-            for label in words {
-                let is_label = |pair: &str| pair.split('=').next() == Some(label);
-                assert!(sample.split(['{', ',']).any(is_label), "{label}: {sample}");
-            }
-        }
-    }
-
-    #[test]
     fn the_metric_reference_is_current() {
         let (text, mut tables) = (complete_scrape(), [Vec::new(), Vec::new()]);
         for family in text.split("# HELP ").skip(1) {

@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
+use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::operation::OperationPhase;
-use ichor_api::rules_version::CURRENT;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rollout::stored::is_slow_start;
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
-use ichor_rules::legacy::Capability;
 use ichor_text::count;
-use ichor_upgrade::{Hop, Minor, Plan, predecessor, running};
+use ichor_upgrade::{Hop, Plan, predecessor, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -26,9 +24,6 @@ use ichor_api::reason::needs_action;
 use ichor_rules::membership::may_be_member;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
-
-/// The newest Talos that a release without `rulesVersion` could upgrade.
-const LAST_TALOS_WITHOUT_RULES: Minor = Minor(1, 14);
 
 /// How long the machines' status may lag behind a finished Kubernetes upgrade.
 const STATUS_LAG: Duration = Duration::from_mins(2);
@@ -54,7 +49,6 @@ impl Facts<'_> {
         status.hold = status.hold.take().and_then(|hold| self.remaining(hold));
         self.hold_for_reverts(&mut status);
         self.hold_for_vanished(&mut status);
-        self.hold_for_new_rules(&mut status);
         if let Some(hold) = &mut status.hold {
             let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
             (hold.targets, hold.planned) = held
@@ -167,54 +161,6 @@ impl Facts<'_> {
         status.reverted = reverted;
     }
 
-    /// Earlier releases blocked every upgrade on a Talos version that they did not know.
-    fn hold_for_new_rules(&self, status: &mut UpgradeStatus) {
-        let was_planned = self.cluster.up_to_date().is_some();
-        // A patch that an earlier release left waiting keeps that release's rules.
-        let mut applied = self.members().filter_map(|m| m.condition(CONFIG_APPLIED));
-        let is_inherited = self.cluster.status.is_some()
-            && !Capability::Undo.is_in(status.rules_version)
-            && applied.any(|c| c.reason == ConfigurationReason::Waiting.as_str());
-        let version = if is_inherited {
-            Capability::Undo.withheld()
-        } else if self.inherited_reason(status).is_some()
-            && !ichor_upgrade::plan(self.cluster, self.machines)
-                .blockers
-                .is_empty()
-        {
-            Capability::PatchReleases.withheld()
-        } else {
-            CURRENT
-        };
-        if status.rules_version.replace(version).is_some() || !was_planned || status.hold.is_some()
-        {
-            return;
-        }
-        let mut versions = self
-            .members()
-            .filter_map(|m| running::version(m, Component::Talos));
-        if versions.any(|version| version.minor() > LAST_TALOS_WITHOUT_RULES) {
-            for hop in ichor_upgrade::plan(self.cluster, self.machines).hops {
-                let message = "an earlier release of Ichor did not know the running Talos version";
-                upgrade::hold(
-                    status,
-                    self.cluster,
-                    hop.component,
-                    Reason::UnknownVersion,
-                    message.to_owned(),
-                );
-            }
-        }
-    }
-
-    /// The reason of `UpToDate`, if the spec is unchanged since an earlier release's rules planned it.
-    fn inherited_reason(&self, status: &UpgradeStatus) -> Option<&str> {
-        let reported = self.cluster.condition(ichor_api::conditions::UP_TO_DATE)?;
-        let is_unchanged = reported.observed_generation == self.cluster.metadata.generation;
-        (is_unchanged && !Capability::PatchReleases.is_in(status.rules_version))
-            .then_some(&reported.reason)
-    }
-
     /// An operation whose finalizer was removed could not record its cancellation.
     fn hold_for_vanished(&self, status: &mut UpgradeStatus) {
         let exists = |uid: &String| {
@@ -272,8 +218,12 @@ impl Facts<'_> {
             };
             return (Reason::VersionsMatch, message);
         };
-        check.status.due = true;
         let subject = format!("the upgrade to {} {}", hop.component, hop.to);
+        if self.cluster.holds_upgrade_after_migration() {
+            let message = format!("{subject} is held, because {HOLD_CAUSE}");
+            return (Reason::IchorUpgraded, message);
+        }
+        check.status.due = true;
         if self.cluster.is_observed() {
             let cause = ichor_rules::mode::cause(self.cluster);
             return (
@@ -335,20 +285,9 @@ impl Facts<'_> {
         }
         let (first, others) = plan.blockers.split_first()?;
         // A blocked target must not hold back a patch release of the other component.
-        // The block of an earlier release lasts until the next edit, so upgrading Ichor starts nothing.
-        let is_inherited = self.inherited_reason(status).is_some_and(|reason| {
-            plan.kubernetes_is_independent || reason == first.reason.as_str()
-        });
-        let also = match (
-            plan.talos_is_independent || plan.kubernetes_is_independent,
-            is_inherited,
-        ) {
-            (true, false) => return None,
-            (true, true) => {
-                "the patch release waits for an edit of the spec, because an earlier release of Ichor blocked it; "
-            }
-            (false, _) => "",
-        };
+        if plan.talos_is_independent || plan.kubernetes_is_independent {
+            return None;
+        }
         // This fact can be outdated just after a reboot, and staging more would never fix it.
         status.due = matches!(
             first.reason,
@@ -364,7 +303,7 @@ impl Facts<'_> {
         };
         Some((
             first.reason,
-            format!("{also}the upgrade is blocked{more}: {first}"),
+            format!("the upgrade is blocked{more}: {first}"),
         ))
     }
 
@@ -460,6 +399,7 @@ fn progress(operation: &TalosOperation, machines: &[TalosMachine]) -> (Reason, S
         .filter(|o| needs_action(&o.reason, elapsed(&o.since)));
     let reason = match operation.phase() {
         _ if operation.is_being_deleted() => Reason::Upgrading,
+        _ if cause == Some(Reason::IchorUpgraded.into()) => Reason::IchorUpgraded,
         _ if obstacle.is_some() => Reason::UpgradeStalled,
         _ if cause == Some(Reason::ObserveMode.into()) => Reason::ObserveMode,
         _ if [RolloutReason::WindowClosed, RolloutReason::RolloutPaused]

@@ -10,7 +10,6 @@ use crate::TalosMachine;
 
 /// The configuration changes that a machine received during one boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ChangedSettings {
     /// The boot during which the machine received the changes.
     #[serde(rename = "bootID")]
@@ -22,7 +21,6 @@ pub struct ChangedSettings {
 
 /// A registry that responded to the machine before a change of its settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RegistryProbe {
     /// The repository from which the machine pulls a nonexistent tag, such as `ghcr.io/siderolabs/kubelet`.
     pub repository: String,

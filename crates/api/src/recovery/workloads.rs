@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// A machine's part in the applications of a rollout. A drained machine receives pods only later, so this record lasts until the whole rollout is judged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WorkloadRecord {
     /// When the last change that restarts something began. Absent if the machine was only drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,7 +48,6 @@ impl WorkloadRecord {
 
 /// The state of a workload before a drain or a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ExpectedWorkload {
     /// The namespace of the pods.
     pub namespace: String,
@@ -66,7 +64,6 @@ pub struct ExpectedWorkload {
 
 /// A workload or an extended resource that worked before a change, and does not work now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct WorkloadLoss {
     /// The workload as `KIND NAMESPACE/NAME`, or the name of the resource.
     pub name: String,

@@ -5,12 +5,12 @@
 #![allow(clippy::expect_used)] // helpers of tests are no tests to clippy
 
 mod reference;
-mod released_items;
 mod released_objects;
 mod released_schemas;
 mod schema;
 mod spec_fields;
 mod tables;
+mod unknown_values;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

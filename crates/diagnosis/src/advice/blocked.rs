@@ -51,6 +51,7 @@ impl Advisor<'_> {
         }
         match reason {
             Reason::Restored => self.restored(),
+            Reason::IchorUpgraded => self.migrated(),
             Reason::ObserveMode => self.manage(),
             Reason::MultipleEtcdClusters => self.multiple_clusters(),
             Reason::ClusterLockHeld => {

@@ -92,6 +92,24 @@ impl Advisor<'_> {
         Advice { steps, ..resume }
     }
 
+    /// Advice for the work that is held after an upgrade of Ichor.
+    pub(super) fn migrated(&self) -> Advice {
+        let hold = self.group.cluster.and_then(TalosCluster::migration_hold);
+        let held = hold.iter().flat_map(|hold| &hold.held);
+        let resets = self.group.operations.iter();
+        let resets = resets.filter(|o| crate::operation::reset_machine(o).is_some());
+        // Other work can still be canceled or undone after the resume.
+        let wipes = held.filter(|work| {
+            work.kind == HeldWorkKind::Removal
+                || resets.clone().any(|o| name_of(&o.metadata) == work.name)
+        });
+        let resume = ichor("resume", &format!("tcl/{}", self.group.name));
+        Advice {
+            steps: wipes.map(|work| self.cancel_held(work)).collect(),
+            ..self.run("To let the held work continue:", resume)
+        }
+    }
+
     pub(super) fn cancel_held(&self, work: &HeldWork) -> Advice {
         let name = &work.name;
         let mut machines = self.group.machines.iter();
@@ -121,6 +139,7 @@ impl Advisor<'_> {
                 format!("The join of {name} is held. To cancel it:"),
                 ichor("cancel", name),
             ),
+            HeldWorkKind::Unknown => Advice::note(format!("Other work on {name} is held.")),
             HeldWorkKind::Configuration => self.run(
                 "Configuration changes are held. To cancel one, edit or delete its TalosConfigPatch. To list the changes:",
                 Command::new("kubectl ichor config diff"),

@@ -39,7 +39,7 @@ impl Advisor<'_> {
             Subject::Change(change) => change.name.clone(),
             Subject::Spec => format!("tcl/{}", self.group.name),
         };
-        let text = match plan(&self.facts()?, subject, true) {
+        let text = match plan(&self.facts()?, subject) {
             Ok(undo) => match effect(&undo, subject) {
                 Some(effect) => {
                     format!("{condition} {effect}, which requires the RBAC verb override:")

@@ -7,8 +7,10 @@ use ichor_api::conditions::{
     BACKED_UP, BackupReason, BlockedReason as Reason, CONFIG_APPLIED, ClusterReason,
     ConfigurationReason, HEALTHY, JOINING, READY, RESTORED, TRANSITIONING,
 };
+use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::overrides::{OverrideState, REVERT_NEEDS_ACTION_FOR};
 use ichor_api::{Condition, ConditionStatus, TalosCluster};
+use ichor_rules::deletion::list;
 
 use crate::age::Clock;
 use crate::{Finding, Group, Subject};
@@ -29,6 +31,15 @@ pub fn restore_hold<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     );
     let finding = Subject::Cluster.finding(group.name, Reason::Restored, message);
     Some(finding.since(condition.map(|c| &c.last_transition_time)))
+}
+
+/// The hold on the work that was waiting when Ichor was upgraded.
+pub fn migration_hold<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
+    let hold = group.cluster?.migration_hold()?;
+    let held: Vec<_> = hold.held.iter().map(ToString::to_string).collect();
+    let message = format!("work is held ({}), because {HOLD_CAUSE}", list(&held));
+    let finding = Subject::Cluster.finding(group.name, Reason::IchorUpgraded, message);
+    Some(finding.since(Some(&hold.since)))
 }
 
 /// An agent that has stopped updating the cluster's status.
@@ -90,6 +101,7 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     };
     let report = |condition| Subject::Cluster.reporting(group.name, condition);
     let mut found = Vec::from_iter(restore_hold(group));
+    found.extend(migration_hold(group));
     found.extend(missing(group));
     for type_ in [READY, HEALTHY] {
         if let Some(condition) = cluster.condition(type_)

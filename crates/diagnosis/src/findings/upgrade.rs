@@ -8,13 +8,16 @@ use crate::objects::name_of;
 use crate::operation::of_an_operation;
 use crate::{Finding, Group, Subject};
 
-/// An upgrade that is blocked, held or about to start. Operations and restore holds report themselves.
+/// An upgrade that is blocked, held or about to start. Operations, and the holds after a restore
+/// or a migration, report themselves.
 pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     let condition = group.cluster?.up_to_date()?;
     let operation = &group.cluster?.upgrade_status()?.operation;
     let reason = Reason::parse(&condition.reason);
-    if matches!(reason, Some(Reason::VersionsMatch | Reason::Restored))
-        || super::expected::of_cluster(&condition.reason, group)
+    if matches!(
+        reason,
+        Some(Reason::VersionsMatch | Reason::Restored | Reason::IchorUpgraded)
+    ) || super::expected::of_cluster(&condition.reason, group)
         || group
             .operations
             .iter()

@@ -80,7 +80,7 @@ fn changed(machine: &TalosMachine) -> Option<ChangeRecord> {
     change.to.clone_from(&status.talos_version);
     change.from = match ImageReason::parse(&condition.reason)? {
         ImageReason::VersionChanged => status.previous_talos_version.clone(),
-        _ => change.to.clone(),
+        ImageReason::SchematicChanged => change.to.clone(),
     };
     (change.machines, change.done, change.total) = (vec![name.to_owned()], 1, 1);
     (change.finished_at, change.result) = (Some(at.clone()), Some(ChangeResult::Complete));

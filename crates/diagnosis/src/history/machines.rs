@@ -75,6 +75,7 @@ impl Log<'_, '_> {
                 RemovalOutcome::NotSeenAgain => ChangeResult::NotSeenAgain,
                 RemovalOutcome::NotWiped => ChangeResult::NotWiped,
                 RemovalOutcome::TakenBack => ChangeResult::Canceled,
+                RemovalOutcome::Unknown => ChangeResult::Unknown,
             };
             self.finish(change, result, Some(&record.finished_at));
         }

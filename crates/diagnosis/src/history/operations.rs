@@ -202,6 +202,7 @@ impl<'g> Log<'_, 'g> {
                 UpgradeOutcome::Failed => ChangeResult::Failed,
                 UpgradeOutcome::Canceled => ChangeResult::Canceled,
                 UpgradeOutcome::Superseded => ChangeResult::Superseded,
+                UpgradeOutcome::Unknown => ChangeResult::Unknown,
             };
             self.finish(
                 self.recorded(new),

@@ -112,7 +112,7 @@ fn failed_trial(machine: &TalosMachine, patch: &str) -> Option<String> {
         TrialReason::PodNetworkFailed => "the pod network was broken",
         TrialReason::ClusterDNSFailed => "the new clusterDNS did not respond",
         TrialReason::VolumeFailed => "a volume was not ready",
-        _ => "the machine could not be reached or checked",
+        TrialReason::HealthUnknown => "the machine could not be reached or checked",
     };
     Some(format!("trial reverted: {cause}"))
 }

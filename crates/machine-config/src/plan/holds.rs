@@ -44,7 +44,9 @@ pub(super) enum Held {
         "a NoExecute taint evicts pods without regard to PodDisruptionBudgets, so a worker receives it only when it joins with Talos 1.14 or later. Use NoSchedule, or replace the machine"
     )]
     NoExecute,
-    #[error("{}", ichor_rules::legacy::HELD_EARLIER)]
+    #[error(
+        "an earlier release of Ichor held this change. To apply it, change the patch's spec, for example by adding a comment to spec.patch"
+    )]
     SinceUpgrade(i64),
     #[error(
         "a patch deletes {0}, but this machine keeps the setting in its other form. Add the machine's values to the patch, or exclude the machine from spec.target"

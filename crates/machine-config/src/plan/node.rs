@@ -9,7 +9,6 @@ use ichor_api::TalosMachine;
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::machine::EntryState::{Sending, TakenBack};
-use ichor_rules::legacy;
 use serde_json::Value;
 
 use super::holds::Held;
@@ -228,7 +227,7 @@ pub fn expected_hold(machine: &TalosMachine, entry: &Entry, value: &str) -> Opti
     Some(held.message(entry))
 }
 
-/// Keeps a change held that 2a6af6d held, until the spec of its patch changes.
+/// Keeps a change held that the migration has marked, until the spec of its patch changes.
 pub(super) fn check_earlier_hold(planner: &Planner<'_>, entry: &Entry) -> Result<(), Held> {
     let mut held = planner.store.context.machine.held_changes().iter();
     let Some(held) = held.find(|held| {
@@ -241,16 +240,16 @@ pub(super) fn check_earlier_hold(planner: &Planner<'_>, entry: &Entry) -> Result
     let generation = patch
         .and_then(|said| said.patch.metadata.generation)
         .unwrap_or_default();
-    if legacy::held_node_change(held) && held.generation.is_none_or(|held| held == generation) {
+    if held.generation == Some(generation) {
         return Err(Held::SinceUpgrade(generation));
     }
     Ok(())
 }
 
-/// Adds the holds of 2a6af6d whose patch cannot be read now, so that they outlast that.
+/// Adds the marked changes whose patch cannot be read now, so that they outlast that.
 pub(super) fn keep_earlier_holds(store: &Store<'_>, held: &mut Vec<HeldChange>) {
     let reported = store.context.machine.held_changes();
-    for old in reported.iter().filter(|old| legacy::held_node_change(old)) {
+    for old in reported.iter().filter(|old| old.generation.is_some()) {
         let is_unreadable = store
             .patch(&old.patch)
             .is_some_and(|said| said.entries.is_err());

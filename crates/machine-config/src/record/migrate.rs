@@ -3,7 +3,7 @@
 //! That format had an entry for each list item, stored the patches of a document already merged,
 //! stored long strings whole, and used [`Rules::Legacy`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::config_record::RECORD_VERSION;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
@@ -14,10 +14,50 @@ use super::slot::{Content, Slot, Store};
 use super::{applied, owned_value};
 use crate::config::Config;
 use crate::decode::{Decoder, Document, Mode};
+use crate::entry::moved_into;
 use crate::merge::Rules;
 use crate::schema::{self, Shape};
 use crate::yaml::Node;
-use crate::{Entry, boot, wanted};
+use crate::{Entry, boot, patch_text, read, wanted, yaml};
+
+/// The kinds without a name that the first format created from a document without fields.
+const CREATED_WITHOUT_FIELDS: [&str; 10] = [
+    "EnvironmentConfig",
+    "EventSinkConfig",
+    "FilesystemTrimConfig",
+    "NetworkDefaultActionConfig",
+    "OOMConfig",
+    "ResolverConfig",
+    "TimeSyncConfig",
+    "UdevRulesConfig",
+    "WatchdogTimerConfig",
+    "ZswapConfig",
+];
+
+/// Whether the release that wrote the first format read the patch `text` differently from Talos.
+///
+/// That release ignored most documents without fields, and all but the last with one kind and name.
+/// Except in documents with moved settings, it also read values without their field's type, so that
+/// `on` became `true`.
+pub fn had_other_meaning(text: &str) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut differs = |node: &Node| {
+        let written = yaml::render(node);
+        let (_, untyped) = patch_text::documents(&written).ok()?.pop()?;
+        let kind = untyped["kind"].as_str()?;
+        let has_fields = untyped.as_object()?.iter().any(|(key, value)| {
+            !["apiVersion", "kind"].contains(&key.as_str()) && !value.is_null()
+        });
+        if has_fields && moved_into(kind).next().is_some() {
+            return None;
+        }
+        let entry = Entry::new(kind, untyped["name"].as_str().unwrap_or_default());
+        let was_read = (has_fields || CREATED_WITHOUT_FIELDS.contains(&kind)) && seen.insert(entry);
+        Some(!was_read || read(&yaml::render_value(&untyped)) != read(&written))
+    };
+    let nodes = patch_text::check(text).and_then(|_| yaml::parse(text));
+    nodes.is_ok_and(|nodes| nodes.iter().any(|node| differs(node) == Some(true)))
+}
 
 /// Entries that need an unavailable key stay as they are.
 pub(crate) fn migrate(

@@ -8,7 +8,7 @@ use super::examples::read;
 use super::machine::{Machine, adopting, assert_equivalent, document, inline, object};
 use crate::Effect::Tried;
 use crate::forms::{Component, conflicts, predict};
-use crate::{ParsedPatch, dormancy, validate, wanted};
+use crate::{ParsedPatch, validate, wanted};
 
 const MOUNT: &str =
     "machine: {kubelet: {extraMounts: [{destination: /var/a, type: bind, source: /var/a}]}}";
@@ -206,15 +206,6 @@ fn conflicts_are_predicted_from_the_patches() {
     let mut machine = generated("v1.13");
     machine.apply(&[inline("p", &dns)]);
     assert_eq!(conflicts(&machine.text)[0].other.map, "machine.kubelet");
-}
-
-#[test]
-fn a_deletion_that_the_previous_release_refused_stays_inactive() {
-    let mut patch = inline("p", &to_section()).patch;
-    let message = "KubeletConfig: cannot be deleted as a whole, because it can contain settings that no patch may change. Delete single fields instead. Machines keep the patch's earlier values until it is fixed";
-    let ready = json!({"type": "Ready", "status": "False", "reason": "Unusable", "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"});
-    patch.status = serde_json::from_value(json!({"conditions": [ready]})).unwrap();
-    assert!(dormancy(&patch).is_some());
 }
 
 fn interfaces(items: &[&str]) -> String {

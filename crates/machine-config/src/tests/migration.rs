@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::machine::{KEY, Machine, document, from_secret, inline};
 use crate::record::codec::sealed;
-use crate::{ParsedPatch, PlanError, Seal, document_rules, parse};
+use crate::{ParsedPatch, PlanError, had_other_meaning, secrets};
 
 fn entry(map: &str, key: &str, value: &str, before: Option<&str>, patch: &str) -> Value {
     json!({"map": map, "key": key, "value": value, "before": before, "patch": patch, "state": "Applied"})
@@ -146,35 +146,22 @@ fn a_line_break_that_the_first_format_added_is_kept() {
 
 #[test]
 fn a_patch_that_an_earlier_release_rejected_changes_nothing_until_it_is_edited() {
-    for message in [
-        "machine.time: unsupported. Machines keep what it set before, and their documents as they are",
-        "machine.time: unsupported. Until the patch is fixed, machines keep the values that it set earlier",
-        "inactive [held since upgrade]",
-    ] {
-        let (mut machine, mut patches, _) = released();
-        let mut patch = inline("a", "machine: {time: {servers: [a.example]}}").patch;
-        patch.metadata.generation = Some(2);
-        patch.status = serde_json::from_value(json!({"conditions": [{
-            "type": "Ready", "status": "False", "reason": "Unusable", "message": message,
-            "observedGeneration": 2, "lastTransitionTime": "2026-01-01T00:00:00Z",
-        }]}))
-        .unwrap();
-        patches[0] = ParsedPatch::new(patch.clone());
-        assert_eq!(machine.apply(&patches), [], "{message}");
-        patch.metadata.generation = Some(3);
-        assert!(ParsedPatch::new(patch).entries.is_ok());
-    }
+    let (mut machine, mut patches, _) = released();
+    let mut patch = inline("a", "machine: {time: {servers: [a.example]}}").patch;
+    patch.metadata.generation = Some(2);
+    patch.status = serde_json::from_value(json!({"inactive": {"generation": 2}})).unwrap();
+    patches[0] = ParsedPatch::new(patch.clone());
+    assert_eq!(machine.apply(&patches), []);
+    patch.metadata.generation = Some(3);
+    assert!(ParsedPatch::new(patch).entries.is_ok());
 }
 
-/// `text` in generation `generation`, with the status that b68d1e0 wrote for generation 1.
+/// `text` in generation `generation`, after the migration of generation 1.
 fn applied_earlier(text: &str, generation: i64) -> ParsedPatch {
     let mut patch = inline("p", text).patch;
     patch.metadata.generation = Some(generation);
-    patch.status = serde_json::from_value(json!({"conditions": [{
-        "type": "Ready", "status": "True", "reason": "Applied", "message": "1 machines run with it",
-        "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
-    }]}))
-    .unwrap();
+    let inactive = had_other_meaning(text).then(|| json!({"generation": 1}));
+    patch.status = serde_json::from_value(json!({"inactive": inactive})).unwrap();
     ParsedPatch::new(patch)
 }
 
@@ -216,10 +203,11 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
         };
         let text = document(kind, &fields(" 1.10"));
         let patch = |generation| {
-            let patch = applied_earlier("machine: {}", generation).patch;
-            let key = is_secret.then_some(&KEY as &dyn Seal);
-            let entries = parse(&text, document_rules(&patch), key);
-            [ParsedPatch { patch, entries }]
+            let mut parsed = applied_earlier(&text, generation);
+            if is_secret && parsed.patch.inactive().is_none() {
+                parsed.entries = secrets(&text, &KEY);
+            }
+            [parsed]
         };
         // The former value is the string "1.1" too, which that release stored as a number.
         let record = [entry(kind, "", &stored("1.1"), Some(&stored("1.1")), "p")];
@@ -259,20 +247,5 @@ fn a_former_value_that_was_stored_without_its_type_is_restored() {
             assert_eq!(machine.apply(&[patch]), [], "{kind} {former}");
             machine.assert_restores(&config(&format!("'{former}'")));
         }
-    }
-}
-
-#[test]
-fn a_password_that_is_edited_after_the_upgrade_is_read_as_written() {
-    for password in ["yes", "0123456", "12e4"] {
-        let text = document(
-            "RegistryAuthConfig",
-            &format!("name: a, password: {password}"),
-        );
-        let mut patch = applied_earlier("machine: {}", 1);
-        patch.entries = parse(&text, document_rules(&patch.patch), Some(&KEY));
-        let mut machine = Machine::new("machine: {}");
-        machine.apply(&[patch]);
-        assert_eq!(machine.get("RegistryAuthConfig", "a")["password"], password);
     }
 }

@@ -109,7 +109,7 @@ fn changes_that_the_previous_release_held_wait_for_a_new_spec() {
     ] {
         let mut machine = worker(&read("support/fake-talos/src/config/v1.13-worker"));
         let message = format!("not permitted. Use kubectl {verb} node");
-        let held = json!([{"map": map, "key": key, "value": value, "patch": "p", "reason": "Unsupported", "message": message}]);
+        let held = json!([{"map": map, "key": key, "value": value, "patch": "p", "reason": "Unsupported", "message": message, "generation": 3}]);
         machine.held = serde_json::from_value(held).unwrap();
         for (generation, is_readable, is_set) in [
             (3, true, false),

@@ -132,13 +132,12 @@ impl Census {
 
     /// The current state of each owner, to compare with later.
     pub fn baseline(self) -> Vec<ExpectedWorkload> {
-        let describe = |(owner, tally): (Owner, Tally)| {
-            let mut workload = ExpectedWorkload::default();
-            (workload.namespace, workload.kind, workload.name) =
-                (owner.namespace, owner.kind, owner.name);
-            workload.ready = tally.ready;
-            workload.revisions = tally.revisions.into_iter().take(REVISIONS).collect();
-            workload
+        let describe = |(owner, tally): (Owner, Tally)| ExpectedWorkload {
+            namespace: owner.namespace,
+            kind: owner.kind,
+            name: owner.name,
+            ready: tally.ready,
+            revisions: tally.revisions.into_iter().take(REVISIONS).collect(),
         };
         self.owners.into_iter().map(describe).collect()
     }

@@ -237,7 +237,6 @@ fn assess_shards(
         here.is(text(own, "/spec/nodeID")) || disks.own.contains(text(own, "/spec/diskUUID"))
     });
     ours.first().or(others.first())?;
-    seen.has_shards = true;
     let healthy = others.iter().filter(|own| {
         own["status"]["state"] == "normal" && own["metadata"]["deletionTimestamp"].is_null()
     });

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::conditions::RolloutReason;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::workloads::is_serving;
-use ichor_rules::legacy::Capability;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -60,8 +59,6 @@ pub struct Problem {
     pub object: Option<String>,
     /// Names the object and its state.
     pub cause: String,
-    /// Set if no copy is missing that waiting could restore. Work without this capability still waits.
-    pub harmless_with: Option<Capability>,
     /// The Node that has all failed copies, and no working one.
     pub confined_to: Option<String>,
 }
@@ -72,7 +69,6 @@ impl Problem {
             state,
             object: object.map(str::to_owned),
             cause,
-            harmless_with: None,
             confined_to: None,
         }
     }
@@ -210,10 +206,11 @@ impl Recovery {
                     .collect();
                 if let Some(wanted) = wanted.get(handle).filter(|_| !healthy.is_empty()) {
                     // Longhorn's `Scheduled` condition cannot decide this, because a drain sets it too.
-                    problem.harmless_with = (*wanted > hosts.len() && healthy == hosts)
-                        .then_some(Capability::PassHarmlessStorage);
-                    if problem.harmless_with.is_some() && healthy.len() == 1 {
-                        self.warnings.insert(Warning::SingleLonghornNode);
+                    if *wanted > hosts.len() && healthy == hosts {
+                        // No copy is missing that waiting could restore.
+                        self.warnings
+                            .extend((healthy.len() == 1).then_some(Warning::SingleLonghornNode));
+                        continue;
                     }
                     let lacking = hosts
                         .difference(&healthy)
@@ -250,10 +247,8 @@ impl Recovery {
         let degraded = CEPH_DEGRADED
             .into_iter()
             .find(|check| reports(check) && (*check != "OSD_DOWN" || orphans.is_empty()));
-        let errors = ceph::errors(cluster);
-        let serious = errors
-            .iter()
-            .copied()
+        let serious = ceph::errors(cluster)
+            .into_iter()
             .find(|check| ceph::concerns_data(check));
         let degraded = serious.or(degraded);
         let recovering = |cause| Problem::new(Unrecovered::Degraded, Some(&name), cause);
@@ -274,20 +269,6 @@ impl Recovery {
             recovering(format!(
                 "Rook has not checked CephCluster {name} since its daemons restarted"
             ))
-        } else if let Some(check) = errors.first() {
-            Problem {
-                harmless_with: Some(Capability::PassHarmlessStorage),
-                ..recovering(format!("CephCluster {name} reports {check}"))
-            }
-        } else if let Some(pod) = orphans.first() {
-            let cause = format!(
-                "pod {} of CephCluster {name} belongs to a removed Node, so its OSD needs to be purged",
-                pod.name_any()
-            );
-            Problem {
-                harmless_with: Some(Capability::PassOrphanedOsd),
-                ..recovering(cause)
-            }
         } else {
             return;
         };

@@ -44,7 +44,6 @@ fn undo(
     plan(
         &Facts::new(cluster, machines, history),
         Subject::Change(&history.changes[0]),
-        true,
     )
 }
 
@@ -158,7 +157,6 @@ fn an_upgrade_without_a_record_is_inferred_from_the_machines() {
     let undo = plan(
         &Facts::new(&cluster, &machines, &history),
         Subject::Change(&change),
-        false,
     )
     .unwrap();
     assert_eq!(

@@ -132,14 +132,6 @@ spec:
         'the annotation ichor.maesh.dev/resume releases the work that is on hold in ' + variables.what + ', so setting it requires ' +
         variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
     - expression: >-
-        request.resource.resource != 'talosconfigpatches' || variables.holder ||
-        variables.new.metadata.?annotations[?'ichor.maesh.dev/apply-now'].orValue('') in
-        ['', variables.old.metadata.?annotations[?'ichor.maesh.dev/apply-now'].orValue('')]
-      reason: Forbidden
-      messageExpression: >-
-        'the annotation ichor.maesh.dev/apply-now skips the settle time of ' + variables.what + ', so setting it requires ' +
-        variables.verb + ' (ClusterRole ichor-admin grants it) [rule: needs-override]'
-    - expression: >-
         !(request.resource.resource in ['talosclusters', 'talosoperations']) || variables.holder ||
         variables.new.metadata.?annotations[?'ichor.maesh.dev/start'].orValue('') in
         ['', variables.old.metadata.?annotations[?'ichor.maesh.dev/start'].orValue('')]

@@ -420,7 +420,8 @@ spec:
                   moveVirtualIP:
                     description: >-
                       Moves a layer 2 virtual IP to another control plane before an upgrade or a
-                      patch restarts the API server of its holder.
+                      patch restarts the API server of its holder. Defaults to true.
+                    nullable: true
                     type: boolean
                   paused:
                     description: >-
@@ -760,6 +761,8 @@ spec:
                       - BackupsDisabled
                       - UpgradeBackupSkipped
                       - VersionSet
+                      - ObserveModeEntered
+                      - Started
                       type: string
                     detail:
                       description: The skipped machines, the backup location, the changed fields or the version.
@@ -1081,6 +1084,14 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              formatVersion:
+                description: >-
+                  The format of the cluster's stored objects. The agent migrates them from a
+                  lower format, and changes nothing if the format is higher than that of the agent's
+                  release.
+                format: int32
+                nullable: true
+                type: integer
               healthChecks:
                 description: >-
                   The last result of `spec.rollout.healthChecks`. The agent evaluates them after
@@ -1138,6 +1149,42 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                type: object
+              migrationHold:
+                description: Set while work that an earlier release of Ichor left waiting needs a resume.
+                nullable: true
+                properties:
+                  held:
+                    description: The work that waits for `kubectl ichor resume tcl/NAME`. Other work continues.
+                    items:
+                      description: Work that is held after a possible etcd restore, or after an upgrade of Ichor.
+                      properties:
+                        kind:
+                          description: The kind of work.
+                          enum:
+                          - Removal
+                          - Operation
+                          - Join
+                          - Configuration
+                          - Upgrade
+                          type: string
+                        name:
+                          description: >-
+                            The name of the TalosMachine, of the TalosOperation for the kind `Operation`,
+                            or of the TalosCluster for `Upgrade`.
+                          type: string
+                      required:
+                      - kind
+                      - name
+                      type: object
+                    type: array
+                  since:
+                    description: When the agent migrated the cluster's objects.
+                    format: date-time
+                    type: string
+                required:
+                - held
+                - since
                 type: object
               notWiped:
                 description: Machines that were removed without a wipe and still hold the cluster's keys.
@@ -1301,7 +1348,9 @@ spec:
                       nullable: true
                       type: string
                     rulesVersion:
-                      description: The version of the rules with which the removal ended.
+                      description: >-
+                        The version of the rules with which the removal ended. The agent does not read
+                        this field.
                       format: int32
                       nullable: true
                       type: integer
@@ -1355,7 +1404,7 @@ spec:
                   held:
                     description: The work that starts or continues when the hold is released.
                     items:
-                      description: Work that is held after a possible etcd restore.
+                      description: Work that is held after a possible etcd restore, or after an upgrade of Ichor.
                       properties:
                         kind:
                           description: The kind of work.
@@ -1750,9 +1799,8 @@ spec:
                     type: array
                   rulesVersion:
                     description: >-
-                      The version of the rules by which upgrades were last planned. An upgrade that
-                      only newer rules allow is held. Patches use this version too, so it rises only
-                      when none is waiting.
+                      The version of the rules under which upgrades and patches began to wait. Only
+                      the migration reads this field.
                     format: int32
                     nullable: true
                     type: integer

@@ -53,15 +53,21 @@ impl<'a> Chosen<'a> {
 
     pub fn command(self, scene: &Scene) -> Command {
         match self {
-            // An upgrade without a record has no name.
             Self::Upgrade(Some(change)) if change.name.is_empty() => {
-                ichor("rollback --revert --of", scene.name())
+                ichor("undo", unrecorded_name(change))
+                    .words("--of")
+                    .arg(scene.name())
             }
             Self::Upgrade(Some(change)) => ichor("undo", &change.name),
             Self::Upgrade(None) => ichor("undo", format!("tcl/{}", scene.name())),
             Self::Patch(name) => ichor("undo", format!("tcp/{name}")),
         }
     }
+}
+
+/// An upgrade without a record has no operation after which it could be named.
+fn unrecorded_name(change: &ChangeRecord) -> String {
+    format!("talos-{}", change.to.as_deref().unwrap_or_default())
 }
 
 pub fn choose<'a>(
@@ -110,6 +116,12 @@ pub fn choose<'a>(
             )))
         })?;
         return Ok((scene, chosen));
+    }
+    let mut unrecorded = scenes
+        .iter()
+        .filter_map(|s| Some((s, s.unrecorded.as_ref()?)));
+    if let Some((scene, change)) = unrecorded.find(|(_, change)| unrecorded_name(change) == *name) {
+        return Ok((scene, Chosen::Upgrade(Some(change))));
     }
     let has_patch = |scene: &&Scene| scene.patches.iter().any(|p| name_of(&p.metadata) == name);
     let patched = scenes
@@ -185,7 +197,11 @@ fn newest(scene: &Scene) -> Result<Option<Chosen<'_>>, Error> {
         }
     }
     if choices.len() < 2 {
-        return Ok(choices.pop());
+        let unrecorded = scene
+            .unrecorded
+            .as_ref()
+            .map(|change| Chosen::Upgrade(Some(change)));
+        return Ok(choices.pop().or(unrecorded));
     }
     let error = Error::usage(
         "nothing was changed, because several changes ran at the same time. Name one.",

@@ -6,8 +6,8 @@ mod requests;
 
 use std::time::Duration;
 
+use ichor_api::TalosOperation;
 use ichor_api::history::ChangeRecord;
-use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::objects::is_paused_by_user;
 use ichor_text::shell::Command;
 use ichor_upgrade::undo::{Refusal, SpecEdit, Subject, Undo, plan};
@@ -20,7 +20,6 @@ use crate::actions::submit::Submission;
 use crate::actions::upgrade::change;
 use crate::actions::write::flow::Call;
 use crate::client::access;
-use crate::client::agent::Feature;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::git::Change;
@@ -34,20 +33,10 @@ use crate::watch::wait;
 /// How long the agent may take to stop the upgrade.
 const REACTION: Duration = Duration::from_secs(15);
 
-/// Limits an undo.
-#[derive(Clone, Copy)]
-pub enum Only<'a> {
-    /// Both versions follow a lower spec.
-    All,
-    /// Only Talos returns, and only if these machines include all that have the upgrade.
-    Talos(&'a [TalosMachine]),
-}
-
 struct Run<'a> {
     session: &'a Session,
     scene: &'a Scene,
     change: Option<&'a ChangeRecord>,
-    only: Only<'a>,
     options: Options,
 }
 
@@ -56,7 +45,6 @@ pub async fn run(
     session: &Session,
     scene: &Scene,
     change: Option<&ChangeRecord>,
-    only: Only<'_>,
     options: Options,
     io: &mut Io<'_>,
 ) -> Result<Done, Error> {
@@ -64,7 +52,6 @@ pub async fn run(
         session,
         scene,
         change,
-        only,
         options,
     };
     let mut undo = run.plan(scene)?;
@@ -160,23 +147,8 @@ impl Run<'_> {
             all.find(|own| own.id == change.id).unwrap_or(change)
         });
         let subject = current.map_or(Subject::Spec, Subject::Change);
-        let undo = plan(&scene.facts(), subject, matches!(self.only, Only::All));
-        let undo = undo.map_err(|refusal| self.pause_first(self.refused(&refusal)))?;
-        let mut returning = undo.talos.iter().flat_map(|talos| &talos.machines);
-        if let Only::Talos(named) = self.only
-            && let Some(other) =
-                returning.find(|own| named.iter().all(|m| name_of(&m.metadata) != own.name))
-        {
-            let message = format!(
-                "nothing was changed, because {} runs the upgrade too.",
-                other.name
-            );
-            return Err(Error::refused(message).hint(
-                "To undo it on every machine:",
-                ichor("rollback --revert --of", scene.name()),
-            ));
-        }
-        Ok(undo)
+        let undo = plan(&scene.facts(), subject);
+        undo.map_err(|refusal| self.pause_first(self.refused(&refusal)))
     }
 
     fn command(&self) -> Command {
@@ -217,12 +189,7 @@ impl Run<'_> {
     }
 
     fn without_spec(&self, error: Error) -> Error {
-        let command = match self.change {
-            Some(change) if change.name.is_empty() => {
-                ichor("rollback --all --of", self.scene.name())
-            }
-            _ => self.command().words("--keep-spec"),
-        };
+        let command = self.command().words("--keep-spec");
         error.hint("To return the machines without changing the spec:", command)
     }
 
@@ -242,7 +209,7 @@ impl Run<'_> {
         }
     }
 
-    /// Checks the agent and every permission, so that no step is left out after the first write.
+    /// Checks every permission, so that no step is left out after the first write.
     async fn check(
         &self,
         undo: &Undo,
@@ -251,11 +218,6 @@ impl Run<'_> {
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
         let session = self.session;
-        if requests.needs_return_to(undo) {
-            Feature::ReturnTo
-                .require(session, &self.scene.cluster)
-                .await?;
-        }
         if session.dry_run != DryRun::Client {
             requests.check_admission(session, io).await?;
         }
@@ -293,15 +255,7 @@ impl Run<'_> {
         self.await_agent(requests).await?;
         // The upgrade may have reached another machine since the preview.
         let scene = Scene::read(session, self.scene.name()).await?;
-        let again = Run {
-            only: if let Only::Talos(_) = self.only {
-                Only::Talos(&scene.machines)
-            } else {
-                Only::All
-            },
-            ..*self
-        };
-        let undo = again.plan(&scene).map_err(|refusal| {
+        let undo = self.plan(&scene).map_err(|refusal| {
             io.fail(&refusal);
             Error::would_wait("the upgrade has reached a machine that cannot return. The other machines return, and the spec is unchanged.")
         })?;

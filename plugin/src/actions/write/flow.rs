@@ -49,8 +49,6 @@ pub struct Call<'a> {
     pub base: Option<&'a Change>,
     /// `--override`.
     pub override_asked: bool,
-    /// `--now`.
-    pub now: bool,
     /// `--start`.
     pub start: Option<&'a crate::actions::start::WithPatch>,
     /// The change in the user's terms, for the pull request. Empty if the fields say it all.
@@ -79,7 +77,6 @@ impl<'a> Call<'a> {
             versions: &[],
             base: None,
             override_asked: false,
-            now: false,
             start: None,
             summary: "",
             is_undo: false,
@@ -194,16 +191,15 @@ pub enum Response {
     Declined,
 }
 
-/// Checks that `--now` and `--start` come with `--override`.
+/// Checks that `--start` comes with `--override`.
 ///
 /// # Errors
 /// [`Error::Usage`] otherwise.
-pub fn check_now(now: bool, start: bool, overridden: bool) -> Result<(), Error> {
-    if (now || start) && !overridden {
-        let flag = if now { "--now" } else { "--start" };
-        return Err(Error::usage(format!(
-            "{flag} skips a safety delay, so it requires --override"
-        )));
+pub fn check_start(start: bool, overridden: bool) -> Result<(), Error> {
+    if start && !overridden {
+        return Err(Error::usage(
+            "--start skips a safety delay, so it requires --override",
+        ));
     }
     Ok(())
 }
@@ -416,17 +412,12 @@ impl<'a> Run<'a> {
 
     async fn direct(&self) -> Result<Finished, Box<Failed>> {
         if self.wanted.is_live {
-            return Ok(self.already().await.map_err(Failed::from)?);
+            return Ok(self.already().await);
         }
-        let receipts = self.call.session.override_receipts();
         self.write()
             .await
             .map_err(|failed| Box::new(Failed::from(failed)))?;
         let mut finished = self.written(Written::Direct);
-        // Skipping the settle time is an override even outside Git.
-        if self.call.now {
-            self.check_receipt(&mut finished, receipts);
-        }
         self.add_timing(&mut finished).await;
         Ok(finished)
     }

@@ -183,10 +183,7 @@ async fn cluster(session: &Session, object: &Value) -> Cluster {
     };
     let namespace = &session.namespace;
     match session.reader().get::<TalosCluster>(namespace, name).await {
-        Ok(Some(cluster)) => {
-            session.check_agent(&cluster);
-            Cluster::Found(Box::new(cluster))
-        }
+        Ok(Some(cluster)) => Cluster::Found(Box::new(cluster)),
         Ok(None) => Cluster::Absent,
         Err(error) => Cluster::CannotTell(cannot_tell(
             format!("TalosCluster {namespace}/{name}"),

@@ -20,7 +20,6 @@ use crate::watch::work::Released;
 ///
 /// Takes no file, unlike talosctl apply-config. To change the configuration, use config update-patch, or create a TalosConfigPatch with kubectl apply.
 #[derive(Args, Clone, Debug)]
-#[command(visible_alias = "reapply")]
 #[command(after_help = examples!("config apply worker-1 -w"))]
 pub struct ApplyArgs {
     #[command(flatten)]

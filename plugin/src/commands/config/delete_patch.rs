@@ -41,7 +41,6 @@ pub struct DeletePatchArgs {
 pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let batch = Batch {
         overridden: args.git.override_,
-        now: args.urgency.now,
         start: args.urgency.start,
         ..Batch::new(Action::DeletePatch, &args.names, args.write.yes)
     };

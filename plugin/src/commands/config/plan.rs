@@ -40,7 +40,7 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
     );
     session.tell(io);
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
-    let all = input.patches(&session.namespace, &clusters, &stored, args.role)?;
+    let all = input.patches(&session.namespace, &clusters, args.role)?;
     let mut report = Report {
         not_checked: input.not_checked.clone(),
         ..Report::default()

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
-use ichor_machine_config::{
-    DocumentRules, ParsedPatch, document_rules, dormancy, parse, preview_secret,
-};
+use ichor_machine_config::{ParsedPatch, preview_secret};
 use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -117,7 +115,6 @@ impl Input {
         &self,
         namespace: &str,
         clusters: &[TalosCluster],
-        stored: &[ParsedPatch],
         role: Option<MachineRole>,
     ) -> Result<Vec<ParsedPatch>, Error> {
         let mut patches = self.manifests.clone();
@@ -148,22 +145,11 @@ impl Input {
                 return Err(Error::usage(format!("the input has a patch in namespace {own}, not {namespace}. Select it with --namespace")));
             }
             patch.status = None;
-            let rules = rules_for(&patch, stored);
             Ok(match self.secret(&patch) {
-                Some(text) => ParsedPatch { entries: preview_secret(text, rules), patch },
-                None if patch.spec.patch_from.is_some() => ParsedPatch::new(patch),
-                None => ParsedPatch { entries: parse(&patch.spec.patch, rules, None), patch },
+                Some(text) => ParsedPatch { entries: preview_secret(text), patch },
+                None => ParsedPatch::new(patch),
             })
         });
         parsed.collect()
     }
-}
-
-/// Applying the same spec again does not change how the agent reads a patch.
-fn rules_for(proposed: &TalosConfigPatch, stored: &[ParsedPatch]) -> DocumentRules {
-    let mut stored = stored.iter().map(|said| &said.patch);
-    stored
-        .find(|old| old.metadata.name == proposed.metadata.name && old.spec == proposed.spec)
-        .filter(|old| dormancy(old).is_none())
-        .map_or(DocumentRules::Talos, document_rules)
 }

@@ -62,11 +62,7 @@ const READ_AT_MOST: u64 = 4 * 1024 * 1024;
 
 pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "update-patch")?;
-    crate::actions::write::flow::check_now(
-        args.urgency.now,
-        args.urgency.start,
-        args.git.override_,
-    )?;
+    crate::actions::write::flow::check_start(args.urgency.start, args.git.override_)?;
     let update = Update {
         session,
         args,
@@ -152,7 +148,6 @@ impl Update<'_> {
         };
         let mut call = Call {
             start: start.as_ref(),
-            now: self.args.urgency.now,
             content: Some(content),
             override_asked: self.args.git.override_,
             silent,

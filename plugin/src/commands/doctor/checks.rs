@@ -11,7 +11,6 @@ mod health_checks;
 mod installation;
 mod installer;
 mod machines;
-mod older_builds;
 mod pods;
 mod progress;
 mod restore;
@@ -26,7 +25,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ichor_api::rollout::HealthCheck;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::{Clock, human, seconds_between};
 use ichor_text::printable;
@@ -109,10 +108,6 @@ pub struct Evidence {
     pub nodes: Vec<Node>,
     /// Kind and metadata of the patches and operations that have no status.
     pub without_status: Vec<(&'static str, ObjectMeta)>,
-    /// Every TalosConfigPatch.
-    pub patches: Vec<TalosConfigPatch>,
-    /// Every TalosOperation.
-    pub operations: Vec<TalosOperation>,
     /// When each talosconfig Secret was last written, by namespace and name.
     pub secrets: BTreeMap<(String, String), Time>,
     /// The join Secrets of migrated clusters.
@@ -247,7 +242,6 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend(storage::checks(found));
     checks.extend(versions::newer(found));
     checks.extend(versions::lost_extensions(found));
-    checks.extend(older_builds::checks(found));
     checks.extend_from_slice(&found.evidence.changes);
     checks.extend(tuppr::conflict(found));
     checks.extend(machines(found, clock));

@@ -10,7 +10,6 @@ use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, LogParams, ObjectMeta};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::actions::overrides;
@@ -33,24 +32,19 @@ pub(super) async fn gather(
     machines: &Seen<Vec<TalosMachine>>,
 ) -> Evidence {
     let reader = session.reader();
-    let (election, pods, patches, operations) = tokio::join!(
+    let (election, pods, mut without_status, operations) = tokio::join!(
         reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
         pods(session, names::AGENT_NAMESPACE, ""),
-        list(session, "talosconfigpatches"),
-        list(session, "talosoperations"),
+        unreported(session, "TalosConfigPatch", "talosconfigpatches"),
+        unreported(session, "TalosOperation", "talosoperations"),
     );
+    without_status.extend(operations);
     let mut evidence = Evidence {
         nodes: nodes(session, &pods).await,
         pods,
         election: election.ok().flatten(),
         tuppr: tuppr(session).await,
-        without_status: [
-            without_status("TalosConfigPatch", &patches),
-            without_status("TalosOperation", &operations),
-        ]
-        .concat(),
-        patches: readable(&patches),
-        operations: readable(&operations),
+        without_status,
         ..Evidence::default()
     };
     if evidence
@@ -186,26 +180,19 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
     nodes
 }
 
-async fn list(session: &Session, plural: &str) -> Vec<Value> {
-    let path = resources::path(plural, None);
-    session.list::<Value>(&path, "").await.unwrap_or_default()
-}
-
-/// An object of a newer release does not hide the others.
-fn readable<T: DeserializeOwned>(objects: &[Value]) -> Vec<T> {
-    objects
-        .iter()
-        .filter_map(|object| T::deserialize(object).ok())
-        .collect()
-}
-
-fn without_status(kind: &'static str, objects: &[Value]) -> Vec<(&'static str, ObjectMeta)> {
+/// The objects of a kind that have no status.
+async fn unreported(
+    session: &Session,
+    kind: &'static str,
+    plural: &str,
+) -> Vec<(&'static str, ObjectMeta)> {
+    let objects = session
+        .list::<Object>(&resources::path(plural, None), "")
+        .await;
     // Every pod's webhook writes `admission`, even if the controllers do not run.
-    readable::<Object>(objects)
-        .into_iter()
-        .filter(|o| o.status.iter().flatten().all(|(key, _)| key == "admission"))
-        .map(|o| (kind, o.metadata))
-        .collect()
+    let is_unreported = |o: &Object| o.status.iter().flatten().all(|(key, _)| key == "admission");
+    let objects = objects.into_iter().flatten().filter(is_unreported);
+    objects.map(|o| (kind, o.metadata)).collect()
 }
 
 /// Requests only the Secret's metadata.

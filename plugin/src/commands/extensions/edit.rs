@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use ichor_api::TalosMachine;
-use ichor_api::upgrade::{Component, InstallerChoice, InstallerFacts};
+use ichor_api::upgrade::{Component, InstallerChoice};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, printable};
 use ichor_upgrade::FactoryRepository;
@@ -416,34 +416,14 @@ impl<'m> Group<'m> {
             });
             self.repository.schematic.to_owned()
         };
-        // The CRD of an earlier release has no such list, so a sync would fail on it.
-        let mut facts = selection
-            .machines
-            .iter()
-            .filter_map(TalosMachine::installer_facts);
-        let is_supported = facts.any(InstallerFacts::lists_extensions);
         let repository = FactoryRepository {
             schematic: &id,
             ..self.repository
         };
-        // Only an agent whose CRD has the field reports an overlay.
-        let has_overlay = self
-            .machines
-            .iter()
-            .filter_map(|m| m.installer_facts())
-            .any(|facts| facts.overlay.is_some());
         Ok(Assignment {
-            overlay: self
-                .schematic
-                .overlay()
-                .filter(|_| has_overlay)
-                .map(str::to_owned),
+            overlay: self.schematic.overlay().map(str::to_owned),
             repository: repository.to_string(),
-            extensions: if is_supported {
-                self.extensions.clone()
-            } else {
-                Vec::new()
-            },
+            extensions: self.extensions.clone(),
             machines,
         })
     }

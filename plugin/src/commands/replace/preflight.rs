@@ -90,7 +90,7 @@ pub(super) async fn can_join(
         Some(check) => Err(refusal( old, &printable(&check.message))),
         None => Err(Error::failed(format!(
                 "{old} was not removed: the agent did not report within {TIMEOUT:?} whether {name} can join"
-            )).hint("Check that the agent is running and is not older than the plugin:", Command::new("kubectl ichor doctor"))),
+            )).hint("Check that the agent is running:", Command::new("kubectl ichor doctor"))),
     }
 }
 

@@ -1,5 +1,5 @@
-//! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore, or
-//! resumes automatic rollouts that were paused or canceled.
+//! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore or an
+//! upgrade of Ichor, or resumes automatic rollouts that were paused or canceled.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 
-/// Acknowledging a restore does not also resume rollouts that a user has stopped.
+/// Releasing a hold does not also resume rollouts that a user has stopped.
 pub async fn run(
     session: &Session,
     name: &str,
@@ -31,19 +31,28 @@ pub async fn run(
     session.tell(io);
     let hold = objects::hold(&cluster);
     let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
-    if let Some(token) = cluster.restore_hold() {
-        let code = Box::pin(release(
-            session,
-            &cluster,
-            token,
-            args.write.skips_prompts(),
-            io,
-        ))
-        .await?;
+    if cluster.restore_hold().is_some() || cluster.migration_hold().is_some() {
+        let yes = args.write.skips_prompts();
+        let restored = cluster.restore_hold();
+        if let Some(token) = restored {
+            Box::pin(release(session, &cluster, token, yes, io)).await?;
+        }
+        if cluster.migration_hold().is_some() {
+            // The confirmation of a restore covers all pending work.
+            Box::pin(release_migrated(
+                session,
+                &cluster,
+                yes || restored.is_some(),
+                io,
+            ))
+            .await?;
+        }
+        let line = format!("TalosCluster {name} resumed.");
+        audit::done(session, "resume", &cluster, &line, io).await?;
         if is_stopped {
             io.note("Automatic rollouts remain paused or canceled. To resume them too, run this command again after the agent has cleared the hold.");
         }
-        return Ok(code);
+        return Ok(exit::DONE);
     }
     // Releasing a hold alone changes nothing that Git defines.
     let overridden = args.git.override_ && (cluster.rollout().paused || !is_stopped);
@@ -94,7 +103,7 @@ async fn release(
     token: &str,
     yes: bool,
     io: &mut Io<'_>,
-) -> Result<u8, Error> {
+) -> Result<(), Error> {
     let (name, here) = (name_of(&cluster.metadata), session.here());
     io.note(&summary(cluster, &here).join("\n"));
     if !yes {
@@ -119,9 +128,26 @@ async fn release(
         ))
         .note("Run the command again to review the new hold."));
     }
-    let line = format!("TalosCluster {name} resumed.");
-    audit::done(session, "resume", &cluster, &line, io).await?;
-    Ok(exit::DONE)
+    Ok(())
+}
+
+/// Lists and releases the work that was waiting when Ichor was upgraded.
+async fn release_migrated(
+    session: &Session,
+    cluster: &TalosCluster,
+    yes: bool,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let held = cluster.migration_hold().map_or(&[][..], |hold| &hold.held);
+    io.note(&held_lines(cluster, held, &session.here()).join("\n"));
+    if !yes && io.is_interactive() {
+        io.require("Continue?")?;
+    }
+    let format = cluster.format_version().to_string();
+    let patch = json!({"metadata": {"annotations": {names::RESUME_MIGRATION: format}}});
+    resources::patch(session, cluster, patch).await?;
+    session.tell(io);
+    Ok(())
 }
 
 fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
@@ -138,14 +164,17 @@ fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
     let held = cluster
         .restore_detection()
         .map_or(&[][..], |record| &record.held);
-    lines.push(
-        if held.is_empty() {
-            "No work is pending."
-        } else {
-            "Resuming starts this work:"
-        }
-        .to_owned(),
-    );
+    lines.extend(held_lines(cluster, held, here));
+    lines
+}
+
+fn held_lines(cluster: &TalosCluster, held: &[HeldWork], here: &str) -> Vec<String> {
+    let heading = if held.is_empty() {
+        "No work is pending."
+    } else {
+        "Resuming starts this work:"
+    };
+    let mut lines = vec![heading.to_owned()];
     for work in held {
         let (purpose, command) = alternative(work);
         lines.push(format!("  {}", printable(&work.to_string())));
@@ -165,7 +194,7 @@ fn alternative(work: &HeldWork) -> (&'static str, Command) {
     let (purpose, words) = match work.kind {
         HeldWorkKind::Removal | HeldWorkKind::Operation => ("cancel", "kubectl ichor cancel"),
         HeldWorkKind::Upgrade => ("review", "kubectl ichor plan upgrade"),
-        HeldWorkKind::Join => ("review", "kubectl ichor status"),
+        HeldWorkKind::Join | HeldWorkKind::Unknown => ("review", "kubectl ichor status"),
         HeldWorkKind::Configuration => ("review", "kubectl ichor config diff"),
     };
     (purpose, Command::new(words).arg(&work.name))

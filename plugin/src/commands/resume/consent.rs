@@ -6,7 +6,6 @@ use ichor_diagnosis::{findings, objects};
 use serde_json::json;
 
 use crate::actions::audit;
-use crate::client::agent::Feature;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -41,9 +40,7 @@ pub async fn accept_loss(
 ) -> Result<Released, Error> {
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
-    Feature::AcceptLoss
-        .require_in(session, &machine.spec.cluster_ref.name)
-        .await?;
+    resources::check_agent(session, &machine.spec.cluster_ref.name).await?;
     let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
         return Err(Error::failed(format!("{name} has no loss to accept"))
             .hint("To see its state:", ichor("why", name)));

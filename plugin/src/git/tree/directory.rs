@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Gap, Tree, Walk};
 use crate::git::Object;
 use crate::git::files::{below, child, read};
-use crate::git::pattern::{alternatives, wildcard};
+use crate::git::pattern::wildcard;
 use crate::git::source::{Files, Source};
 
 impl Walk<'_> {
@@ -27,16 +27,12 @@ impl Walk<'_> {
             } => (*recurse, include.as_str(), exclude.as_str()),
             Files::Generated => (true, "", ""),
         };
-        let expand = |pattern: &str| {
-            alternatives(pattern).ok_or_else(|| {
-                Gap::because(
-                    &source.directory(),
-                    "the include or exclude pattern has too many alternatives",
-                )
-            })
+        let compile = |pattern: &str| {
+            let cause = "the include or exclude pattern is invalid";
+            wildcard(pattern).map_err(|_| Gap::because(&source.directory(), cause))
         };
-        let include = expand(if include.is_empty() { "*" } else { include })?;
-        let exclude = expand(exclude)?;
+        let include = compile(if include.is_empty() { "*" } else { include })?;
+        let exclude = compile(exclude)?;
         let is_in_reach = |path: &&str| recurse || !path.contains('/');
         for (path, what) in &index.external {
             if below(path, &source.path).as_ref().is_some_and(is_in_reach)
@@ -50,8 +46,7 @@ impl Walk<'_> {
             let Some(path) = below(file, &source.path).filter(is_in_reach) else {
                 continue;
             };
-            let matches = |pattern: &String| wildcard(pattern, path);
-            if !include.iter().any(matches) || exclude.iter().any(matches) {
+            if !include.is_match(path) || exclude.is_match(path) {
                 continue;
             }
             // Flux includes a directory with a kustomization as a whole.

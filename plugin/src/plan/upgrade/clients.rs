@@ -128,7 +128,7 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
         Some(server) if server.can_move_virtual_ip == Some(false) => {
             Some(ApiInterruption::HandoverUnsupported)
         }
-        Some(_) if !cluster.rollout().move_virtual_ip => Some(ApiInterruption::HandoverDisabled),
+        Some(_) if !cluster.moves_virtual_ip() => Some(ApiInterruption::HandoverDisabled),
         _ => None,
     };
     let servers = control_planes

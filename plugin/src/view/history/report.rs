@@ -5,7 +5,7 @@ use ichor_api::backup::BackupTrigger;
 use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::names::AUTOMATIC_USER;
 use ichor_api::operation::OperationPhase;
-use ichor_api::upgrade::{Component, UpgradeOutcome, UpgradeRecord};
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_diagnosis::State;
 use ichor_diagnosis::history::{MORE, has_reached};
@@ -62,25 +62,6 @@ pub struct Entry<'a> {
     pub(super) change: Option<&'a ChangeRecord>,
 }
 
-fn removals(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
-    let records = cluster.status.iter().flat_map(|status| &status.removals);
-    records.map(|record| Entry {
-        type_: if record.operation.is_some() {
-            "Reset"
-        } else {
-            "Removal"
-        },
-        machine: Some(&record.machine),
-        uid: Some(&record.uid),
-        operation: record.operation.as_deref(),
-        requested_by: record.requested_by.as_deref(),
-        requested_at: Some(&record.requested_at),
-        finished_at: Some(&record.finished_at),
-        outcome: record.outcome.as_str(),
-        ..in_cluster(cluster)
-    })
-}
-
 fn in_cluster(cluster: &TalosCluster) -> Entry<'_> {
     Entry {
         namespace: namespace_of(&cluster.metadata),
@@ -97,7 +78,7 @@ fn finished(operation: &TalosOperation) -> Option<Entry<'_>> {
         cluster: &operation.spec.cluster_ref.name,
         type_: operation.spec.operation()?,
         machine: single_machine(operation),
-        uid: meta.uid.as_deref(),
+        uid: meta.uid.as_deref().or(meta.name.as_deref()),
         operation: meta.name.as_deref(),
         requested_by: operation.requested_by(),
         requested_at: meta.creation_timestamp.as_ref(),
@@ -146,62 +127,29 @@ fn scheduled_backups(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> 
     })
 }
 
-fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<Entry<'a>> {
-    Some(Entry {
-        type_: if record.to.is_some() {
-            "Upgrade"
-        } else {
-            "Rollback"
-        },
-        uid: Some(&record.uid),
-        operation: Some(&record.operation),
-        requested_by: record.requested_by.as_deref(),
-        requested_at: Some(&record.requested_at),
-        finished_at: record.finished_at.as_ref(),
-        outcome: match record.outcome? {
-            UpgradeOutcome::Complete => "Complete",
-            UpgradeOutcome::Failed => "Failed",
-            UpgradeOutcome::Canceled => "Canceled",
-            UpgradeOutcome::Superseded => "Superseded",
-        },
-        to: record
-            .to
-            .as_ref()
-            .map(|to| format!("{} {to}", record.component)),
-        ..in_cluster(cluster)
-    })
-}
-
 /// Every change: the unfinished ones, then the others by their end, newest first.
-/// An operation that its cluster records is listed once.
 pub fn entries<'a>(
     clusters: &'a [TalosCluster],
     operations: &'a [TalosOperation],
     timelines: &'a [Timeline<'_>],
 ) -> Vec<Entry<'a>> {
-    let mut entries: Vec<_> = clusters.iter().flat_map(removals).collect();
-    entries.extend(clusters.iter().flat_map(canceled));
-    for entry in operations.iter().filter_map(finished) {
-        // An older record belongs to a deleted operation with the same name.
-        let is_recorded = entries.iter().any(|record| {
-            (record.namespace, record.operation) == (entry.namespace, entry.operation)
-                && record.finished_at >= entry.requested_at
-        });
-        entries.extend((!is_recorded).then_some(entry));
+    let mut entries = Vec::new();
+    for timeline in timelines {
+        let changes = timeline.changes.iter();
+        entries.extend(changes.map(|change| recorded(timeline, change)));
     }
-    for cluster in clusters {
-        let records = cluster
-            .upgrade_status()
-            .into_iter()
-            .flat_map(|status| &status.history);
-        for mut entry in records.filter_map(|record| upgrade(cluster, record)) {
-            // The record outlives the operation, which has the details.
-            if let Some(at) = entries.iter().position(|other| other.uid == entry.uid) {
-                let details = entries.remove(at);
-                (entry.machines, entry.message) = (details.machines, details.message);
-                entry.requested_by = entry.requested_by.or(details.requested_by);
-            }
-            entries.push(entry);
+    let finished = operations.iter().filter_map(finished);
+    for details in finished.chain(clusters.iter().flat_map(canceled)) {
+        match entries.iter_mut().find(|entry| entry.uid == details.uid) {
+            Some(entry) => entry.add(details),
+            // The history omits automatic backups, and its oldest changes.
+            None => entries.push(details),
+        }
+    }
+    for record in clusters.iter().flat_map(TalosCluster::upgrade_history) {
+        if let Some(entry) = entries.iter_mut().find(|e| e.uid == Some(&record.uid)) {
+            entry.requested_by = record.requested_by.as_deref().or(entry.requested_by);
+            entry.requested_at = Some(&record.requested_at);
         }
     }
     let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
@@ -212,9 +160,6 @@ pub fn entries<'a>(
         }
     }
     entries.extend(clusters.iter().flat_map(scheduled_backups));
-    for timeline in timelines {
-        merge(&mut entries, timeline);
-    }
     entries.sort_by_key(|entry| {
         (
             entry.state == State::Done || entry.finished_at.is_some(),
@@ -224,7 +169,6 @@ pub fn entries<'a>(
     entries
 }
 
-/// A change that only the history knows.
 fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'a> {
     let (type_, component) = match change.type_ {
         ChangeType::TalosUpgrade => ("Upgrade", Some(Component::Talos)),
@@ -232,15 +176,12 @@ fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'
         ChangeType::Backup => (BACKUP, None),
         other => (other.as_str(), None),
     };
-    let is_single = matches!(
-        change.type_,
-        ChangeType::Reboot
-            | ChangeType::Shutdown
-            | ChangeType::Reset
-            | ChangeType::Join
-            | ChangeType::Removal
-            | ChangeType::ImageChange
-    );
+    let is_wipe = matches!(change.type_, ChangeType::Removal | ChangeType::Reset);
+    let is_single = is_wipe
+        || matches!(
+            change.type_,
+            ChangeType::Reboot | ChangeType::Shutdown | ChangeType::Join | ChangeType::ImageChange
+        );
     let mut reached = change
         .machines
         .iter()
@@ -271,46 +212,32 @@ fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'
         requested_at: Some(&change.started_at),
         finished_at: change.finished_at.as_ref(),
         outcome: match change.result {
-            Some(ChangeResult::Canceled) if change.type_ == ChangeType::Removal => "TakenBack",
+            Some(ChangeResult::Canceled) if is_wipe => "TakenBack",
             result => result.map_or("", ChangeResult::as_str),
         },
         to: component
             .zip(change.to.as_ref())
             .map(|(component, to)| format!("{component} {to}")),
+        state: timeline.state(change),
+        cause: timeline.cause(change),
+        change: Some(change),
         ..Entry::default()
     }
 }
 
-/// Adds each change to the entry of its object, or else as a new entry.
-fn merge<'a>(entries: &mut Vec<Entry<'a>>, timeline: &'a Timeline<'_>) {
-    for change in &timeline.changes {
-        let new = recorded(timeline, change);
-        let is_same = |own: &Entry<'_>| {
-            // The cluster records a reset under the UID of its machine.
-            let is_reset = change.type_ == ChangeType::Reset
-                && own.operation == new.operation
-                && own.finished_at >= new.requested_at;
-            own.change.is_none()
-                && own.namespace == new.namespace
-                && (own.uid.or(own.operation) == new.uid || is_reset)
-        };
-        let at = entries.iter().position(is_same).unwrap_or(entries.len());
-        entries.extend((at == entries.len()).then_some(new));
-        let entry = &mut entries[at];
-        (entry.change, entry.state, entry.cause) =
-            (Some(change), timeline.state(change), timeline.cause(change));
-    }
-}
-
 impl Entry<'_> {
+    /// Adds what the operation or the cluster knows about a recorded change.
+    fn add(&mut self, details: Self) {
+        self.requested_by = details.requested_by.or(self.requested_by);
+        self.requested_at = details.requested_at.or(self.requested_at);
+        self.machines = details.machines.or(self.machines.take());
+        self.message = details.message.or(self.message);
+        (self.machine, self.key) = (details.machine, details.key);
+    }
+
     /// Whether this is a backup that no user requested.
     pub fn is_routine(&self) -> bool {
         self.type_ == BACKUP && self.requested_by == Some(AUTOMATIC_USER)
-    }
-
-    /// Whether the first releases of `history -o json` had this type.
-    pub fn has_released_type(&self) -> bool {
-        self.type_ != ChangeType::ImageChange.as_str()
     }
 
     /// Whether the object requested the change, or is its cluster or one of its machines.

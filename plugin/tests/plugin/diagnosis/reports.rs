@@ -34,7 +34,7 @@ fn rebooting(server: &Cluster, reason: &str) {
     let status = json!({
         "phase": "Running",
         "conditions": [condition("Progressing", "True", reason)],
-        "machines": [{"name": "cp-1", "phase": "Complete"}, {"name": "cp-2", "phase": "Running"}],
+        "machines": [{"name": "cp-1", "phase": "Complete"}, {"name": "cp-2", "phase": "Running", "reason": reason}],
     });
     reboot_control_planes(server, "reboot-1", status);
 }

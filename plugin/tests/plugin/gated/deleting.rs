@@ -52,7 +52,7 @@ fn deleting_a_tracked_patch_only_opens_a_pull_request() {
         Setup::new().declares().argocd(),
         Setup::new().declares().flux(),
     ] {
-        let ran = setup.exits(0, "delete-patch p1 -o json");
+        let ran = setup.exits(0, "config delete-patch p1 -o json");
         assert!(there(&setup) && setup.steps().iter().all(|step| step.starts_with("git ")));
         assert_eq!(file(&setup, PATCHES_FILE).unwrap(), without_p1());
         let (_, title) = setup.request();
@@ -62,7 +62,7 @@ fn deleting_a_tracked_patch_only_opens_a_pull_request() {
         assert_eq!(record["pullRequest"]["branch"], "ichor/delete-p1");
         let body = setup.git.repository(|r| r.pulls[0].body.clone());
         assert!(body.contains("workers"), "{body}");
-        assert_eq!(setup.ichor("delete-patch p1").code, 0);
+        assert_eq!(setup.ichor("config delete-patch p1").code, 0);
         assert_eq!(setup.requests(), 1);
     }
 }
@@ -94,7 +94,7 @@ fn override_checks_access_then_deletes_then_proposes() {
 #[test]
 fn untracked_patch_is_deleted_and_override_is_ignored() {
     for words in [
-        "delete-patch p1 p2 -o name",
+        "config delete-patch p1 p2 -o name",
         "override delete-patch p1 p2 -o name",
     ] {
         let setup = Setup::new().declares();
@@ -115,7 +115,7 @@ fn deleting_the_only_document_removes_the_file_and_its_kustomization_entry() {
     let setup = Setup::new().declares().argocd();
     let before = "# kustomization of demo\nresources: # all of them\n  - machines.yaml   # by hand\n  - p1.yaml # the first\n  - \"p2.yaml\"\n";
     by_kustomization(&setup, before);
-    setup.exits(0, "delete-patch p1");
+    setup.exits(0, "config delete-patch p1");
     assert_eq!(file(&setup, "clusters/demo/p1.yaml"), None);
     assert!(file(&setup, "clusters/demo/p2.yaml").is_some());
     assert_eq!(
@@ -143,13 +143,13 @@ fn deletion_that_cannot_be_made_in_git_fails_and_prints_the_change() {
         setup
             .git
             .repository(|r| r.write("main", "clusters/demo/over.yaml", Some(over.as_bytes())));
-        let ran = setup.ichor("delete-patch p1");
+        let ran = setup.ichor("config delete-patch p1");
         assert_eq!(ran.code, 1, "{resources}: {ran:?}");
         assert!(there(&setup) && setup.requests() == 0, "{resources}");
 
         assert!(!ran.out.is_empty(), "the patch is printed: {ran:?}");
         // An override deletes the object and saves the change to a file.
-        let ran = setup.ichor("delete-patch p1 --override");
+        let ran = setup.ichor("config delete-patch p1 --override");
         assert_eq!(ran.code, code, "{resources}: {ran:?}");
         assert!(!there(&setup) && setup.requests() == 0);
         assert_eq!(setup.patches().len(), 1);
@@ -164,13 +164,13 @@ fn patch_already_removed_from_git_is_not_proposed_or_recreated() {
     setup
         .git
         .repository(|r| r.write("main", PATCHES_FILE, Some(without_p1().as_bytes())));
-    let ran = setup.exits(0, "delete-patch p1 -o json");
+    let ran = setup.exits(0, "config delete-patch p1 -o json");
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert!(
         ran.out.contains("spec.syncPolicy.automated.prune"),
         "{ran:?}"
     );
-    let ran = setup.exits(0, "delete-patch p1 --override -o json");
+    let ran = setup.exits(0, "config delete-patch p1 --override -o json");
     assert!(!there(&setup) && setup.requests() == 0);
     assert_eq!(json_of(&ran)["git"], "upToDate");
     assert_eq!(json_of(&ran)["revert"], Value::Null);
@@ -187,7 +187,7 @@ fn absence_from_the_declared_path_does_not_prove_absence_from_git() {
         .git
         .repository(|r| r.write("main", "elsewhere/p2.yaml", Some(other)));
     setup.forbid("/applications/infra");
-    setup.exits(1, "delete-patch p1");
+    setup.exits(1, "config delete-patch p1");
     assert!(there(&setup) && setup.requests() == 0);
     assert_eq!(setup.patches().len(), 1);
 }
@@ -197,11 +197,11 @@ fn prune_warning_appears_only_when_pruning_is_disabled() {
     let setup = Setup::new().declares().argocd();
     let policy = json!({"automated": {"prune": true}});
     setup.patch_spec(APPLICATION, json!({"syncPolicy": policy}));
-    let ran = setup.ichor("delete-patch p1");
+    let ran = setup.ichor("config delete-patch p1");
     assert!(!ran.err.contains("prune"), "{}", ran.err);
     let options = json!({"argocd.argoproj.io/sync-options": "Validate=false, Prune=false"});
     setup.patch("tcp/p1", json!({"metadata": {"annotations": options}}));
-    let ran = setup.ichor("delete-patch p1");
+    let ran = setup.ichor("config delete-patch p1");
     assert!(ran.err.contains("sync-options: Prune=false"), "{}", ran.err);
 }
 
@@ -213,7 +213,7 @@ fn failed_deletion_is_not_retried_or_proposed() {
     ] {
         let setup = Setup::new().declares().argocd();
         setup.always("DELETE", status(code, reason, "etcd is away"));
-        let ran = setup.exits(exit, "delete-patch p1 --override");
+        let ran = setup.exits(exit, "config delete-patch p1 --override");
         assert!(ran.err.contains(said), "{}", ran.err);
         assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
@@ -225,7 +225,7 @@ fn concurrently_replaced_patch_is_not_deleted() {
     let setup = Setup::new().declares().argocd();
     let replaced = json!({"metadata": {"uid": "another"}});
     setup.race("DELETE", 1, "tcp/p1", replaced);
-    let ran = setup.exits(1, "delete-patch p1 --override");
+    let ran = setup.exits(1, "config delete-patch p1 --override");
     assert!(
         ran.err.contains("the UID in the precondition"),
         "{}",
@@ -238,7 +238,7 @@ fn concurrently_replaced_patch_is_not_deleted() {
 #[test]
 fn dry_run_calls_the_api_server_and_shows_the_diff() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.exits(0, "delete-patch p1 --override --dry-run=server");
+    let ran = setup.exits(0, "config delete-patch p1 --override --dry-run=server");
     assert_eq!(setup.steps(), [REVIEW, REVIEW, DELETE]);
     let sent = &setup.sent("DELETE")[0];
     assert_eq!(sent.body()["dryRun"], json!(["All"]));
@@ -249,7 +249,7 @@ fn dry_run_calls_the_api_server_and_shows_the_diff() {
 #[test]
 fn interactive_deletion_offers_an_override() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.asked("delete-patch p1", "y\ny");
+    let ran = setup.asked("config delete-patch p1", "y\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
     for said in [PAUSE, "delete-patch p1 --override"] {
         assert!(ran.err.contains(said), "{}", ran.err);
@@ -262,7 +262,7 @@ fn a_deletion_that_fails_without_the_webhook_suggests_editing_the_patch() {
     let setup = Setup::new();
     let failure = "failed calling webhook \"gate.ichor.maesh.dev\": connection refused";
     setup.always("DELETE", status(500, "InternalError", failure));
-    let ran = setup.exits(1, "delete-patch p1 --override --yes");
+    let ran = setup.exits(1, "config delete-patch p1 --override --yes");
     assert!(ran.err.contains("kubectl edit tcp"), "{ran:?}");
 }
 
@@ -273,7 +273,7 @@ fn a_deletion_that_no_agent_received_is_reported() {
         if !running {
             setup.api.settings().warning = None;
         }
-        let ran = setup.ichor("delete-patch p1 --override -o json");
+        let ran = setup.ichor("config delete-patch p1 --override -o json");
         assert_eq!(json_of(&ran)["agentConfirmed"], running, "{ran:?}");
     }
 }

@@ -39,7 +39,11 @@ fn kept(setup: &Setup, err: &str) -> String {
 #[test]
 fn edit_is_applied_and_its_draft_is_deleted() {
     let setup = Setup::new();
-    let ran = setup.edited("update-patch p1", &in_turn(&setup, BETTER, "exit 1"), "");
+    let ran = setup.edited(
+        "config update-patch p1",
+        &in_turn(&setup, BETTER, "exit 1"),
+        "",
+    );
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(setup.text("p1"), new_text());
     assert_eq!(setup.steps(), ["api PATCH /talosconfigpatches/p1"]);
@@ -59,7 +63,7 @@ fn edit_is_applied_and_its_draft_is_deleted() {
 #[test]
 fn edit_of_a_tracked_patch_opens_a_pull_request_and_offers_an_override() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.edited("update-patch p1", BETTER, "y\ny");
+    let ran = setup.edited("config update-patch p1", BETTER, "y\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(
         ran.err.contains("update-patch p1 --override"),
@@ -87,7 +91,7 @@ fn unchanged_or_empty_file_cancels_and_leaves_no_draft() {
         r#"echo '# nothing' > "$1""#,
     ] {
         let setup = Setup::new();
-        let ran = setup.edited("update-patch p1 --override", script, "");
+        let ran = setup.edited("config update-patch p1 --override", script, "");
         assert_eq!(ran.code, 0, "{script}: {ran:?}");
         messages.push_str(&ran.err);
         assert!(
@@ -123,7 +127,7 @@ fn invalid_edit_reopens_the_editor_with_the_error() {
         ),
     ] {
         let setup = Setup::new();
-        let ran = setup.edited("update-patch p1", &in_turn(&setup, bad, good), "");
+        let ran = setup.edited("config update-patch p1", &in_turn(&setup, bad, good), "");
         assert_eq!(ran.code, 0, "{ran:?}");
         let second = seen(&setup, 2);
         let above: Vec<&str> = second.lines().take_while(|l| l.starts_with('#')).collect();
@@ -144,7 +148,7 @@ fn abandoned_invalid_edit_is_saved_and_its_path_is_printed() {
             r#"sed -i 's/machine:/machine: [/; s/1000/2000/' "$1""#,
             then,
         );
-        let ran = setup.edited("update-patch p1", &script, "");
+        let ran = setup.edited("config update-patch p1", &script, "");
         assert_eq!(ran.code, 1, "{ran:?}");
 
         assert_eq!(turns(&setup), "2\n");
@@ -167,7 +171,11 @@ fn edit_rejected_by_the_api_server_reopens_the_editor() {
         let setup = Setup::new();
         setup.once("PATCH", answer);
         let better = r#"sed -i 's/2000/3000/' "$1""#;
-        let ran = setup.edited("update-patch p1", &in_turn(&setup, BETTER, better), "");
+        let ran = setup.edited(
+            "config update-patch p1",
+            &in_turn(&setup, BETTER, better),
+            "",
+        );
         assert_eq!(ran.code, 0, "{ran:?}");
         assert!(seen(&setup, 2).contains(message), "{}", seen(&setup, 2));
         assert_eq!(setup.text("p1"), TEXT.replace("1000", "3000"));
@@ -179,7 +187,7 @@ fn denied_write_keeps_a_reusable_draft() {
     let setup = Setup::new().declares().argocd();
     setup.deny("override");
     let ran = setup.edited(
-        "update-patch p1 --override",
+        "config update-patch p1 --override",
         &in_turn(&setup, BETTER, "exit 1"),
         "",
     );
@@ -188,7 +196,7 @@ fn denied_write_keeps_a_reusable_draft() {
     assert_eq!(setup.text("p1"), TEXT);
     setup.end_faults();
     let again = format!(
-        "update-patch p1 --override -f {}",
+        "config update-patch p1 --override -f {}",
         setup.drafts()[0].display()
     );
     assert_eq!(setup.ichor(&again).code, 0);
@@ -198,7 +206,7 @@ fn denied_write_keeps_a_reusable_draft() {
 #[test]
 fn dry_run_keeps_the_draft() {
     let setup = Setup::new();
-    let ran = setup.edited("update-patch p1 --dry-run=server", BETTER, "");
+    let ran = setup.edited("config update-patch p1 --dry-run=server", BETTER, "");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(setup.text("p1"), TEXT);
     assert!(kept(&setup, &ran.err).contains("2000"));
@@ -210,7 +218,7 @@ fn edit_does_not_overwrite_a_concurrent_change() {
     let (read, first) = ("GET .*/talosconfigpatches/p1$", setup.get("tcp/p1"));
     setup.once(read, response(first));
     setup.patch_spec("tcp/p1", json!({"patch": "machine: {}\n"}));
-    let ran = setup.edited("update-patch p1", BETTER, "");
+    let ran = setup.edited("config update-patch p1", BETTER, "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("spec.patch"), "{}", ran.err);
     assert!(setup.steps().is_empty());
@@ -220,11 +228,11 @@ fn edit_does_not_overwrite_a_concurrent_change() {
 #[test]
 fn editor_failure_is_reported_and_the_draft_is_kept() {
     let setup = Setup::new();
-    let ran = setup.edited("update-patch p1", "exit 3", "");
+    let ran = setup.edited("config update-patch p1", "exit 3", "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(ran.err.contains("exit status: 3"), "{}", ran.err);
     assert!(setup.steps().is_empty() && setup.drafts().is_empty());
-    let ran = setup.edited("update-patch p1", &format!("{BETTER}; exit 3"), "");
+    let ran = setup.edited("config update-patch p1", &format!("{BETTER}; exit 3"), "");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(kept(&setup, &ran.err).contains("2000"));
     assert!(setup.steps().is_empty());

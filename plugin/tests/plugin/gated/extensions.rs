@@ -127,7 +127,7 @@ fn each_machine_keeps_the_rest_of_its_own_schematic() {
     let board = BOARD.replace("[siderolabs/zfs]", &format!("[{iscsi}, siderolabs/zfs]"));
     let plain = format!("customization: {{systemExtensions: {{officialExtensions: [{iscsi}]}}}}");
     let entries = json!([
-        {"target": {"machines": ["m1"]}, "repository": installer(&board), "extensions": [iscsi, "siderolabs/zfs"]},
+        {"target": {"machines": ["m1"]}, "repository": installer(&board), "extensions": [iscsi, "siderolabs/zfs"], "overlay": "rpi_generic"},
         {"target": {"machines": ["m2"]}, "repository": installer(&plain), "extensions": [iscsi]},
     ]);
     assert_eq!(fixture.written(), entries);

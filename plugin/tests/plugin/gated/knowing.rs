@@ -188,8 +188,8 @@ fn list_reports_unknown_after_one_failed_git_request() {
 fn completion_offers_patch_names_and_leaves_files_to_the_shell() {
     let setup = Setup::new();
     for line in [
-        "update-patch p",
-        "delete-patch p2 p",
+        "config update-patch p",
+        "config delete-patch p2 p",
         "override update-patch p",
         "override delete-patch p",
     ] {
@@ -204,7 +204,7 @@ fn completion_offers_patch_names_and_leaves_files_to_the_shell() {
     let ran = setup.piped("__complete override remove m", "");
     assert!(ran.out.starts_with("m1\t"), "{}", ran.out);
     for flag in ["-f", "--filename"] {
-        let ran = setup.piped(&format!("__complete update-patch p1 {flag} x"), "");
+        let ran = setup.piped(&format!("__complete config update-patch p1 {flag} x"), "");
         assert_eq!(ran.out, ":0\n", "{flag}");
     }
 }

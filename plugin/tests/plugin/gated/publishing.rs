@@ -53,7 +53,7 @@ fn random_connection_flags_never_reach_git() {
         if seed >= 4 {
             setup.always(APPLICATION, denied);
         }
-        let command = ["approve m1", "delete-patch p1"]
+        let command = ["approve m1", "config delete-patch p1"]
             .choose(&mut random)
             .unwrap();
         let ran = setup.ichor(&format!("{command} --override {}", flags.join(" ")));
@@ -103,7 +103,7 @@ fn random_markup_from_objects_and_paths_is_inert() {
         )
         .unwrap();
         let ran = setup.ichor(&format!(
-            "update-patch p1 --override -f {}",
+            "config update-patch p1 --override -f {}",
             content.display()
         ));
         assert_eq!((ran.code, setup.requests()), (0, 1), "seed {seed}: {ran:?}");

@@ -203,7 +203,6 @@ fn override_skips_neither_removal_rules_nor_confirmation() {
             assert!(asked_only && !setup.asked_git(), "{ran:?}");
         }
     }
-    assert_eq!(tracked().ichor("remove m1 --cancel --override").code, 2);
 }
 
 #[test]

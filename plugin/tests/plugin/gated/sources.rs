@@ -151,10 +151,10 @@ fn an_object_of_a_resource_set_is_not_written_without_override() {
 fn a_partly_rendered_source_fails_and_saves_the_change() {
     for layout in [from_a_chart, with_an_unreadable_secret] {
         for command in [
-            "delete-patch p1",
+            "config delete-patch p1",
             "remove m1 --yes",
             "approve m1",
-            "update-patch p1 -f -",
+            "config update-patch p1 -f -",
         ] {
             let setup = if command.starts_with("remove") {
                 adopted(layout())
@@ -225,7 +225,7 @@ fn a_multi_source_application_uses_the_declared_repository() {
     setup
         .git
         .repository(|r| r.write("main", PATCHES_FILE, None));
-    let ran = setup.ichor("delete-patch p1 --override -o json");
+    let ran = setup.ichor("config delete-patch p1 --override -o json");
     assert_eq!(json_of(&ran)["git"], "cannotTell");
 }
 
@@ -302,7 +302,7 @@ fn substituted_values_in_the_live_patch_are_not_printed_saved_or_proposed() {
         setup.patch_spec("tcp/p1", json!({"patch": live}));
         let new = live.replace("1000", "2000");
         for flags in ["", "--override", "--override"] {
-            let ran = setup.piped(&format!("update-patch p1 -f - {flags}"), &new);
+            let ran = setup.piped(&format!("config update-patch p1 -f - {flags}"), &new);
             assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
             assert_eq!(setup.requests(), 0, "{ran:?}");
         }

@@ -11,11 +11,16 @@ fn new_text() -> String {
     TEXT.replace("1000", "2000")
 }
 
+/// The same update as a command of `override`.
+fn overriding(setup: &Setup) -> String {
+    update(setup, &new_text()).replacen("config", "override", 1)
+}
+
 /// Writes a file, and the words that name it.
 fn update(setup: &Setup, content: &str) -> String {
     let file = setup.folder.path().join("content");
     std::fs::write(&file, content).unwrap();
-    format!("update-patch p1 -f {}", file.display())
+    format!("config update-patch p1 -f {}", file.display())
 }
 
 fn in_git(setup: &Setup) -> String {
@@ -56,7 +61,7 @@ fn override_checks_access_then_writes_then_proposes() {
     ] {
         let words = update(&setup, &new_text());
         let version = setup.get("tcp/p1")["metadata"]["resourceVersion"].take();
-        let ran = setup.exits(0, &format!("override {words} -o json"));
+        let ran = setup.exits(0, &format!("{words} --override -o json"));
         let steps = setup.steps();
         assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
         assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
@@ -88,7 +93,7 @@ fn untracked_patch_is_updated_directly_from_stdin() {
     for flag in ["", " --override"] {
         let setup = Setup::new();
         setup.deny("override");
-        let words = format!("update-patch tcp/p1 -f - -o name{flag}");
+        let words = format!("config update-patch tcp/p1 -f - -o name{flag}");
         let ran = setup.piped(&words, &new_text());
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(setup.steps(), [PATCH]);
@@ -215,9 +220,9 @@ fn invalid_input_is_rejected_before_any_request() {
     let setup = Setup::new();
     let file = setup.folder.path().join("content");
     std::fs::write(&file, b"machine: \xff").unwrap();
-    let ran = setup.ichor(&format!("update-patch p1 -f {}", file.display()));
+    let ran = setup.ichor(&format!("config update-patch p1 -f {}", file.display()));
     assert_eq!((ran.code, setup.sent("").len()), (3, 0), "{ran:?}");
-    let ran = setup.ichor("update-patch p1 -f /nowhere/at/all");
+    let ran = setup.ichor("config update-patch p1 -f /nowhere/at/all");
     assert_eq!((ran.code, setup.sent("").len()), (1, 0), "{ran:?}");
 }
 
@@ -239,25 +244,28 @@ fn errors_never_quote_patch_values() {
 fn update_requires_one_name_and_a_file_or_terminal() {
     let setup = Setup::new();
     for words in [
-        "update-patch",
-        "update-patch p1",
-        "update-patch p1 p2 -f -",
-        "update-patch tm/m1 -f -",
-        "update-patch p1 -f - --dry-run=other",
-        "update-patch p1 -f - -o wide",
+        "config update-patch",
+        "config update-patch p1",
+        "config update-patch p1 p2 -f -",
+        "config update-patch tm/m1 -f -",
+        "config update-patch p1 -f - --dry-run=other",
+        "config update-patch p1 -f - -o wide",
     ] {
         let ran = setup.ichor(words);
         assert_eq!(ran.code, 2, "{words}: {ran:?}");
     }
     assert!(setup.sent("").is_empty());
-    assert_eq!(setup.piped("update-patch p9 -f -", &new_text()).code, 1);
+    assert_eq!(
+        setup.piped("config update-patch p9 -f -", &new_text()).code,
+        1
+    );
 }
 
 #[test]
 fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
     let setup = Setup::new().declares().argocd();
     setup.git_writes_answer(403, "no write access");
-    let words = format!("override {}", update(&setup, &new_text()));
+    let words = overriding(&setup);
     setup.exits(0, &words);
     let left = setup.patches();
     assert_eq!(left.len(), 1);
@@ -328,7 +336,7 @@ fn update_without_a_repository_is_refused_and_prints_the_diff() {
 fn denied_or_failed_override_changes_nothing() {
     let setup = Setup::new().declares().argocd();
     setup.deny("override");
-    let words = format!("override {}", update(&setup, &new_text()));
+    let words = overriding(&setup);
     let ran = setup.ichor(&words);
     assert_eq!((ran.code, setup.steps()), (3, vec![REVIEW.to_owned(); 2]));
     let said = "--clusterrole=ichor-override-role --user=alice";
@@ -339,7 +347,7 @@ fn denied_or_failed_override_changes_nothing() {
     ] {
         let setup = Setup::new().declares().argocd();
         setup.always("PATCH", status(code, reason, "spec.patch in body"));
-        let ran = setup.exits(exit, &format!("override {}", update(&setup, &new_text())));
+        let ran = setup.exits(exit, &overriding(&setup));
         assert!(ran.err.contains(said), "{}", ran.err);
         assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
         assert!(!setup.asked_git() && setup.patches().is_empty());
@@ -350,7 +358,7 @@ fn denied_or_failed_override_changes_nothing() {
 fn update_does_not_overwrite_a_concurrent_change() {
     let setup = Setup::new().declares().argocd();
     setup.race("PATCH", 1, "tcp/p1", json!({"metadata": {"generation": 4}}));
-    let ran = setup.exits(1, &format!("override {}", update(&setup, &new_text())));
+    let ran = setup.exits(1, &overriding(&setup));
     assert!(ran.err.contains(CONFLICT), "{}", ran.err);
     assert_eq!(setup.steps(), [REVIEW, REVIEW, PATCH]);
     assert!(!setup.asked_git());
@@ -380,7 +388,7 @@ fn an_imminent_revert_is_confirmed_only_on_a_terminal_without_yes() {
     assert_eq!((setup.text("p1").as_str(), setup.requests()), (TEXT, 0));
     assert_eq!(setup.asked(&format!("{words} --yes"), "n\n").code, 0);
     assert_eq!(setup.text("p1"), new_text());
-    let script = setup.ichor("delete-patch p1 --override");
+    let script = setup.ichor("config delete-patch p1 --override");
     assert!(
         script.code == 0 && !script.err.contains("Continue"),
         "{script:?}"

@@ -39,7 +39,7 @@ fn pull_requests() {
         "approve m1",
         "approve m1 --override --yes",
         "reject m1",
-        "delete-patch p1 --override --yes",
+        "config delete-patch p1 --override --yes",
     ];
     let removal = transcript(
         &adopted(Setup::new().declares().flux()),
@@ -64,7 +64,10 @@ fn no_pull_request() {
             ),
             transcript(
                 &from_a_chart(),
-                &["delete-patch p1 --yes", "delete-patch p1 --override --yes"]
+                &[
+                    "config delete-patch p1 --yes",
+                    "config delete-patch p1 --override --yes"
+                ]
             ),
         ]
         .concat()

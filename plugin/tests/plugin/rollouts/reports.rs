@@ -188,7 +188,7 @@ fn canceled_rollouts_and_resets_are_in_the_history_once() {
     cluster.pause_a_reboot();
     cluster.patch(
         "talosoperations/paused",
-        json!({"spec": {"node": {"action": "Reset"}}, "status": {"phase": "Complete"}}),
+        json!({"spec": {"node": {"action": "Reset"}}, "status": {"phase": "Complete", "finishedAt": end}}),
     );
     cluster.patch_status(DEMO, json!({
         "canceledRollouts": [{"operation": "reboot-a", "uid": "a", "canceledAt": ago(610), "done": ["w-1"], "remaining": ["w-2"]}],
@@ -206,7 +206,7 @@ fn canceled_rollouts_and_resets_are_in_the_history_once() {
             .collect::<Vec<_>>()
             .join("\n")
     );
-    assert_eq!(cluster.json(0, "history")[0]["done"], json!(["w-1"]));
+    assert_eq!(cluster.json(0, "history")[1]["done"], json!(["w-1"]));
     assert_eq!(
         cluster.json(0, "why")["items"][0]["reason"],
         "RolloutCanceled"

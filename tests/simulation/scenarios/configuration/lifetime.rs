@@ -1,6 +1,5 @@
 //! A patch from its creation to its deletion: adopted values, Secrets and earlier releases.
 
-use ichor_api::conditions::LEGACY_RULES;
 use ichor_api::names;
 use ichor_talos::ApplyMode;
 use ichor_test_host::secrets::MARK;
@@ -16,7 +15,7 @@ use crate::clock;
 use crate::scenarios::configuration::fixture::status;
 use crate::scenarios::steps::advises;
 use crate::scenarios::steps::{
-    assert_mentions, assert_unchanged, crash_agents, left_as, on_workers, put_secret,
+    assert_mentions, assert_unchanged, left_as, on_workers, put_secret, unmark,
 };
 use crate::world::Resumed::{ByAnotherPod, BySamePod};
 use crate::world::World;
@@ -190,6 +189,7 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
         world.stop_agents();
         create(world, "old", "worker", SYSCTL);
         left_as(world, PATCH, "old", "NotActedOn");
+        unmark(world, 5);
         world.start_agents(ByAnotherPod);
         create(world, "new", "worker", "machine: {sysctls: {a.b: c}}");
         until(world, "new", "Applied").await;
@@ -206,7 +206,7 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
 
 /// b68d1e0 read only the last of two documents with one name.
 #[test]
-fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_edited() {
+fn a_patch_that_an_earlier_release_read_differently_is_inactive_until_it_is_edited() {
     on_workers(1, async |world| {
         let hosts = ["first.example", "last.example"];
         let mirror = |host| {
@@ -217,28 +217,26 @@ fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_e
         };
         let patch = hosts.map(mirror).join("\n---\n");
         let has = || hosts.map(|host| world.machine("worker-1").config().contains(host));
+        world.stop_agents();
         create(world, "old", "worker", &patch);
         left_as(world, PATCH, "old", "Pending");
-        // The second agent reads the status that the first one wrote.
+        // The second migration reads the status that the agent wrote after the first one.
         for name in ["a", "b"] {
-            crash_agents(world);
-            create(
-                world,
-                name,
-                "worker",
-                &format!("machine: {{sysctls: {{{name}.b: c}}}}"),
-            );
+            world.stop_agents();
+            world.edit(PATCH, "old", json!({"status": {"inactive": null}}));
+            unmark(world, 5);
+            world.start_agents(BySamePod);
+            let sysctl = format!("machine: {{sysctls: {{{name}.b: c}}}}");
+            create(world, name, "worker", &sysctl);
             until(world, name, "Applied").await;
-            assert_mentions(&until(world, "old", "Applied").await, &[LEGACY_RULES]);
-            let old = world.object(PATCH, "old").unwrap();
             assert_mentions(
-                text(&old.condition(LEGACY_RULES)["message"]),
-                &["RegistryMirrorConfig a.example"],
+                &until(world, "old", "Unusable").await,
+                &["adding a comment"],
             );
-            assert_eq!(has(), [false, true]);
+            assert_eq!(has(), [false, false]);
         }
         replace(world, "old", &format!("# reviewed\n{patch}"));
-        assert!(!until(world, "old", "Applied").await.contains(LEGACY_RULES));
+        until(world, "old", "Applied").await;
         assert_eq!(has(), [true, true]);
     });
 }

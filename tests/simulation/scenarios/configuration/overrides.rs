@@ -1,6 +1,6 @@
-//! Overrides of a patch: `--now`, and a sync that reverts them.
+//! Overrides of a patch: `--start`, and a sync that reverts them.
 
-use ichor_api::names::APPLY_NOW;
+use ichor_api::names::START;
 use serde_json::{Value, json};
 
 use super::{SYSCTL, create, delete, having, replace, until};
@@ -29,10 +29,10 @@ async fn fix(world: &World, flags: &str) -> String {
 }
 
 #[test]
-fn now_skips_the_settle_time_of_one_generation_but_not_the_canary() {
+fn start_skips_the_settle_time_of_one_generation_but_not_the_canary() {
     scenario(Topology::AllPurpose, async |world| {
         with_bad_patch(world).await;
-        fix(world, "--override --now").await;
+        fix(world, "--override --start").await;
         clock::seconds(2).await;
         assert_eq!(having(world, "4321").len(), 1);
         clock::seconds(50).await;
@@ -49,20 +49,20 @@ fn now_skips_the_settle_time_of_one_generation_but_not_the_canary() {
 }
 
 #[test]
-fn an_override_states_its_wait_and_can_be_repeated_with_now() {
+fn an_override_states_its_wait_and_can_be_repeated_with_start() {
     scenario(Topology::Single, async |world| {
         with_bad_patch(world).await;
         assert!(fix(world, "--override").await.contains("changes in 10m"));
         clock::minutes(1).await;
         assert!(having(world, "4321").is_empty());
-        fix(world, "--override --now").await;
+        fix(world, "--override --start").await;
         clock::seconds(2).await;
         assert_eq!(having(world, "4321").len(), 1);
     });
 }
 
 #[test]
-fn now_does_not_hasten_a_change_of_labels() {
+fn start_does_not_hasten_a_change_of_labels() {
     scenario(Topology::Single, async |world| {
         let target = json!({"selector": {"matchLabels": {"rack": "a"}}});
         world.create(
@@ -72,7 +72,7 @@ fn now_does_not_hasten_a_change_of_labels() {
         );
         with_bad_patch(world).await;
         clock::minutes(10).await;
-        fix(world, "--override --now").await;
+        fix(world, "--override --start").await;
         clock::minutes(2).await;
         world.edit(
             crate::api::resources::MACHINE,
@@ -93,7 +93,7 @@ fn now_does_not_hasten_a_change_of_labels() {
 }
 
 #[test]
-fn now_waits_for_other_patches_to_settle() {
+fn start_waits_for_other_patches_to_settle() {
     scenario(Topology::Single, async |world| {
         create(
             world,
@@ -104,7 +104,7 @@ fn now_waits_for_other_patches_to_settle() {
         with_bad_patch(world).await;
         delete(world, "other");
         clock::minutes(5).await;
-        fix(world, "--override --now").await;
+        fix(world, "--override --start").await;
         clock::minutes(4).await;
         assert!(having(world, "4321").is_empty() && having(world, "user.other").len() == 1);
         clock::minutes(2).await;
@@ -113,45 +113,37 @@ fn now_waits_for_other_patches_to_settle() {
 }
 
 #[test]
-fn now_deletes_the_last_patch_without_a_wait() {
+fn start_deletes_the_last_patch_without_a_wait() {
     scenario(Topology::AllPurpose, async |world| {
         with_bad_patch(world).await;
         world.edit_cluster(json!({"configuration": {"settle": null}}));
         assert_eq!(
             world
-                .run_command("kubectl ichor config delete-patch bad --now")
+                .run_command("kubectl ichor config delete-patch bad --start")
                 .await
                 .code,
             2
         );
         let denied = world
-            .run_command("kubectl ichor config delete-patch bad --override --now --context editor")
+            .run_command(
+                "kubectl ichor config delete-patch bad --override --start --context editor",
+            )
             .await;
         assert!(
             denied.code == 3 && denied.stderr.contains("ichor-admin"),
             "{denied:?}"
         );
-        assert!(
-            !world
-                .object(PATCH, "bad")
-                .unwrap()
-                .json()
-                .contains(APPLY_NOW)
-        );
+        assert!(!world.cluster().json().contains(START));
         world
-            .types("kubectl ichor config delete-patch bad --override --now")
+            .types("kubectl ichor config delete-patch bad --override --start")
             .await;
         clock::seconds(2).await;
         assert_eq!(having(world, "vm.swappiness").len(), 2);
         // The canary is monitored for a minute.
         clock::seconds(65).await;
         assert!(having(world, "vm.swappiness").is_empty());
-        clock::minutes(1).await;
-        let rows = listed(world).await;
-        assert_eq!(
-            (&rows[0]["verb"], &rows[0]["machines"], &rows[1]),
-            (&json!("delete"), &json!("Removed"), &Value::Null)
-        );
+        let audit = &world.cluster()["status"]["audit"][0];
+        assert_eq!([&audit["action"], &audit["user"]], ["Started", "admin"]);
     });
 }
 
@@ -296,7 +288,7 @@ fn entering_observe_mode_is_audited() {
             .await;
         world
             .until(1, "the record is stored", || {
-                world.cluster().json().contains("entered Observe mode")
+                world.cluster().json().contains("ObserveModeEntered")
             })
             .await;
     });
@@ -306,7 +298,7 @@ fn entering_observe_mode_is_audited() {
 fn an_export_has_only_what_belongs_in_git() {
     scenario(Topology::Single, async |world| {
         with_bad_patch(world).await;
-        fix(world, "--override --now").await;
+        fix(world, "--override --start").await;
         track(world);
         world.types("kubectl annotate tm/cp-1 ichor.maesh.dev/allow-delete=true ichor.maesh.dev/skip-reset=true").await;
         let export = world.run_command("kubectl ichor export").await.stdout;
@@ -315,7 +307,7 @@ fn an_export_has_only_what_belongs_in_git() {
             "uid",
             "finalizers",
             "allow-delete",
-            APPLY_NOW,
+            START,
             "tracking-id",
         ] {
             assert!(!export.contains(absent), "{absent}");

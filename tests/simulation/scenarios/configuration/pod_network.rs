@@ -15,7 +15,7 @@ const WRONG: &str = "10.244.0.0/17";
 const RIGHT: &str = "192.0.2.0/24";
 
 const DELETE: &str =
-    "kubectl ichor config delete-patch firewall --override --now --context responder";
+    "kubectl ichor config delete-patch firewall --override --start --context responder";
 
 fn firewall(subnet: &str) -> String {
     document(

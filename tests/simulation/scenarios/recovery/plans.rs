@@ -48,7 +48,7 @@ fn the_plan_of_a_rollout_waits_at_the_same_gates_as_the_agent() {
                     prints(
                         world,
                         "kubectl ichor plan upgrade --talos v1.14.2",
-                        0,
+                        4,
                         &["worker-3 to recover"],
                     )
                     .await;

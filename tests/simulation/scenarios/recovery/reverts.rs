@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::containment::damage;
 use super::{BAD, GOOD, kubelet, rolled_back, upgrade, with_network_check};
-use crate::api::{RequestFault, resources::OPERATION};
+use crate::api::RequestFault;
+use crate::api::resources::{CLUSTER, HISTORY, OPERATION};
 use crate::clock;
 use crate::scenarios::alerts::set_check;
 use crate::scenarios::closed_window;
@@ -15,12 +16,11 @@ use crate::scenarios::steps::{
     assert_mentions, break_network, end_request_faults, fail_requests, on_workers, prints,
     without_workers,
 };
+use crate::scenarios::undo::undo_last;
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::World;
 
-const REVERT: &str = "kubectl ichor rollback --revert --of demo";
-
-async fn is_reverted(world: &World) {
+async fn is_reverted(world: &World, undo: &str) {
     rolled_back(world).await;
     world.up_to_date("VersionsMatch").await;
     clock::minutes(1).await;
@@ -28,7 +28,7 @@ async fn is_reverted(world: &World) {
     assert_eq!(cluster["spec"]["talos"]["version"], GOOD);
     assert_eq!(cluster["status"]["upgrade"]["hold"], Value::Null);
     world.types("kubectl ichor why").await;
-    prints(world, REVERT, 0, &["Nothing is left to undo"]).await;
+    prints(world, undo, 0, &["Nothing is left to undo"]).await;
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn the_first_command_of_every_view_restores_the_machines_and_the_spec() {
             assert!(advice["risky"] == true && advice["command"].to_string().contains("--skip"));
             assert!(!operation["status"].to_string().contains("kubectl"));
             world.types(&format!("{undo} --context responder")).await;
-            is_reverted(world).await;
+            is_reverted(world, &undo).await;
             assert_eq!(world.calls("Upgrade"), [canary.as_str(); 2]);
         });
     }
@@ -76,14 +76,14 @@ fn a_watch_offers_the_revert_before_the_upgrade_pauses() {
         assert_eq!(first_command(&output.stdout), Some(&*undo), "{output:?}");
         prints(
             world,
-            REVERT,
+            &undo,
             0,
             &["spec.kubernetes.version will be set back"],
         )
         .await;
         clock::seconds(10).await;
-        prints(world, REVERT, 0, &["already exists"]).await;
-        is_reverted(world).await;
+        prints(world, &undo, 0, &["already exists"]).await;
+        is_reverted(world, &undo).await;
         assert_ne!(world.cluster()["spec"]["kubernetes"]["version"], "v1.37.0");
     });
 }
@@ -95,57 +95,33 @@ fn a_completed_release_without_damage_is_reverted_past_a_failing_check() {
         upgrade(world, BAD);
         world.settle().await;
         clock::minutes(20).await;
+        let undo = undo_last(world);
         set_check(world, false);
         clock::minutes(1).await;
-        prints(
-            world,
-            "kubectl ichor rollback cp-1 --revert",
-            3,
-            &["runs the upgrade too"],
-        )
-        .await;
-        prints(
-            world,
-            "kubectl ichor rollback demo --revert --dry-run=server",
-            0,
-            &[GOOD],
-        )
-        .await;
-        prints(
-            world,
-            &format!("{REVERT} --context editor"),
-            3,
-            &["override"],
-        )
-        .await;
+        prints(world, &format!("{undo} --dry-run=server"), 0, &[GOOD]).await;
+        prints(world, &format!("{undo} --context editor"), 3, &["override"]).await;
         assert!(
             world.unfinished_operations().is_empty()
                 && world.cluster()["spec"]["talos"]["version"] == BAD
         );
         world
-            .types("kubectl ichor rollback --revert --ignore-checks --context responder")
+            .types(&format!("{undo} --ignore-checks --context responder"))
             .await;
-        is_reverted(world).await;
+        is_reverted(world, &undo).await;
     });
 }
 
 #[test]
 fn the_revert_of_an_upgrade_that_has_not_begun_keeps_the_one_before() {
-    for (next, code) in [("v1.14.3", 0), ("v1.19.0", 3)] {
+    for next in ["v1.14.3", "v1.19.0"] {
         on_workers(0, async |world| {
             upgrade(world, BAD);
             world.settle().await;
             world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": next}}));
             clock::minutes(2).await;
-            prints(world, REVERT, code, &[BAD]).await;
-            let repeated = world.run_command(REVERT).await;
-            assert_eq!(repeated.code, code);
-            let advice = first_command(&repeated.stderr).unwrap();
-            if code == 0 {
-                assert_mentions(advice, &[&format!("undo talos-{BAD}")]);
-            } else {
-                world.types(advice).await;
-            }
+            let newest = world.run_on_terminal(&["undo"], "y\n").await;
+            assert_eq!(newest.code, 0, "{newest:?}");
+            assert_mentions(&newest.text(), &[&format!("undo talos-{BAD}")]);
             world.up_to_date("VersionsMatch").await;
             assert_eq!(world.cluster()["spec"]["talos"]["version"], BAD);
             assert_eq!(world.calls("Upgrade").len(), 1);
@@ -159,12 +135,11 @@ fn the_revert_of_a_named_release_also_withdraws_the_next_one() {
         on_workers(0, async |world| {
             upgrade(world, BAD);
             world.settle().await;
-            let installed = crate::scenarios::undo::last_upgrade(world);
-            let revert = format!("kubectl ichor rollback {installed} --revert");
+            let undo = undo_last(world);
             world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": next}}));
             clock::minutes(2).await;
-            prints(world, &revert, 0, &["Talos v1.14.1 to v1.14.2"]).await;
-            is_reverted(world).await;
+            prints(world, &undo, 0, &["Talos v1.14.1 to v1.14.2"]).await;
+            is_reverted(world, &undo).await;
             assert_eq!(world.calls("Upgrade").len(), 2);
         });
     }
@@ -180,8 +155,36 @@ fn a_machine_without_a_recorded_image_returns_with_its_running_schematic() {
             "cp-2",
             json!({"status": {"installation": null}}),
         );
-        prints(world, REVERT, 0, &["cp-1, cp-2, cp-3 will return to"]).await;
-        is_reverted(world).await;
+        let undo = undo_last(world);
+        prints(world, &undo, 0, &["cp-1, cp-2, cp-3 will return to"]).await;
+        is_reverted(world, &undo).await;
+    });
+}
+
+#[test]
+fn an_upgrade_that_the_history_lacks_is_undone_by_its_version() {
+    without_workers(async |world| {
+        upgrade(world, BAD);
+        world.settle().await;
+        world.stop_agents();
+        for operation in world.api.list(OPERATION) {
+            world.api.delete(OPERATION, &operation, true);
+        }
+        world.edit(
+            CLUSTER,
+            "demo",
+            json!({"status": {"upgrade": {"history": null}}}),
+        );
+        world.edit(HISTORY, "demo", json!({"status": null}));
+        world.start_agents(crate::world::Resumed::BySamePod);
+        clock::minutes(1).await;
+        let unnamed = world.run_command("kubectl ichor undo").await;
+        let undo = first_command(&unnamed.stderr).unwrap();
+        assert_mentions(undo, &[&format!("undo talos-{BAD} --of demo")]);
+        world.types(undo).await;
+        rolled_back(world).await;
+        world.up_to_date("VersionsMatch").await;
+        assert_eq!(world.cluster()["spec"]["talos"]["version"], GOOD);
     });
 }
 
@@ -258,6 +261,7 @@ fn deleting_an_upgrade_just_after_the_only_control_plane_rebooted_is_no_restore(
     with_network_check(Single, async |world| {
         upgrade(world, BAD);
         world.reach("after-Reboot", "cp-1").await;
+        let undo = undo_last(world);
         // Only the cluster's own reconcile lists TalosClusters with this limit.
         let reconcile = [r"GET .*/v1alpha1/talosclusters\?&?limit=1000"];
         let failed = fail_requests(world, &reconcile, RequestFault::Status(500), usize::MAX);
@@ -270,9 +274,9 @@ fn deleting_an_upgrade_just_after_the_only_control_plane_rebooted_is_no_restore(
             world.api.delete(OPERATION, &operation, false);
         }
         clock::seconds(10).await;
-        world.types(REVERT).await;
+        world.types(&undo).await;
         assert!(failed() > 0);
         end_request_faults(world);
-        is_reverted(world).await;
+        is_reverted(world, &undo).await;
     });
 }

@@ -112,6 +112,24 @@ impl Situation {
         matches!(self, Self::KubeletsInFlight | Self::UndoInFlight)
     }
 
+    /// The machine whose change has begun, and which therefore does not wait for a resume.
+    pub fn machine_in_flight(self) -> Option<&'static str> {
+        match self {
+            Self::UpgradeBehindBlockedReboot => Some("worker-1"),
+            _ => None,
+        }
+    }
+
+    /// The calls after the resume that no captured release would have made.
+    pub fn unblocked_calls(self) -> Vec<String> {
+        let machines = match self {
+            Self::UnknownPatchRelease => &["cp-1", "worker-1", "worker-2"][..],
+            _ => &[],
+        };
+        let calls = |name| [format!("Upgrade of {name}"), format!("Reboot of {name}")];
+        machines.iter().flat_map(calls).collect()
+    }
+
     /// The topology, the number of workers, and their Talos release.
     pub fn cluster(self) -> (Topology, usize, TalosVersion) {
         match self {

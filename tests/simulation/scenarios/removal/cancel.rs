@@ -85,7 +85,7 @@ fn plugin_writes_nothing_for_a_blocked_removal_without_wait() {
         assert_eq!(world.run_command("kubectl ichor remove cp-3").await.code, 4);
         assert!(is_untouched());
 
-        world.types("kubectl ichor remove cp-3 --wait").await;
+        world.types("kubectl ichor remove cp-3 --queue").await;
         blocked(world, "cp-3", "BelowDeclaredCount").await;
         let plan = world
             .run_command("kubectl ichor plan remove cp-2 -o json")
@@ -95,7 +95,7 @@ fn plugin_writes_nothing_for_a_blocked_removal_without_wait() {
         assert_eq!(plan["verdict"], "Refuse");
 
         tokio::join!(
-            world.types("kubectl ichor removal status cp-3 -w"),
+            world.types("kubectl ichor status cp-3 -w"),
             join_spare(world)
         );
         world.gone(MACHINE, "cp-3").await;
@@ -118,7 +118,7 @@ fn cancel_before_the_leave_restores_the_node() {
             ]
         };
         assert_eq!(marks(), [true; 3]);
-        world.types("kubectl ichor remove cp-3 --cancel").await;
+        world.types("kubectl ichor cancel cp-3").await;
         managed_again(world, &before).await;
         unlocked(world).await;
         assert_eq!(marks(), [false; 3]);
@@ -132,7 +132,7 @@ fn removal_cannot_be_canceled_after_the_etcd_leave() {
         join_spare(world).await;
         remove(world, "cp-3");
         world.stop_at("after-leave-confirmed").await;
-        prints(world, "kubectl ichor remove cp-3 --cancel", 3, &[]).await;
+        prints(world, "kubectl ichor cancel cp-3", 3, &[]).await;
         // Admission allows these annotations, but the agent ignores them.
         world.annotate(MACHINE, "cp-3", CANCEL_REMOVAL, "true");
         world.annotate(MACHINE, "cp-3", ALLOW_DELETE, Value::Null);

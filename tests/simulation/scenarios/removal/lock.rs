@@ -103,7 +103,7 @@ fn failed_lease_renewal_prevents_talos_calls_and_records_no_intent() {
         assert_eq!(changes(world), [""; 0]);
 
         // Nothing was sent, so the removal can still be canceled.
-        world.types("kubectl ichor remove worker-1 --cancel").await;
+        world.types("kubectl ichor cancel worker-1").await;
         end_faults(world);
         managed_again(world, &stood).await;
         unlocked(world).await;

@@ -290,7 +290,7 @@ fn removal_of_a_rejoined_machine_can_be_canceled_until_it_leaves_again() {
         let record = parsed.removal().unwrap();
         assert!(record.left_member_id.is_none() && record.leave_boot_id.is_none());
 
-        world.types("kubectl ichor remove cp-3 --cancel").await;
+        world.types("kubectl ichor cancel cp-3").await;
         managed_again(world, &before).await;
         unlocked(world).await;
         uncordoned(world, "cp-3").await;

@@ -45,7 +45,7 @@ async fn blocks(world: &World, store: &str, mut csi: Value) -> Value {
     // A plain deletion, as from Git, bypasses the plugin's check.
     remove(world, "worker-1");
     assert_mentions(&blocked(world, "worker-1", "LocalData").await, &[store]);
-    world.types("kubectl ichor remove worker-1 --cancel").await;
+    world.types("kubectl ichor cancel worker-1").await;
     managed_again(world, &before).await;
     assert_eq!(changes(world), [""; 0]);
     control["verdict"].clone()
@@ -244,18 +244,13 @@ fn a_removal_that_12f40bf1_blocked_because_of_shards_needs_confirmation() {
         remove(world, "worker-1");
         blocked(world, "worker-1", "LocalData").await;
         world.stop_agents();
-        let released = machine(world, "worker-1")["status"].to_string().replace(
-            "copies elsewhere",
-            "copies elsewhere. To accept the loss instead: kubectl ichor remove worker-1",
-        );
-        let status: Value = serde_json::from_str(&released).unwrap();
+        crate::scenarios::steps::unmark(world, 2);
         let annotations = json!({names::ACCEPT_DATA_LOSS: "another"});
         world.edit(
             MACHINE,
             "worker-1",
             json!({"metadata": {"annotations": annotations}}),
         );
-        world.edit(MACHINE, "worker-1", json!({"status": status}));
         create(
             world,
             LONGHORN_VOLUME,
@@ -271,9 +266,11 @@ fn a_removal_that_12f40bf1_blocked_because_of_shards_needs_confirmation() {
             json!({"shardGroupName": "stored", "nodeID": "worker-2"}),
         );
         world.start_agents(Resumed::BySamePod);
-        blocked(world, "worker-1", "Held").await;
+        blocked(world, "worker-1", "IchorUpgraded").await;
         assert_eq!(changes(world), [""; 0]);
-        world.types("kubectl ichor remove worker-1").await;
+        let warning = ["wipes the machine if you resume it"];
+        prints(world, "kubectl ichor why", 4, &warning).await;
+        world.types("kubectl ichor resume tcl/demo").await;
         world.gone(MACHINE, "worker-1").await;
     });
 }

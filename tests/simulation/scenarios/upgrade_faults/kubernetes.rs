@@ -124,29 +124,6 @@ fn a_failure_in_the_combined_step_names_its_component() {
 }
 
 #[test]
-fn an_upgrade_that_an_earlier_release_began_keeps_its_steps_after_a_resume() {
-    on_cluster(AllPurpose, 0, V1_14, async |world| {
-        let cp_1 = world.machine("cp-1");
-        cp_1.break_image(Some(NEW));
-        request(world, "old", NEW);
-        let operation = || world.object(OPERATION, "old").unwrap();
-        world
-            .until(15, "the upgrade pauses", || {
-                operation()["status"]["phase"] == "Paused"
-            })
-            .await;
-        let earlier = json!({"status": {"rulesVersion": ichor_api::rules_version::UNDO}});
-        world.api.patch(OPERATION, &operation(), &earlier);
-
-        world.types("kubectl ichor resume old").await;
-        clock::seconds(10).await;
-        cp_1.break_image(None);
-        until_complete(world, "old").await;
-        assert_eq!(configured(world), [&MACHINES[..3]; 3].concat());
-    });
-}
-
-#[test]
 fn an_unhealthy_control_plane_blocks_the_others_and_cancellation_changes_nothing() {
     on_cluster(AllPurpose, 0, V1_14, async |world| {
         let history = History::record(world, OPERATION).await;

@@ -12,7 +12,7 @@ pub fn is_destructive(command: &str) -> bool {
         "--skip",
         "--accept-loss",
         "--force",
-    ]) && !has(&["--cancel", "--dry-run"])
+    ]) && !has(&["--dry-run"])
 }
 
 /// Whether a command only looks at a machine, so that the reader goes on to the next step.

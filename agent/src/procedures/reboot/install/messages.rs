@@ -96,7 +96,9 @@ pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Blocked>
                 record.message
             ),
         ),
-        InstallationState::Installing | InstallationState::Unconfirmed => refusal(
+        InstallationState::Installing
+        | InstallationState::Unconfirmed
+        | InstallationState::Unknown => refusal(
             InstallReason::InstallUnconfirmed,
             format!(
                 "it is unknown whether {image} was installed: the response was lost, and \"{log}\" shows no result. \

@@ -1,10 +1,9 @@
 //! Chooses the image that an operation installs on a machine. No I/O.
 
 use ichor_api::conditions::UpgradeReason;
-use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_api::installation::{InstallReason, Installation};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::legacy::Capability;
 use ichor_upgrade::rollback::{destination, running_image};
 use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, running};
 use kube::ResourceExt as _;
@@ -21,11 +20,6 @@ pub fn resolve(
 ) -> Result<Option<Installer>, Blocked> {
     // A pending image would replace the running one at the next boot.
     let is_stable = machine.pending_installation().is_none();
-    let last = machine.installation().filter(|last| {
-        last.rollback
-            || last.state == InstallationState::Booted
-            || Capability::RollbackAfterFailure.applies_to(operation)
-    });
     let image = match operation.upgrade_request() {
         Some(UpgradeRequest::Talos(version)) => {
             let version = version.parse::<Version>().map_err(Blocker::from)?;
@@ -40,7 +34,7 @@ pub fn resolve(
             let version = version.parse::<Version>().map_err(Blocker::from)?;
             return Ok(destination(cluster, machine, &version, operation.undoes())?);
         }
-        Some(UpgradeRequest::Rollback) => last.and_then(Installation::rollback_image).ok_or_else(|| {
+        Some(UpgradeRequest::Rollback) => machine.installation().and_then(Installation::rollback_image).ok_or_else(|| {
             let message = format!(
                 "{} has no recorded image to roll back to, because Ichor did not install its current image. Create an operation with upgrade.talos or upgrade.image instead",
                 machine.name_any()

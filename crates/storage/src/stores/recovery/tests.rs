@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Capability, Recovery, Unrecovered};
+use super::{Recovery, Unrecovered};
 
 fn verdict(add: impl FnOnce(&mut Recovery)) -> &'static str {
     let mut recovery = Recovery::default();
@@ -147,8 +147,8 @@ fn a_degraded_longhorn_volume_passes_only_if_no_node_could_take_another_replica(
             &['a', 'b', 'c'].map(host),
         );
         assert_eq!(
-            recovery.problems[0].harmless_with,
-            passes.then_some(Capability::PassHarmlessStorage),
+            recovery.problems.is_empty(),
+            passes,
             "{wanted} {disks} {healthy}"
         );
         assert_eq!(recovery.warnings.len(), usize::from(disks == "a"));
@@ -179,15 +179,8 @@ fn an_error_of_ceph_passes_only_if_no_check_concerns_data() {
         let cluster = json!({"status": {"ceph": {"health": "HEALTH_ERR", "details": details, "lastChecked": now}}});
         let mut recovery = Recovery::default();
         recovery.add_ceph(&cluster, &[], &[], now.parse().unwrap());
-        let problem = &recovery.problems[0];
-        assert_eq!(
-            problem
-                .cause
-                .rsplit(' ')
-                .next()
-                .filter(|_| problem.harmless_with.is_none()),
-            blocker
-        );
+        let problem = recovery.problems.first();
+        assert_eq!(problem.and_then(|p| p.cause.rsplit(' ').next()), blocker);
     }
 }
 

@@ -28,7 +28,7 @@ impl Run<'_> {
         }
         let created = manifest.as_ref().and_then(decode);
         if self.options.overridden {
-            start::require(session, &scene.cluster, "talosclusters", scene.name()).await?;
+            start::require(session, "talosclusters", scene.name()).await?;
             access::preflight(
                 session,
                 &access::needs(session, "talosconfigpatches", "", &["create"]),

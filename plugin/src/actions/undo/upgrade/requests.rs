@@ -86,20 +86,6 @@ impl Requests {
         Some((&first.operation, &first.machines))
     }
 
-    /// Whether an agent that ignores the annotation `return-to` would install other images.
-    pub fn needs_return_to(&self, undo: &Undo) -> bool {
-        let rollbacks = self
-            .new_ones()
-            .filter(|own| own.operation.spec.rollback.is_some());
-        rollbacks.flat_map(|own| &own.machines).any(|m| {
-            let mut all = undo.talos.iter().flat_map(|talos| &talos.machines);
-            let planned = all.find(|own| own.name == name_of(&m.metadata));
-            planned.is_some_and(|own| {
-                own.boots_first.is_some() || own.image.as_deref() != rollback::image(m)
-            })
-        })
-    }
-
     /// Drops the returns that `earlier` has made, and returns the names of the remaining machines.
     pub fn keep_new(&mut self, earlier: &Self) -> Vec<String> {
         let has_kubernetes = earlier

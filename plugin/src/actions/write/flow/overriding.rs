@@ -49,7 +49,7 @@ impl Run<'_> {
         write: impl Future<Output = Result<(), Error>>,
     ) -> Result<Finished, Box<Failed>> {
         let mut finished = if self.wanted.is_live {
-            self.already().await.map_err(Failed::from)?
+            self.already().await
         } else {
             self.write_override(&mut interrupt, write).await?
         };

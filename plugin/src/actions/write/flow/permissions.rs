@@ -3,7 +3,6 @@
 use super::{Call, Run};
 use crate::actions::write::gather::{Cluster, Gathered};
 use crate::client::access;
-use crate::client::agent::Feature;
 use crate::plan::write::{Action, WritePlan};
 use crate::ui::error::Error;
 
@@ -28,16 +27,10 @@ impl Run<'_> {
     /// Checks the agent, and every permission of an override, so that one message names all missing ones.
     pub async fn check_permissions(&self) -> Result<(), Error> {
         let call = self.call;
-        let replaces = call
-            .joining
-            .and_then(|joining| joining.member)
-            .map(|_| Feature::ReplaceMember);
-        if let Cluster::Found(cluster) = &self.gathered.cluster
-            && let Some(feature) = replaces.or(call.now.then_some(Feature::ApplyNow))
-        {
-            feature.require(call.session, cluster).await?;
+        if let Cluster::Found(cluster) = &self.gathered.cluster {
+            call.session.check_agent(cluster)?;
         }
-        if !self.overrides() && !call.now {
+        if !self.overrides() {
             return Ok(());
         }
         let review = access::override_of(call.session, call.action.resource(), call.name);
@@ -67,9 +60,7 @@ impl Run<'_> {
     fn verbs(&self) -> Vec<&'static str> {
         let (call, object) = (self.call, &self.gathered.object);
         let mut verbs = call.action.write_verbs().to_vec();
-        if (call.action == Action::DeleteMachine && !self.gathered.consents())
-            || (call.action == Action::DeletePatch && call.now)
-        {
+        if call.action == Action::DeleteMachine && !self.gathered.consents() {
             verbs.push("patch");
         }
         let mut changes = self.wanted.write.changes().iter();

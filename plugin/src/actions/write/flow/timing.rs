@@ -7,7 +7,7 @@ use ichor_diagnosis::findings::obstacles;
 use ichor_fleet::Request;
 use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, is_managed, settle_time};
 use ichor_machine_config as machine_config;
-use ichor_machine_config::{DocumentRules, ParsedPatch, changes, on_record, wanted};
+use ichor_machine_config::{ParsedPatch, changes, on_record, wanted};
 use ichor_rollout::Wait;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -72,7 +72,7 @@ impl Run<'_> {
                 "machine changes"
             };
             format!("No {effect} yet: {waits}.")
-        } else if call.now || is_started {
+        } else if is_started {
             let unless = format!("another patch changed in the last {settle:#}");
             format!("The first machine changes now, unless {unless}.")
         } else {
@@ -113,7 +113,7 @@ impl Run<'_> {
             if name_of(&patch.metadata) != call.name {
                 return Some(ParsedPatch::new(patch));
             }
-            let entries = machine_config::preview_secret(&call.content?.text, DocumentRules::Talos);
+            let entries = machine_config::preview_secret(&call.content?.text);
             Some(ParsedPatch { patch, entries })
         });
         Ok(changed.collect())

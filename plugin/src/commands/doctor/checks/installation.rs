@@ -1,7 +1,5 @@
 //! Checks that the agent, the CRDs and the roles are installed and match the plugin's version.
 
-use std::collections::BTreeSet;
-
 use ichor_api::names;
 use ichor_diagnosis::age::Clock;
 use ichor_text::printable;
@@ -47,36 +45,6 @@ pub(super) fn covers(there: &Value, shipped: &Value) -> bool {
         (Value::Number(there), Value::Number(shipped)) => there.as_f64() == shipped.as_f64(),
         _ => there == shipped,
     }
-}
-
-/// Whether the CRD `there` has every field of `shipped`, and more. New fields can change the
-/// validation rules of their parents.
-fn extends(there: &Value, shipped: &Value) -> bool {
-    fn collect(schema: &Value, path: &str, all: &mut BTreeSet<String>) {
-        all.insert(format!("{path}: {}", schema["type"]));
-        let properties = schema["properties"].as_object().into_iter().flatten();
-        let elements = ["items", "additionalProperties"]
-            .into_iter()
-            .filter_map(|key| Some(("*", schema.get(key)?)));
-        for (name, child) in properties
-            .map(|(name, child)| (name.as_str(), child))
-            .chain(elements)
-        {
-            collect(child, &format!("{path}.{name}"), all);
-        }
-    }
-    let [there, shipped] = [there, shipped].map(|crd| {
-        let mut all = BTreeSet::new();
-        for version in crd["spec"]["versions"].as_array().into_iter().flatten() {
-            collect(
-                &version["schema"]["openAPIV3Schema"],
-                &version["name"].to_string(),
-                &mut all,
-            );
-        }
-        all
-    });
-    there.len() > shipped.len() && there.is_superset(&shipped)
 }
 
 pub(super) fn agent(found: &Found, clock: Clock) -> Check {
@@ -135,7 +103,7 @@ pub(super) fn in_step(found: &Found) -> Check {
     let mut others = Vec::new();
     for (shipped, there) in &found.shipped {
         match there {
-            Ok(Some(there)) if covers(there, shipped) || extends(there, shipped) => {}
+            Ok(Some(there)) if covers(there, shipped) => {}
             Ok(_) => others.push(shipped["metadata"]["name"].as_str().unwrap_or_default()),
             Err(why) => return check(NAME, State::Unknown, why),
         }

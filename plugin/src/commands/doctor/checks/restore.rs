@@ -1,4 +1,4 @@
-//! Reports clusters whose work is held after an etcd restore.
+//! Reports clusters whose work is held after an etcd restore or an upgrade of Ichor.
 
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{advice, findings};
@@ -14,11 +14,14 @@ pub(super) fn holds(found: &Found, clock: Clock) -> Vec<Check> {
         None,
     );
     let checks = groups.iter().filter_map(|group| {
-        let hold = findings::restore_hold(group)?;
+        let (kind, hold) = match findings::restore_hold(group) {
+            Some(hold) => ("restore", hold),
+            None => ("migration", findings::migration_hold(group)?),
+        };
         let mut advice = advice::of(&hold, group, &format);
         let commands = advice.command.take().into_iter().collect();
         let lines: Vec<_> = [hold.cause()].into_iter().chain(advice.lines()).collect();
-        let title = format!("restore hold of {} in {}", group.name, group.namespace);
+        let title = format!("{kind} hold of {} in {}", group.name, group.namespace);
         Some(Check {
             message: lines.join("\n"),
             commands,

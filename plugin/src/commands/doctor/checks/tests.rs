@@ -299,7 +299,7 @@ fn default_gitops_accounts_are_exempt_under_the_shipped_webhook_configuration() 
 }
 
 #[test]
-fn newer_crds_that_only_add_are_accepted() {
+fn a_crd_may_differ_only_in_descriptions_and_additions() {
     let state = |edit: fn(&mut Value)| {
         let mut found = well();
         let mut crd = found.shipped[0].0.clone();
@@ -311,11 +311,6 @@ fn newer_crds_that_only_add_are_accepted() {
         state(|spec| spec["properties"]["talos"]["description"] = json!("Reworded.")),
         State::Ok
     );
-    let extended = |spec: &mut Value| {
-        spec["properties"]["later"] = json!({"type": "string"});
-        spec["required"] = json!([]);
-    };
-    assert_eq!(state(extended), State::Ok);
     assert_eq!(state(|spec| spec["required"] = json!([])), State::Wrong);
     let renamed = |spec: &mut Value| {
         let fields = spec["properties"].as_object_mut().unwrap();

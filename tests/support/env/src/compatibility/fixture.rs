@@ -146,6 +146,12 @@ pub async fn values(env: &TestEnv) -> Vec<(String, String)> {
 /// Stops the agent and replaces `objects`, given by kind and name, with those of the fixture.
 pub async fn load(env: &TestEnv, release: &str, scenario: &str, objects: &[(&str, &str)]) {
     env.bed.agents().unwrap().kill(None).await.unwrap();
+    // These releases had neither field. The fixture may replace the TalosCluster too.
+    let status = json!({"status": {"formatVersion": null, "upgrade": {"rulesVersion": null}}});
+    api(env, "TalosCluster")
+        .patch_status(CLUSTER, &PatchParams::default(), &Patch::Merge(status))
+        .await
+        .unwrap();
     let values = values(env).await;
     let path = releases().join(release).join(format!("{scenario}.json"));
     let fixture = read(&path, &values);
