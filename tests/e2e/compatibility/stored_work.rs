@@ -6,7 +6,7 @@ use ichor_test_env::TestEnv;
 use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::stored_work::{WORKERS, crash_at};
 use ichor_test_env::compatibility::{LOCK, create, object};
-use ichor_test_env::rollout::{rebooted, until_complete};
+use ichor_test_env::rollout::{kubectl, rebooted, until_complete, until_reason};
 use serde_json::json;
 
 use crate::beds;
@@ -28,6 +28,9 @@ fn a_talos_upgrade_of_2a6af6d_finishes() {
         load(env, "2a6af6d", "talos-upgrade", &objects).await;
 
         upgrade(env).await;
+        until_reason(env, "talos", "IchorUpgraded").await;
+        assert_eq!(rebooted(env), ["worker-1"]);
+        kubectl(env, "ichor resume tcl/demo").await;
         assert_eq!(until_complete(env, "talos").await, [""; 0]);
         assert_eq!(rebooted(env), WORKERS);
         for name in WORKERS {
