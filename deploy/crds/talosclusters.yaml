@@ -470,6 +470,25 @@ spec:
                 - "false"
                 - auto
                 type: string
+              storage:
+                description: Settings for storage that Ichor cannot inspect.
+                nullable: true
+                properties:
+                  drivers:
+                    additionalProperties:
+                      description: How Ichor treats the volumes of a CSI driver.
+                      enum:
+                      - External
+                      - HealthChecked
+                      type: string
+                    description: >-
+                      How Ichor treats the volumes of each CSI driver, by the driver's name. With
+                      `External`, the data is outside the cluster, so a wipe needs no consent. With
+                      `HealthChecked`, `spec.rollout.healthChecks` or `spec.rollout.delay` protects the
+                      replicas, so automatic rollouts can run.
+                    maxProperties: 64
+                    type: object
+                type: object
               talos:
                 description: The Talos version, the API credentials and the configuration for new machines.
                 properties:
@@ -763,6 +782,7 @@ spec:
                       - VersionSet
                       - ObserveModeEntered
                       - Started
+                      - StorageDriversChanged
                       type: string
                     detail:
                       description: The skipped machines, the backup location, the changed fields or the version.
@@ -1682,6 +1702,38 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              unconfirmedWipes:
+                description: >-
+                  The machines that did not respond after their reset, for a week. One that
+                  returns with its keys moves to `notWiped`.
+                items:
+                  description: A machine that was removed without a wipe.
+                  properties:
+                    address:
+                      default: ""
+                      description: The machine's last known address.
+                      type: string
+                    hardwareUUID:
+                      description: The machine's SMBIOS UUID.
+                      type: string
+                    machine:
+                      description: The name of the deleted TalosMachine.
+                      type: string
+                    seenAgainAt:
+                      description: When the machine was found running in this cluster again.
+                      format: date-time
+                      nullable: true
+                      type: string
+                    since:
+                      description: When the machine was removed.
+                      format: date-time
+                      nullable: true
+                      type: string
+                  required:
+                  - hardwareUUID
+                  - machine
+                  type: object
+                type: array
               upgrade:
                 description: The running versions, and the state of automatic upgrades.
                 nullable: true

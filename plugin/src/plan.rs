@@ -46,6 +46,8 @@ pub const INSTALLATION: &str = "installation";
 
 /// The name of the check for a hold after an etcd restore.
 pub const RESTORED: &str = "restored";
+/// The check that replicated storage can tolerate the loss of a machine.
+pub const STORAGE: &str = "storage";
 
 /// The result of one check, as printed by `plan -o json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -9,7 +9,7 @@ mod stored_work;
 use ichor_api::conditions::{CONFIG_APPLIED, JOINED};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation, names};
-use ichor_bed::bed::objects::CLUSTER;
+use ichor_bed::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_bed::proxy::faults::{Fault, Matcher};
 use ichor_bed::secrets::MARK;
 use ichor_talos::ApplyMode;
@@ -17,8 +17,10 @@ use ichor_test_env::compatibility::fixture::{load, upgrade};
 use ichor_test_env::compatibility::{
     LOCK, create, kubectl, object, patch, until_phase, until_reconciled, until_unpatched,
 };
-use ichor_test_env::{patches, with_env};
+use ichor_test_env::{TestEnv, patches, with_env};
 use jiff::Timestamp;
+use kube::Api;
+use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use crate::beds;
@@ -212,6 +214,26 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
     });
 }
 
+/// Stores an operation that only an earlier webhook admitted, such as a reset without a UID.
+async fn create_unreviewed(env: &TestEnv, mut operation: Value) {
+    let select = async |selector: Value| {
+        let gate = json!({"name": "gate.ichor.maesh.dev", "objectSelector": selector});
+        let patch = json!({"webhooks": [gate]}).to_string();
+        let configuration = "validatingwebhookconfiguration/ichor";
+        kubectl(env, &["patch", configuration, "-p", &patch]).await;
+    };
+    select(json!({"matchExpressions": [{"key": "unreviewed", "operator": "DoesNotExist"}]})).await;
+    operation["metadata"]["labels"] = json!({"unreviewed": "true"});
+    let operation: TalosOperation = serde_json::from_value(operation).unwrap();
+    let api = Api::namespaced(env.admin.clone(), NAMESPACE);
+    let store = async || {
+        let created = api.create(&PostParams::default(), &operation).await;
+        created.map_err(|error| error.to_string())
+    };
+    env.wait("the API server to skip the webhook", store).await;
+    select(Value::Null).await;
+}
+
 #[test]
 fn requests_that_either_release_declined_stay_inactive() {
     with_env(&beds::SEPARATE_ETCD, async |env| {
@@ -226,14 +248,12 @@ fn requests_that_either_release_declined_stay_inactive() {
             Matcher::parse("PATCH /talosoperations/").unwrap(),
             None,
         );
-        let operations = [("shutdown", "Shutdown"), ("reset", "Reset")].map(|(name, action)| {
-            object(
-                "TalosOperation",
-                name,
-                json!({"node": {"machineRef": {"name": "worker-1"}, "action": action}}),
-            )
-        });
-        create(env, &operations, &[]).await;
+        let operation = |name, action| {
+            let node = json!({"machineRef": {"name": "worker-1"}, "action": action});
+            object("TalosOperation", name, json!({"node": node}))
+        };
+        create(env, &[operation("shutdown", "Shutdown")], &[]).await;
+        create_unreviewed(env, operation("reset", "Reset")).await;
         load(env, "b68d1e0", "declined", &[("TalosOperation", "reset")]).await;
         let text = "machine:\n  sysctls:\n    fs.file-max: \"1000\"\n";
         create(env, &[patch("dormant", "worker-1", text)], &[]).await;

@@ -86,6 +86,7 @@ fn talos_name(ours: &str) -> String {
         "MachineType" => "resource.config.MachineTypeSpec".to_owned(),
         "VolumePhase" => definitions("enums.BlockVolumePhase"),
         "VolumeType" => definitions("enums.BlockVolumeType"),
+        "EncryptionProvider" => definitions("enums.BlockEncryptionProviderType"),
         "VolumeStatus" => definitions("block.VolumeStatusSpec"),
         "SystemDisk" => definitions("block.SystemDiskSpec"),
         "Service" => definitions("v1alpha1.ServiceSpec"),

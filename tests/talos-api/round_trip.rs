@@ -76,6 +76,7 @@ fn import(machines: &[Machine]) -> Result<Manifests, String> {
         machines: &[],
         rename: &names.collect::<Vec<_>>(),
         env_files: &[],
+        public: &[],
         against: None,
         priority: -100,
         prefix: None,

@@ -237,7 +237,8 @@ async fn merge(bed: &Bed) -> Result<(), Error> {
 
 /// Puts the running versions and machines into Git, from which `check` predicts a merge.
 async fn commit_state(bed: &Bed, shell: &Shell) -> Result<(), Error> {
-    let exported = shell.reads("kubectl ichor export --only machines 2>/dev/null")?;
+    let exported =
+        shell.reads("kubectl ichor export --only machines --include-managed 2>/dev/null")?;
     let is_running = |text: &&str| {
         ["name: cp-1", "name: cp-2", "name: cp-3", "name: worker-1"]
             .iter()

@@ -2,20 +2,28 @@
 //! forced deletion. They stay in the TalosCluster's status until they are resolved or dismissed.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_lock::{Holder, LeaseRecord};
 use ichor_text::shell::Command;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use tokio::time::timeout;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::time;
 use crate::status::{record_in_cluster, write};
+
+/// How long, and for how many machines, the agent watches the address after an unconfirmed wipe.
+const WATCHED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
+const MOST_WATCHED: usize = 50;
+/// Such a machine is usually off, and must not delay the cluster's status.
+const WATCH_DEADLINE: Duration = Duration::from_secs(1);
 
 /// What one reconcile of the cluster observed about abandoned machines.
 pub struct Abandoned<'f> {
@@ -67,6 +75,16 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
         };
         !done && forgotten != Some(a.uid.as_str())
     });
+    let is_back = |entry: &mut NotWiped| {
+        let seen = (entry.hardware_uuid.clone(), SeenMachine::Configured);
+        facts.seen_machines.contains(&seen)
+    };
+    let returned = status.unconfirmed_wipes.extract_if(.., is_back);
+    status.not_wiped.extend(returned);
+    status.unconfirmed_wipes.retain(|entry| {
+        let is_recent = |since: &Time| now.duration_since(since.0) < WATCHED_FOR;
+        entry.since.as_ref().is_some_and(is_recent) && !gone(&entry.hardware_uuid, &entry.since)
+    });
     status
         .not_wiped
         .retain(|n| !gone(&n.hardware_uuid, &n.since));
@@ -115,8 +133,22 @@ pub async fn machines_left(
     let Some(status) = &cluster.status else {
         return Vec::new();
     };
-    let mut seen = Vec::new();
     let config = ctx.credentials.talos(cluster).await.ok();
+    let is_configured = async |address: &str, hardware_uuid: &str| {
+        let client = ctx.connect(config.as_ref()?, address).ok()?;
+        let uuid = client.hardware_uuid().await.ok()??;
+        (uuid == hardware_uuid).then_some((uuid, SeenMachine::Configured))
+    };
+    let watched = (status.unconfirmed_wipes.iter())
+        .filter(|entry| machines.iter().all(|m| m.spec.address != entry.address))
+        .map(|entry| {
+            timeout(
+                WATCH_DEADLINE,
+                is_configured(&entry.address, &entry.hardware_uuid),
+            )
+        });
+    let watched = futures::future::join_all(watched.collect::<Vec<_>>()).await;
+    let mut seen: Vec<_> = watched.into_iter().flatten().flatten().collect();
     for (address, hardware_uuid) in left_at(status) {
         if machines.iter().any(|m| m.spec.address == address) {
             continue;
@@ -127,13 +159,7 @@ pub async fn machines_left(
             }
             continue;
         }
-        let Some(config) = &config else { continue };
-        if let Ok(client) = ctx.connect(config, address)
-            && let Ok(Some(uuid)) = client.hardware_uuid().await
-            && uuid == hardware_uuid
-        {
-            seen.push((uuid, SeenMachine::Configured));
-        }
+        seen.extend(is_configured(address, hardware_uuid).await);
     }
     seen
 }
@@ -311,6 +337,29 @@ pub async fn record_not_wiped(
     cluster: Option<&TalosCluster>,
     machine: &TalosMachine,
 ) -> Result<(), PassError> {
+    record(ctx, cluster, machine, |status| &mut status.not_wiped).await
+}
+
+/// Records that a machine did not respond after its reset. A power failure can have stopped the wipe.
+pub async fn record_unconfirmed(
+    ctx: &Context,
+    cluster: Option<&TalosCluster>,
+    machine: &TalosMachine,
+) -> Result<(), PassError> {
+    record(ctx, cluster, machine, |status| {
+        let list = &mut status.unconfirmed_wipes;
+        list.drain(..list.len().saturating_sub(MOST_WATCHED - 1));
+        list
+    })
+    .await
+}
+
+async fn record(
+    ctx: &Context,
+    cluster: Option<&TalosCluster>,
+    machine: &TalosMachine,
+    list: fn(&mut TalosClusterStatus) -> &mut Vec<NotWiped>,
+) -> Result<(), PassError> {
     let (Some(cluster), Some(uuid)) = (cluster, machine.identity().hardware_uuid) else {
         return Ok(());
     };
@@ -322,8 +371,9 @@ pub async fn record_not_wiped(
         seen_again_at: None,
     };
     record_in_cluster(ctx, cluster, |status| {
-        if !status.not_wiped.iter().any(|n| n.hardware_uuid == uuid) {
-            status.not_wiped.push(entry.clone());
+        let list = list(status);
+        if !list.iter().any(|n| n.hardware_uuid == uuid) {
+            list.push(entry.clone());
         }
     })
     .await?;

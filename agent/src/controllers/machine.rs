@@ -16,6 +16,7 @@ use ichor_api::conditions::{
     EXTENSIONS_LOST, JOINED, JOINING, MachineReadyReason, READY, REMOVAL, RemovalStep,
 };
 use ichor_api::{ConditionStatus, TalosMachine, names};
+use tokio::sync::Mutex;
 
 use self::found::{Found, apply};
 use self::look::look;
@@ -32,12 +33,18 @@ use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::key::Key;
+use crate::runtime::table::Table;
 use crate::status::removal::set_progressing;
 use crate::status::write;
 use crate::status::{activity, events, finalizers};
 
+/// How many probes of a worker pass between two scans of a machine's directories.
+const PROBES_PER_SCAN: u32 = 5;
+
 pub struct State {
     pub pacing: Pacing,
+    /// When each machine's directories are due to be scanned.
+    next_scans: Table<Mutex<Duration>>,
     holders: Holders,
     joins: MachineStates<join::State>,
     removals: MachineStates<remove::State>,
@@ -48,6 +55,7 @@ impl State {
     pub fn new(ctx: &Context, holders: Holders) -> Self {
         Self {
             pacing: Pacing::default(),
+            next_scans: ctx.table(|_| Mutex::default()),
             joins: MachineStates {
                 engine: holders.machines.clone(),
                 procedure: ctx.table(|settings| join::State::new(settings).into()),
@@ -126,7 +134,7 @@ async fn remove(
 
 /// Records the identity of a machine that was deleted just after receiving its first configuration.
 async fn identify(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<(), PassError> {
-    let found = look(ctx, key, machine).await?;
+    let found = look(ctx, key, machine, false).await?;
     let has_none =
         found.maintenance.is_some() || found.reason == MachineReadyReason::ClusterMissing;
     write(&ctx.client, machine, |status| {
@@ -149,7 +157,10 @@ async fn observe(
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
-    let found = look(ctx, key, machine).await?;
+    let (next_scan, now) = (state.next_scans.get(&key.uid), ctx.clock.now());
+    let scans = machine.directories().is_none() || now >= *next_scan.lock().await;
+    let found = look(ctx, key, machine, scans).await?;
+    let has_scanned = found.directories.is_some();
     // A change to the object triggers a reconcile through the watch.
     let rejected = found.reason == MachineReadyReason::Rejected;
     let pending = found.reason == MachineReadyReason::NotApproved;
@@ -177,6 +188,9 @@ async fn observe(
         image::compare(machine, status);
     })
     .await?;
+    if has_scanned {
+        *next_scan.lock().await = now + ctx.settings.observe_worker * PROBES_PER_SCAN;
+    }
     if let Some(lost) = written.condition(EXTENSIONS_LOST)
         && machine
             .condition(EXTENSIONS_LOST)

@@ -81,6 +81,7 @@ async fn advance(
         cluster: cluster.as_ref(),
         age: created.map_or(Duration::MAX, elapsed),
         expires_after: ctx.settings.hold_after,
+        awaits_admission: !super::operation::admission::is_overdue(operation),
     });
     let report = match step {
         Step::Report(report) => report,
@@ -160,7 +161,13 @@ async fn publish(
     write(&ctx.client, operation, |status| {
         rollout::describe(status, operation, phase, &report.reason, message);
         // The removal keeps its own hold and timer.
-        (status.hold, status.blocked_since) = (None, None);
+        let awaits_admission = status.admission.is_none() && !phase.is_over();
+        let since = operation
+            .status
+            .as_ref()
+            .and_then(|s| s.blocked_since.clone());
+        let since = since.unwrap_or(deadline(Duration::ZERO));
+        (status.hold, status.blocked_since) = (None, awaits_admission.then_some(since));
         status.operation = Some(NodeAction::Reset.as_str().to_owned());
         let is_complete = phase == OperationPhase::Complete;
         status.progress = Some(format!("{}/1", u8::from(is_complete)));

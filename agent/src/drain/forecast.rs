@@ -2,10 +2,10 @@
 
 use ichor_api::common::{DrainOptions, MESSAGE, one_line};
 use ichor_api::machine::DrainPodStatus;
-use ichor_k8s::DirectReader;
+use ichor_k8s::{DirectReader, kubevirt};
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, classify, explain_for,
-    forecast, is_agent_pod, is_ready, outlasts_cordon, pod_name,
+    Disposition, DrainContext, DrainPolicy, Forecast, NOT_MIGRATABLE, Operator, blocked_by,
+    classify, explain_for, forecast, is_agent_pod, is_ready, outlasts_cordon, pod_name,
 };
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
@@ -39,6 +39,12 @@ pub async fn lasting_blocker(
             .spec
             .as_ref()
             .and_then(|spec| spec.restart_policy.as_ref());
+        let immovable = match kubevirt::why_immovable(&DirectReader::new(client.clone()), pod).await
+        {
+            // Without permission to check, the drain is tried.
+            Err(error) if error.is_forbidden() => None,
+            cause => cause?.filter(|_| node_ready == Some(true)),
+        };
         let (reason, budget, cause) = match (
             classify(pod, &policy, DrainContext::default()),
             forecast(pod, &budgets),
@@ -47,6 +53,7 @@ pub async fn lasting_blocker(
             (Disposition::Refuse(why), _) if restarts.is_none_or(|policy| policy == "Always") => {
                 (why.as_str(), None, why.explain().to_owned())
             }
+            (Disposition::Evict, _) if let Some(cause) = immovable => (NOT_MIGRATABLE, None, cause),
             (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) || !only_ready => {
                 let api = Api::namespaced(client.clone(), &namespace);
                 // One pod that could release this one is enough.

@@ -167,11 +167,15 @@ impl<'p> Left<'p> {
                 "Throttled",
                 format!("the API server throttled the eviction, which will be retried: {text}"),
             ),
-            Answer::Denied(text) => Self::new(
-                pod,
-                "Denied",
-                format!("the eviction was denied, and will be retried: {text}"),
-            ),
+            Answer::Denied(text) => Self {
+                moves: Operator::of(pod) == Some(Operator::KubeVirt)
+                    && request.elapsed < request.limits.operator_wait,
+                ..Self::new(
+                    pod,
+                    "Denied",
+                    format!("the eviction was denied, and will be retried: {text}"),
+                )
+            },
             Answer::NamespaceTerminating => Self::new(
                 pod,
                 "NamespaceTerminating",

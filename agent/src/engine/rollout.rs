@@ -64,7 +64,7 @@ pub trait Rollout: Send + Sync {
         subject: Subject<'_>,
     ) -> Result<Result<(), Blocked>, PassError>;
 
-    /// Checks replicated storage for an operation on one machine, if that operation requests it.
+    /// Checks replicated storage for an operation on one machine whose Node is Ready.
     async fn before_single(
         &self,
         managed: &kube::Client,

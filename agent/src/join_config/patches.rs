@@ -15,6 +15,7 @@ use ichor_talos::config::TalosConfig;
 use kube::ResourceExt as _;
 
 use super::prepare::{Error, PEER_ATTEMPTS, Prepared, running_configuration};
+use crate::probe::patches::are_current;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 
@@ -46,12 +47,23 @@ pub(super) async fn add(
     text: String,
 ) -> Result<Prepared, Error> {
     let patches = ctx.patches().ok_or(Error::PatchesUnknown)?;
-    // The machine would lack values that its peers have, and Talos cannot encrypt a disk later.
-    let is_inactive = |parsed: &&ParsedPatch| {
-        parsed.reaches(machine) && parsed.patch.inactive().is_some_and(|i| !i.never_applied)
-    };
-    if let Some(parsed) = patches.iter().find(is_inactive) {
-        return Err(Error::InactivePatch(parsed.patch.name_any()));
+    let manages_kubernetes = cluster.target_version(Component::Kubernetes).is_some();
+    if !are_current(ctx, machine, &patches, manages_kubernetes).await? {
+        return Err(Error::PatchesUnknown);
+    }
+    // The patch may set what Talos cannot change later, such as disk encryption.
+    for parsed in patches.iter().filter(|parsed| parsed.reaches(machine)) {
+        match (&parsed.entries, parsed.patch.inactive()) {
+            (_, Some(inactive)) if inactive.never_applied => {}
+            (_, Some(_)) => return Err(Error::InactivePatch(parsed.patch.name_any())),
+            (Err(cause), None) => {
+                return Err(Error::UnusablePatch(
+                    parsed.patch.name_any(),
+                    cause.to_string(),
+                ));
+            }
+            (Ok(_), None) => {}
+        }
     }
     // The record of a previous installation says nothing about the new one.
     let blank = TalosMachine {
@@ -147,7 +159,7 @@ pub(super) async fn add(
     }
     let context = ichor_machine_config::Context {
         seal: seal::if_available(ctx).await.map(|key| key as _),
-        manages_kubernetes: cluster.target_version(Component::Kubernetes).is_some(),
+        manages_kubernetes,
         talos_version: version,
         peer_configurations: &peer_configurations,
         ..ichor_machine_config::Context::new(&own, &blank)
@@ -225,11 +237,10 @@ fn unguarded(said: &ParsedPatch) -> ParsedPatch {
 /// An incomplete group can lock the agent out for good, so it waits for a trial after the join.
 fn drop_partial_groups(values: &mut Wanted, patches: &[ParsedPatch], machine: &TalosMachine) {
     let wanted = wanted(patches, machine);
-    let is_unknown = patches.iter().any(|said| said.entries.is_err());
     for group in [FIREWALL, LINKS] {
         let is_member = |entry: &Entry| group.contains(&entry.map.as_str());
         let is_missing = |(entry, value)| is_member(entry) && values.get(entry) != Some(value);
-        if is_unknown || wanted.iter().any(is_missing) {
+        if wanted.iter().any(is_missing) {
             values.retain(|entry, _| !is_member(entry));
         }
     }
@@ -286,7 +297,7 @@ mod tests {
         };
         let running = wanted(&patches, &machine);
         let plan = merge_all(&context, &[], &running, "machine: {}").unwrap();
-        patches[0].entries = secrets("machine: [", &Plain);
+        patches[0].entries = secrets("machine: {sysctls: {a: untested}}", &Plain);
 
         // A peer named `down` does not respond.
         for (names, expected) in [
@@ -354,10 +365,9 @@ mod tests {
             "machine: {sysctls: {a: b}}",
             "{apiVersion: v1alpha1, kind: NetworkDefaultActionConfig, ingress: block}",
             "{apiVersion: v1alpha1, kind: NetworkRuleConfig, name: apid, portSelector: {protocol: tcp}}",
-            "unusable: [",
         ]
         .map(from_secret);
-        for (proven, all, included) in [(3, 3, 3), (2, 3, 1), (3, 4, 1)] {
+        for (proven, all, included) in [(3, 3, 3), (2, 3, 1)] {
             let mut values = wanted(&patches[..proven], &machine());
             drop_partial_groups(&mut values, &patches[..all], &machine());
             assert_eq!(values.len(), included, "{values:?}");

@@ -46,12 +46,20 @@ pub(crate) enum Error {
     Peer(String, CallError),
     #[error(transparent)]
     ApiAccess(#[from] api_access::Error),
-    #[error("waiting for the agent to load the TalosConfigPatches")]
+    #[error(
+        "waiting for the agent to load the TalosConfigPatches. If this persists, look for a patch without a status: kubectl get tcp"
+    )]
     PatchesUnknown,
     #[error(
         "TalosConfigPatch {0} targets the machine, but is inactive since an upgrade of Ichor. To activate the patch, change its spec"
     )]
     InactivePatch(String),
+    #[error(
+        "TalosConfigPatch {0} targets the machine, and may set its disk layout or encryption, but is unusable: {1}. Correct or delete that patch"
+    )]
+    UnusablePatch(String, String),
+    #[error(transparent)]
+    Read(#[from] ichor_k8s::reader::ReadError),
     #[error("cannot add the machine's patches to the join configuration: {0}")]
     Patches(#[from] PlanError),
 }

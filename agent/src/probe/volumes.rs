@@ -1,8 +1,11 @@
-//! Finds the user volumes that a wipe of the system partitions destroys.
+//! Reads a machine's volumes: those that a wipe destroys, and those that a patch must leave alone.
 
 use ichor_api::volume::{WipeCause, WipedVolume};
 use ichor_api::{TalosMachine, TalosMachineStatus};
-use ichor_talos::TalosClient;
+use ichor_k8s::DirectReader;
+use ichor_machine_config::data::{Data, Use, Volume};
+use ichor_talos::proto::specs::VolumePhase;
+use ichor_talos::{CallError, TalosClient};
 use serde_json::Value;
 
 use super::components::documents;
@@ -21,6 +24,47 @@ pub fn invalidate(before: &TalosMachine, status: &mut TalosMachineStatus) {
     if entries.any(|entry| KINDS.iter().any(|kind| entry.map.starts_with(kind))) {
         status.wiped_volumes = None;
     }
+}
+
+/// The ready volumes of `machine`, and the directories that its Node uses.
+pub async fn data(
+    talos: &TalosClient,
+    kubernetes: Option<&kube::Client>,
+    machine: &TalosMachine,
+    active: &str,
+) -> Result<Data, CallError> {
+    let uses = async {
+        let client = kubernetes.ok_or("the kubeconfig is unusable")?;
+        let Some(node) = super::node_name(machine, None) else {
+            return Ok(Vec::new());
+        };
+        let reader = DirectReader::new(client.clone());
+        let all = Box::pin(ichor_storage::uses(&reader, &node, &machine.identity())).await;
+        let active = all
+            .map_err(|e| e.to_string())?
+            .into_iter()
+            .filter(|used| used.is_active);
+        let uses = active.map(|used| Use {
+            user: used.to_string(),
+            path: used.path,
+        });
+        Ok(uses.collect())
+    };
+    let (volumes, uses) = tokio::join!(talos.volume_statuses(), uses);
+    let ready = volumes?
+        .into_iter()
+        .filter(|v| v.phase == VolumePhase::Ready);
+    let volumes = ready.map(|volume| Volume {
+        id: volume.id,
+        device: volume.location,
+        is_encrypted: volume.is_encrypted,
+    });
+    let (active, volumes) = (active.to_owned(), volumes.collect());
+    Ok(Data {
+        active,
+        volumes,
+        uses,
+    })
 }
 
 pub async fn read(talos: &TalosClient) -> Result<Vec<WipedVolume>, SystemError> {

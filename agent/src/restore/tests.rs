@@ -324,11 +324,23 @@ fn members_from_the_snapshot_and_from_discovery_must_be_declared() {
 
 #[test]
 fn only_volumes_on_the_wiped_partition_are_lost() {
-    let mounts = "/dev/loop0 / squashfs\n/dev/sda5 /var xfs\noverlay /opt overlay\n/dev/sdb1 /var/mnt/disk xfs\n/dev/sda5 /var/mnt/bind xfs";
+    let mounts = [
+        ("/dev/loop0", "/"),
+        ("/dev/sda5", "/var"),
+        ("overlay", "/opt"),
+        ("/dev/sdb1", "/var/mnt/disk"),
+        ("/dev/sda5", "/var/mnt/bind"),
+        ("share", "/var/mnt/virtiofs"),
+    ]
+    .map(|(device, path)| ichor_talos::files::Mount {
+        device: device.into(),
+        path: path.into(),
+    });
     let volumes = [
         ("/var/mnt/disk/a", Some("cp-1")),
         ("/var/mnt/disk2", Some("cp-1")),
         ("/var/mnt/bind/a", Some("cp-1")),
+        ("/var/mnt/virtiofs/a", Some("cp-1")),
         ("/dev/sdc", Some("cp-1")),
         ("/var/other", Some("worker-1")),
         ("/opt/a", None),
@@ -342,7 +354,7 @@ fn only_volumes_on_the_wiped_partition_are_lost() {
         local_volumes: volumes.into(),
         ..Objects::default()
     };
-    let lost: Vec<_> = loss::volumes(&machine(json!({})), &objects, mounts)
+    let lost: Vec<_> = loss::volumes(&machine(json!({})), &objects, &mounts)
         .into_keys()
         .collect();
     assert_eq!(lost, ["/opt/a", "/var/mnt/bind/a", "/var/mnt/disk2"]);

@@ -7,8 +7,8 @@ use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_fleet::requests::is_sending;
-use ichor_fleet::{Request, requests};
-use ichor_rollout::{Fleet, Gate, Health, Hold, Purpose, Wait};
+use ichor_fleet::{Request, requests, storage};
+use ichor_rollout::{Fleet, Gate, Health, Hold, Machine, Purpose, Wait};
 
 use super::admission::{Admission, priority, read_storage};
 use super::progress;
@@ -22,6 +22,7 @@ use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Progress, Rollout, Subject};
 use crate::engine::state::Slot;
 use crate::error::PassError;
+use crate::probe::health;
 use crate::probe::workloads::Pods;
 use crate::runtime::context::Context;
 use crate::runtime::time;
@@ -181,20 +182,17 @@ impl Rollout for OperationState {
         subject: Subject<'_>,
     ) -> Result<(), Blocked> {
         let operation = subject.operation;
-        let waits = !operation.is_rollout()
-            && operation.annotation(ichor_api::names::WAIT_FOR_STORAGE) == Some("true");
-        let Some(cluster) = subject.cluster.filter(|_| waits) else {
+        let found = subject.cluster.zip(subject.machine);
+        let Some((cluster, machine)) = found.filter(|_| storage::is_awaited_by(operation)) else {
             return Ok(());
         };
-        let node = subject
-            .machine
-            .and_then(|machine| machine.identity().node_name);
-        match ichor_fleet::storage(read_storage(managed).await, cluster, Some(operation)) {
-            Err(problem) if !problem.is_confined_to(node.as_deref()) => {
-                Err(Blocked::from(&Wait::Storage(problem)))
-            }
-            _ => Ok(()),
-        }
+        let (stores, machine) = (
+            read_storage(managed).await,
+            Machine::of(machine, Some(true), []),
+        );
+        let failing = Box::pin(health::failures(managed, cluster));
+        let wait = storage::for_single(stores, cluster, operation, &machine, failing).await;
+        wait.map_or(Ok(()), |wait| Err(Blocked::from(&wait)))
     }
 
     async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {

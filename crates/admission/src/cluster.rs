@@ -6,9 +6,11 @@ use std::fmt::Display;
 use ichor_api::TalosCluster;
 use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::rollout::HealthCheck;
+use ichor_api::storage::DriverMode;
 use ichor_backup_settings::bucket::Config;
 use ichor_backup_settings::recipients::PublicKeys;
 use ichor_gates::health;
+use ichor_rules::drivers::{EXAMPLES, stores_on_nodes};
 use ichor_schedule::window::{closed_until, next_time};
 use ichor_text::printable;
 use ichor_upgrade::untested;
@@ -17,6 +19,7 @@ use jiff::Timestamp;
 use crate::Violation;
 
 const BACKUP: &str = "backup";
+const STORAGE: &str = "storage-driver";
 const WINDOW: &str = "window";
 const HEALTH_CHECK: &str = "health-check";
 
@@ -65,6 +68,30 @@ pub fn rollout(
     for (index, check) in new_health_checks(old, new) {
         health::compile(check)
             .map_err(|error| invalid(HEALTH_CHECK, "healthChecks", index, &error))?;
+    }
+    Ok(())
+}
+
+/// Validates `spec.storage.drivers`.
+pub fn storage(old: Option<&TalosCluster>, new: &TalosCluster) -> Result<(), Violation> {
+    let is_guarded = |cluster: &TalosCluster| {
+        !cluster.rollout().health_checks.is_empty() || !cluster.rollout().delay().is_zero()
+    };
+    for (driver, mode) in new.drivers() {
+        let admitted = old.filter(|old| old.driver(driver) == Some(mode));
+        let cause = match mode {
+            DriverMode::External if admitted.is_none() && stores_on_nodes(driver) => {
+                "cannot be External, because that driver stores data on Nodes".to_owned()
+            }
+            DriverMode::HealthChecked if !is_guarded(new) && admitted.is_none_or(is_guarded) => {
+                format!(
+                    "is HealthChecked, which requires spec.rollout.healthChecks or spec.rollout.delay. For examples, see {EXAMPLES}"
+                )
+            }
+            _ => continue,
+        };
+        let message = format!("spec.storage.drivers[{}] {cause}", printable(driver));
+        return Err(Violation::new(STORAGE, "/spec/storage/drivers", message));
     }
     Ok(())
 }

@@ -33,6 +33,8 @@ pub enum AuditAction {
     ObserveModeEntered,
     /// Started work outside the schedule.
     Started,
+    /// Changed `spec.storage.drivers`.
+    StorageDriversChanged,
     /// An action of a newer release. The webhook rewrites the whole list, so the value is kept.
     #[serde(untagged)]
     #[schemars(skip)]
@@ -56,6 +58,7 @@ impl AuditAction {
             Self::VersionSet => "version set",
             Self::ObserveModeEntered => "Observe mode entered",
             Self::Started => "started",
+            Self::StorageDriversChanged => "storage drivers changed",
             Self::Unknown(action) => action,
         }
     }

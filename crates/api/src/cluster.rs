@@ -279,6 +279,9 @@ pub struct TalosClusterSpec {
     /// Controls when a rollout starts its next machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<crate::rollout::RolloutSpec>,
+    /// Settings for storage that Ichor cannot inspect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<crate::storage::StorageSpec>,
     /// Settings for the upgrades that `spec.talos.version` and `spec.kubernetes.version` request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrades: Option<crate::upgrade::UpgradesSpec>,
@@ -767,6 +770,9 @@ pub struct TalosClusterStatus {
     /// Machines that were removed without a wipe and still hold the cluster's keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_wiped: Vec<NotWiped>,
+    /// The machines that did not respond after their reset, for a week. One that returns with its keys moves to `notWiped`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed_wipes: Vec<NotWiped>,
     /// Removals whose TalosMachine disappeared before they finished, for example because its finalizer was removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<AbandonedRemoval>,

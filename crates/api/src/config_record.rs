@@ -19,7 +19,7 @@ pub struct HeldChange {
     /// The TalosConfigPatch that requests the change.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `KeyUnavailable` or `Unsupported`.
+    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`.
     pub reason: HeldReason,
     /// A human-readable explanation, with the fix.
     pub message: String,
@@ -37,6 +37,12 @@ pub enum HeldReason {
     NeedsUpgrade,
     /// The change depends on a file that `machine.files` writes at the next boot.
     NeedsFile,
+    /// The change unmounts a directory that a claim, a pod or a storage system uses.
+    InUse,
+    /// The change encrypts or decrypts a system volume, which only an installation can do.
+    NeedsReinstall,
+    /// The change encrypts or decrypts a user volume, which must be wiped first.
+    NeedsWipe,
     /// The key that encrypts recorded values is unavailable.
     KeyUnavailable,
     /// The change cannot be applied to this machine, or could not be undone.

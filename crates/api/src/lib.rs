@@ -26,6 +26,7 @@ pub mod recovery;
 pub mod restore;
 pub mod rollout;
 pub mod start;
+pub mod storage;
 pub mod target;
 pub mod upgrade;
 pub mod volume;

@@ -441,7 +441,7 @@ pub struct DrainPodStatus {
     /// When the drain started waiting for the pod. Absent if the pod has kept the drain from starting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`, `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
     pub reason: String,
     /// The PodDisruptionBudget that blocks the pod's eviction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -544,6 +544,9 @@ pub struct TalosMachineStatus {
     /// The user volumes that a wipe of the system partitions would destroy. Absent until the agent has read the machine configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wiped_volumes: Option<Vec<crate::volume::WipedVolume>>,
+    /// The directories with files that a wipe would erase, other than those of Talos and Kubernetes. The agent looks for them every five minutes, and before a wipe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directories: Option<Vec<String>>,
     /// Whether the API server of this control plane is ready. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server_ready: Option<bool>,

@@ -66,8 +66,8 @@ pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
 /// Annotation on a TalosOperation or TalosCluster: continues a rollout without waiting for these claims,
 /// CephClusters or DiskPools. The value is `NAMESPACE/NAME,...`.
 pub const IGNORE_STORAGE: &str = "ichor.maesh.dev/ignore-storage";
-/// Annotation on a TalosOperation: makes the reboot or shutdown of one machine wait for storage. The value is
-/// `true`.
+/// Annotation on a TalosOperation: whether the reboot or shutdown of one machine waits for storage. The value is
+/// `true` or `false`. By default, a reboot waits and a shutdown does not.
 pub const WAIT_FOR_STORAGE: &str = "ichor.maesh.dev/wait-for-storage";
 /// Annotation on a TalosOperation: marks an operation that the agent created. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";

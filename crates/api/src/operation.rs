@@ -16,6 +16,10 @@ pub struct MachineReference {
     /// The name of a TalosMachine in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
+    /// The UID of that TalosMachine. A reset requires it, so that a recreated operation cannot wipe a rebuilt machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(min = 1, max = 64))]
+    pub uid: Option<String>,
 }
 
 words! {
@@ -71,7 +75,7 @@ impl NodeOperation {
     pub fn new(machine: &str, action: NodeAction, mode: Option<RebootMode>) -> Self {
         let name = machine.to_owned();
         Self {
-            machine_ref: MachineReference { name },
+            machine_ref: MachineReference { name, uid: None },
             action,
             mode,
             override_rules: false,
@@ -446,6 +450,9 @@ pub struct TalosOperationStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
 }
+
+/// Why a reset without `spec.node.machineRef.uid` is refused.
+pub const RESET_REFUSAL: &str = "a reset requires spec.node.machineRef.uid, because an operation that Git or a backup tool recreates could otherwise wipe the machine again. To request a reset, run: kubectl ichor reset MACHINE";
 
 /// Why an operation with `spec.etcdRestore` is refused.
 pub const RESTORE_REFUSAL: &str = "spec.etcdRestore is not supported, because a restore runs outside the cluster. To start one, run: kubectl ichor restore --help";

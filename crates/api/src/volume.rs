@@ -52,4 +52,9 @@ impl TalosMachine {
     pub fn wiped_volumes(&self) -> Option<&[WipedVolume]> {
         self.status.as_ref()?.wiped_volumes.as_deref()
     }
+
+    /// The value of `status.directories`.
+    pub fn directories(&self) -> Option<&[String]> {
+        self.status.as_ref()?.directories.as_deref()
+    }
 }

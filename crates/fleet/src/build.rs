@@ -9,20 +9,15 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::disruption::disrupted;
 use ichor_rollout::stored::name_of;
 use ichor_rollout::workloads::Census;
-use ichor_rollout::{
-    Change, FailedCheck, Fleet, Health, Hold, Kind, Machine, State, Storage, StorageProblem,
-};
+use ichor_rollout::{Change, FailedCheck, Fleet, Health, Hold, Kind, Machine, State};
 use ichor_rules::availability::reported_node_ready;
 use ichor_rules::membership::workers;
 use ichor_rules::nodes::NodeSummary;
 use ichor_schedule::window;
-use ichor_storage::{Problem, Unrecovered};
+use ichor_storage::Unrecovered;
 use jiff::Timestamp;
 
-use crate::{patch, requests};
-
-/// The most objects in one suggested waiver, which has to fit in a message.
-const WAIVED: usize = 10;
+use crate::{patch, requests, storage};
 
 /// The Nodes of a cluster, by name.
 pub type Nodes = HashMap<String, NodeSummary>;
@@ -107,10 +102,14 @@ impl Objects<'_> {
                 (change, None)
             }
         };
+        let mut machines = self.machines(request, live);
         let stores = live.storage.clone().zip(cluster);
+        let storage = stores.map(|(stores, cluster)| {
+            storage::for_rollout(stores, cluster, request.operation(), &change, &mut machines)
+        });
         Facts(Fleet {
             change,
-            machines: self.machines(request, live),
+            machines,
             limit: cluster.map_or(1, |c| {
                 c.max_unavailable(workers(self.machines.iter().copied()))
             }),
@@ -118,7 +117,7 @@ impl Objects<'_> {
             rival: live.rival.clone(),
             closed: cluster.and_then(|cluster| window::check(cluster, now).err()),
             failing_checks: live.failing_checks.clone(),
-            storage: stores.map(|(stores, cluster)| storage(stores, cluster, request.operation())),
+            storage,
             census: live.census.clone(),
             now,
         })
@@ -246,27 +245,4 @@ impl Live {
         let open = self.nodes.as_ref()?.values().filter(|n| n.accepts_pods());
         Some(open.map(|node| &node.name).eq([name]))
     }
-}
-
-/// The state of the `stores` for `operation`, or else for a patch.
-pub fn storage(
-    mut stores: ichor_storage::Recovery,
-    cluster: &TalosCluster,
-    operation: Option<&TalosOperation>,
-) -> Storage {
-    stores.waive(cluster, operation);
-    let problems = stores.beyond(None);
-    let Some(first) = problems.first() else {
-        return Ok(());
-    };
-    // A waiver names only the most urgent kind, because the others may heal.
-    let urgent = problems.iter().filter(|p| p.state == first.state);
-    let objects = urgent.filter_map(|problem| problem.object.clone());
-    let is_confined = problems.iter().all(|p| p.confined_to == first.confined_to);
-    Err(StorageProblem {
-        reason: first.state.reason(),
-        cause: Problem::list(&problems),
-        objects: objects.take(WAIVED).collect(),
-        confined_to: first.confined_to.clone().filter(|_| is_confined),
-    })
 }

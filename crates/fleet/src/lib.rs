@@ -7,5 +7,6 @@ mod build;
 pub mod patch;
 pub mod queue;
 pub mod requests;
+pub mod storage;
 
-pub use build::{Facts, Live, Nodes, Objects, Request, storage};
+pub use build::{Facts, Live, Nodes, Objects, Request};

@@ -81,6 +81,8 @@ pub struct Options<'a> {
     pub rename: &'a [(String, String)],
     /// Files with variables.
     pub env_files: &'a [PathBuf],
+    /// The variables whose values are not secret.
+    pub public: &'a [String],
     /// A directory of machine configurations that the patches must not change.
     pub against: Option<&'a Path>,
     /// The priority of the first patch.
@@ -171,6 +173,7 @@ pub fn convert<'a>(
     stdin: &mut Stdin<'_>,
 ) -> Result<Conversion<'a>, Error> {
     let mut project = Project::new(env);
+    project.variables.public = options.public.iter().cloned().collect();
     input::read(&mut project, &options, stdin)?;
     let cluster = options
         .cluster
@@ -198,6 +201,13 @@ pub fn convert<'a>(
         return Err(Error::SameName(second.name.clone()));
     }
     let mut patches = manifests::build(&mut project, &machines, &options);
+    let presumed: Vec<_> = project.variables.presumed_secret.iter().cloned().collect();
+    if let Some(first) = presumed.first() {
+        project.warnings.insert(format!(
+            "the values of these variables are treated as secret, so their settings are not in the manifests for Git: {}. If a value is public, name its variable, as in --public {first}",
+            ichor_text::abridged(&presumed, 10)
+        ));
+    }
     if inventory.is_some() {
         project.unmanaged.remove(manifests::KUBERNETES_IMAGES);
     }

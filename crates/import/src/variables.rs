@@ -1,6 +1,7 @@
 //! Substitutes variables as talhelper does, and remembers which values may be secret.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ichor_machine_config::{Sensitivity, yaml};
 
@@ -16,6 +17,10 @@ pub struct Variables {
     inserted: BTreeSet<(Sensitivity, String)>,
     /// The variables that were needed, but are unset or empty.
     pub unresolved: BTreeSet<String>,
+    /// The variables that the user has declared as public.
+    pub public: BTreeSet<String>,
+    /// The variables that count as secret only because nothing shows that they are public.
+    pub presumed_secret: BTreeSet<String>,
 }
 
 fn split_name(text: &str) -> (&str, &str) {
@@ -23,6 +28,24 @@ fn split_name(text: &str) -> (&str, &str) {
         text.find(|c: char| c != '_' && !c.is_alphanumeric())
             .unwrap_or(text.len()),
     )
+}
+
+/// Whether `value` is made of IP addresses, networks, numbers, versions and booleans.
+fn is_harmless(value: &str) -> bool {
+    let is_number = |text: &str| text.parse::<u32>().is_ok();
+    let mut words = value
+        .split([',', ' ', '[', ']', '"'])
+        .filter(|word| !word.is_empty());
+    words.all(|word| {
+        let address = word.split_once('/').filter(|(_, length)| is_number(length));
+        let version = word.strip_prefix('v').unwrap_or(word);
+        address
+            .map_or(word, |(address, _)| address)
+            .parse::<IpAddr>()
+            .is_ok()
+            || version.splitn(3, '.').all(is_number)
+            || word.parse::<bool>().is_ok()
+    })
 }
 
 impl Variables {
@@ -120,9 +143,12 @@ impl Variables {
             || ["SECRET", "TOKEN", "PASS", "KEY"]
                 .iter()
                 .any(|word| upper.contains(word));
+        let is_presumed = !is_secret && !self.public.contains(name) && !is_harmless(&value);
+        self.presumed_secret
+            .extend(is_presumed.then(|| name.to_owned()));
         self.mark(
             &value,
-            if is_secret {
+            if is_secret || is_presumed {
                 Sensitivity::Secret
             } else {
                 Sensitivity::Possible

@@ -6,6 +6,7 @@ pub mod decode;
 pub mod errors;
 pub mod event;
 pub mod json;
+pub mod kubevirt;
 pub mod reader;
 
 use std::fmt::Debug;

@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ichor_api::{TalosCluster, TalosOperation};
 use k8s_openapi::ClusterResourceScope;
+use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 use serde_json::Value;
@@ -364,6 +365,16 @@ impl DirectReader {
     pub async fn list_all<K: Object>(&self) -> Result<Vec<K>, ReadError> {
         let api: Api<K> = Api::all(self.client.clone());
         self.pages(&api, format!("all {}", K::plural(&())), None)
+            .await
+    }
+
+    /// The pods that are bound to `node`.
+    pub async fn pods_on(&self, node: &str) -> Result<Vec<Pod>, ReadError> {
+        let (api, selector) = (
+            Api::all(self.client.clone()),
+            format!("spec.nodeName={node}"),
+        );
+        self.pages(&api, format!("the pods on {node}"), Some(&selector))
             .await
     }
 

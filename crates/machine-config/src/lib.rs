@@ -11,6 +11,7 @@ pub mod boot;
 mod checks;
 mod compare;
 mod config;
+pub mod data;
 mod decode;
 pub mod defaults;
 pub mod disruption;

@@ -30,15 +30,18 @@ pub enum Check {
     Mtu,
     /// A new cluster DNS address responds.
     ClusterDns,
+    /// The kubelet keeps the extra mounts that are in use.
+    KubeletMounts,
 }
 
 impl Check {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Etcd,
         Self::Trustd,
         Self::Kubelet,
         Self::Mtu,
         Self::ClusterDns,
+        Self::KubeletMounts,
     ];
 
     /// The item of `spec.allow`.
@@ -49,6 +52,7 @@ impl Check {
             Self::Kubelet => "firewall.kubelet",
             Self::Mtu => "mtu",
             Self::ClusterDns => "clusterDNS",
+            Self::KubeletMounts => "machine.kubelet.extraMounts",
         }
     }
 

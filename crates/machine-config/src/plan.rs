@@ -1,6 +1,7 @@
 //! Computes the next configuration for a machine, and the record to write before sending it.
 
 mod adoption;
+mod data;
 mod files;
 mod holds;
 mod left_behind;
@@ -57,6 +58,8 @@ pub struct Context<'a> {
     pub peer_configurations: &'a [String],
     /// Without these facts, as in a join, no firewall or MTU change is held.
     pub surroundings: Option<&'a Surroundings>,
+    /// Without these facts, as in a join, no change of a volume is held.
+    pub data: Option<&'a crate::data::Data>,
 }
 
 impl<'a> Context<'a> {
@@ -71,6 +74,7 @@ impl<'a> Context<'a> {
             manages_kubernetes: false,
             peer_configurations: &[],
             surroundings: None,
+            data: None,
         }
     }
 }
@@ -414,17 +418,16 @@ fn decide<'e>(
                     }) {
                         held.push(held_change(entry, old, new, &why));
                     }
-                    Step {
-                        record: old.cloned(),
-                        ..Step::default()
-                    }
+                    Step::keeping(old)
                 }),
             ));
         }
         (steps, held)
     };
     let (steps, mut held) = run(wanted);
-    for (entry, why) in network::holds(store.context, config, &steps) {
+    let of_groups = [network::holds, data::holds].map(|holds| holds(store.context, config, &steps));
+    let risk_data: Vec<_> = of_groups[1].iter().map(|(entry, _)| *entry).collect();
+    for (entry, why) in of_groups.into_iter().flatten() {
         let old = recorded.get(entry).copied();
         held.push(held_change(entry, old, wanted.get(entry), &why));
     }
@@ -456,7 +459,14 @@ fn decide<'e>(
             rest.extend(running.map(|value| (entry, value)));
         }
     }
-    (run(&rest).0, held)
+    let mut steps = run(&rest).0;
+    // A change whose call was lost is already recorded, and must not be sent again.
+    for (entry, step) in &mut steps {
+        if step.change.is_some() && risk_data.contains(entry) {
+            *step = Step::keeping(recorded.get(*entry).copied());
+        }
+    }
+    (steps, held)
 }
 
 fn held_change(

@@ -101,7 +101,7 @@ pub fn governing<'w>(
 }
 
 /// Adds the values that `peer` runs where `values` has none, because the patches' current value is
-/// unproven, held or unusable. Only patches that also target `machine` count.
+/// unproven or held. Only patches that also target `machine` count.
 pub fn inherit(
     values: &mut Wanted,
     patches: &[ParsedPatch],
@@ -118,13 +118,11 @@ pub fn inherit(
             continue;
         };
         let entry = Entry::of(own);
-        let authors: Option<Vec<_>> = codec::layers(value, patch)
-            .iter()
-            .map(|layer| patches.iter().find(|said| said.name() == layer.patch))
-            .collect();
-        let is_requested = authors.is_some_and(|authors| {
-            wanted.contains_key(&entry) || authors.iter().any(|said| said.entries.is_err())
-        });
+        let is_author = |name: &str| patches.iter().any(|said| said.name() == name);
+        let is_requested = wanted.contains_key(&entry)
+            && codec::layers(value, patch)
+                .iter()
+                .all(|layer| is_author(&layer.patch));
         let overlaps =
             |other: &Entry| *other == entry || other.contains(&entry) || entry.contains(other);
         if is_requested && !values.keys().any(overlaps) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ichor_api::operation::RESTORE_REFUSAL;
+use ichor_api::operation::{RESET_REFUSAL, RESTORE_REFUSAL};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_k8s::json::text;
 use ichor_machine_config::schema::suggest;
@@ -139,6 +139,14 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
         let mut problems = reviewer.validate(old, &mut object);
         if old.is_none() && object.pointer(RESTORE).is_some() {
             problems.push(Problem::new(Severity::Refused, RESTORE, RESTORE_REFUSAL));
+        }
+        let node = &object["spec"]["node"];
+        if old.is_none() && node["action"] == "Reset" && node["machineRef"]["uid"].is_null() {
+            problems.push(Problem::new(
+                Severity::Refused,
+                "/spec/node/machineRef",
+                RESET_REFUSAL,
+            ));
         }
         if !is_refused(&problems) && !is_encrypted(&object) && review.after.insert(&object) {
             problems.extend(reviewer.denial(old, Some(&object)));

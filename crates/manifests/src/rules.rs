@@ -136,6 +136,7 @@ fn of_cluster(old: Option<&TalosCluster>, new: &TalosCluster, now: Timestamp) ->
     let results = [
         cluster::backup(old, new, now),
         cluster::rollout(old, new, now),
+        cluster::storage(old, new),
     ];
     let mut problems: Vec<_> = results
         .into_iter()

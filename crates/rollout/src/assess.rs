@@ -114,6 +114,9 @@ impl Fleet {
             (Some(Err(problem)), _) => waits.push(Wait::Storage(problem.clone())),
             (None, _) => unchecked.push(Fact::Storage),
         }
+        if self.applies(Gate::Storage, at) {
+            waits.extend(machine.last_replicas.clone().map(Wait::Storage));
+        }
         Assessment {
             purpose,
             waits,

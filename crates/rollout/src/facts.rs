@@ -122,6 +122,8 @@ pub struct Machine {
     pub zone: Option<String>,
     /// It holds replicated storage or runs an agent replica.
     pub alone: bool,
+    /// The volumes that block only this machine, because their last replica is there.
+    pub last_replicas: Option<StorageProblem>,
     /// No other Node accepts pods, and the cluster allows no downtime. `None` if that is unknown.
     pub is_last_node: Option<bool>,
     /// See [`crate::standing`].

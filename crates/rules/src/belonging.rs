@@ -120,6 +120,7 @@ mod tests {
                 configuration: None,
                 rollout: None,
                 backup: None,
+                storage: None,
                 upgrades: None,
             },
         );

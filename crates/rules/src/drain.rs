@@ -12,7 +12,7 @@ pub use budget::{
     Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
     is_relaxed, is_rook,
 };
-pub use cordon::{Operator, cordoned_at, has_returned, outlasts_cordon};
+pub use cordon::{NOT_MIGRATABLE, Operator, cordoned_at, has_returned, outlasts_cordon};
 pub use selector::{LabelQuery, SelectorError, check_label};
 
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};

@@ -10,6 +10,7 @@ pub mod credentials;
 pub mod deletion;
 pub mod disruption;
 pub mod drain;
+pub mod drivers;
 pub mod etcd;
 pub mod evacuation;
 mod evaluate;

@@ -1,7 +1,9 @@
 //! Where each kind of PersistentVolume stores its data.
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use ichor_rules::drivers::{LOCAL, UNLOCATED, hides_rebuilds};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 
+use crate::Warning;
 use crate::affinity::sole_term;
 use crate::stores::{STORES, Store};
 
@@ -17,17 +19,6 @@ pub(crate) enum Location {
     Remote,
     Unknown,
 }
-
-const ON_NODES: [&str; 8] = [
-    "miroir.home-operations.com",
-    "linstor.csi.linbit.com",
-    "cstor.csi.openebs.io",
-    "jiva.csi.openebs.io",
-    "pxd.portworx.com",
-    "csi.storageos.com",
-    "lvm.hwameistor.io",
-    "kadalu",
-];
 
 const REMOTE: [&str; 22] = [
     "nfs.csi.k8s.io",
@@ -63,31 +54,44 @@ pub(crate) fn location(volume: &PersistentVolume) -> Location {
         return Location::Replicated(store);
     }
     match (driver(volume), &volume.spec) {
-        (Some(name), _) if ON_NODES.contains(&name) => Location::SomeNodes,
-        (Some("zfs.csi.openebs.io"), _) => Location::Local,
+        (Some(name), _) if UNLOCATED.contains(&name) => Location::SomeNodes,
+        (Some(name), _) if LOCAL.contains(&name) => Location::Local,
         (Some(name), _) if REMOTE.contains(&name) => Location::Remote,
         (_, Some(spec)) if spec.local.is_some() || spec.host_path.is_some() => Location::Local,
-        (_, Some(spec)) if spec.nfs.is_some() || spec.iscsi.is_some() || spec.fc.is_some() => {
-            Location::Remote
-        }
+        (_, Some(spec)) if is_remote_in_tree(spec) => Location::Remote,
         _ => Location::Unknown,
     }
 }
 
-/// The volume's driver, if its replicas may be on several Nodes and a rollout cannot see their rebuilds.
-pub(crate) fn unwatched(volume: &PersistentVolume) -> Option<&str> {
-    match location(volume) {
-        Location::SomeNodes | Location::Replicated(Store::Mayastor) => driver(volume),
-        Location::Unknown if is_pinned(volume) != Some(true) => driver(volume),
-        _ => None,
-    }
+fn is_remote_in_tree(spec: &PersistentVolumeSpec) -> bool {
+    let network = [spec.nfs.is_some(), spec.iscsi.is_some(), spec.fc.is_some()];
+    let cloud = [
+        spec.aws_elastic_block_store.is_some(),
+        spec.azure_disk.is_some(),
+        spec.azure_file.is_some(),
+        spec.cinder.is_some(),
+        spec.gce_persistent_disk.is_some(),
+        spec.vsphere_volume.is_some(),
+    ];
+    network.contains(&true) || cloud.contains(&true)
 }
 
-/// Whether the volume selects one Node, as opposed to several or to a zone.
-fn is_pinned(volume: &PersistentVolume) -> Option<bool> {
+/// A warning if the volume's replicas may be on several Nodes, and a rollout cannot see their rebuilds.
+pub(crate) fn unwatched(volume: &PersistentVolume) -> Option<Warning> {
+    let driver = driver(volume).filter(|_| pinned_to(volume).is_none())?;
+    if hides_rebuilds(driver) {
+        return Some(Warning::Undeclared(driver.to_owned()));
+    }
+    (location(volume) == Location::Unknown).then(|| Warning::Unwatched(driver.to_owned()))
+}
+
+/// The Node's name, if the volume selects one Node, as opposed to several or to a zone.
+pub(crate) fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
     let mut all = sole_term(volume)?.match_expressions.iter().flatten();
-    Some(all.any(|own| {
-        (own.key.contains("node") || own.key.contains("host"))
-            && matches!(own.values.as_deref(), Some([_]))
-    }))
+    all.find_map(|expression| match expression.values.as_deref()? {
+        [node] if expression.key.contains("node") || expression.key.contains("host") => {
+            Some(node.as_str())
+        }
+        _ => None,
+    })
 }

@@ -6,10 +6,12 @@
 
 mod affinity;
 mod assessment;
+mod directories;
 mod drivers;
 mod read;
 mod stores;
 mod trim;
+mod uses;
 mod waivers;
 mod warnings;
 
@@ -22,9 +24,11 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, count, printable};
 
 pub use assessment::{Answer, Assessment};
+pub use directories::{SEARCHED, top_directory};
 pub use read::read;
 pub use stores::longhorn::drain_blockers;
 pub use stores::recovery::{Problem, Recovery, Unrecovered};
+pub use uses::{PathUse, User, host_paths, uses};
 pub use warnings::Warning;
 
 /// The most volumes that a message names.
@@ -33,7 +37,7 @@ const NAMED: usize = 5;
 /// Data whose only known copy is on the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// The name for accepting its loss: `namespace/claim`, or `machine:volume` for a user volume.
+    /// The name for accepting its loss: `namespace/claim`, `machine:volume` or `machine:/directory`.
     pub claim: String,
     /// Which volume, and what is known of other copies.
     pub what: String,
@@ -71,6 +75,8 @@ pub struct UnfitPool {
 pub struct Seen {
     /// The data that only this machine stores.
     pub kept: Vec<Kept>,
+    /// The bound claims whose directory the wipe erases.
+    pub emptied: std::collections::BTreeSet<String>,
     /// The Ceph pools that need the machine as a host.
     pub pools: Vec<UnfitPool>,
     /// The resources that could not be read, with the cause.
@@ -82,6 +88,18 @@ pub struct Seen {
 }
 
 impl Seen {
+    fn add(&mut self, found: Assessment) {
+        if found.verdict != Answer::Lost {
+            return self.others.push(found);
+        }
+        self.kept.push(Kept {
+            claim: found.name,
+            what: found.message,
+            pods: Vec::new(),
+            copying: false,
+        });
+    }
+
     fn offer(&mut self, evacuation: Evacuation) {
         if !self.evacuations.contains(&evacuation) {
             self.evacuations.push(evacuation);
@@ -106,10 +124,19 @@ impl Seen {
         self.evacuations.retain(|own| *own != Evacuation::CephHosts);
     }
 
-    /// The effects on pools that need no consent.
+    /// The effects that need no consent of their own.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let pools = self.pools.iter().filter(|pool| !pool.needs_consent);
-        pools.map(|pool| printable(&pool.message).into_owned())
+        let claims = self.emptied.iter().take(NAMED).filter_map(|name| {
+            let (namespace, claim) = name.split_once('/')?;
+            let delete = Command::new("kubectl delete pvc").arg(claim).namespace(namespace);
+            Some(format!(
+                "claim {name} stays bound without its data. To get a new volume after the wipe, run `{delete}`"
+            ))
+        });
+        pools
+            .map(|pool| printable(&pool.message).into_owned())
+            .chain(claims)
     }
 
     /// The answer for every volume, the worst first.
@@ -145,7 +172,11 @@ impl Seen {
 
     /// Whether `claim` is the only claim called `name` in any namespace.
     fn alone_is_called(&self, name: &str, claim: &str) -> bool {
-        let called = |claim: &str| claim.rsplit_once('/').is_some_and(|(_, last)| last == name);
+        let called = |claim: &str| {
+            claim
+                .split_once('/')
+                .is_some_and(|(namespace, rest)| !namespace.ends_with(':') && rest == name)
+        };
         let claims = self.kept.iter().map(|kept| &kept.claim);
         let mut all = claims.chain(self.pools.iter().map(|pool| &pool.name));
         called(claim) && !all.any(|other| other != claim && called(other))

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ichor_api::TalosCluster;
 use ichor_api::machine::MachineIdentity;
+use ichor_api::storage::DriverMode;
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt as _;
@@ -20,11 +22,13 @@ use crate::{Answer, Assessment, Kept, Seen};
 /// that the reader has no permission for are listed in `unseen`.
 pub async fn read(
     reader: &DirectReader,
+    cluster: Option<&TalosCluster>,
     node: &str,
     identity: &MachineIdentity,
 ) -> Result<Seen, ReadError> {
     let mut reads = Reads {
         reader,
+        cluster,
         pods: BTreeMap::new(),
         handles: BTreeSet::new(),
         seen: Seen::default(),
@@ -35,6 +39,7 @@ pub async fn read(
 
 struct Reads<'r> {
     reader: &'r DirectReader,
+    cluster: Option<&'r TalosCluster>,
     /// By namespace.
     pods: BTreeMap<String, Vec<Pod>>,
     /// See [`Placement::handles`].
@@ -105,9 +110,16 @@ impl Reads<'_> {
         let name = format!("{namespace}/{claim}");
         let is_here = only_on(volume, here)
             || (is_anywhere(volume) && use_of(self.pods_in(namespace).await?, claim, here).1);
+        let hint = driver(volume).map_or(String::new(), |driver| {
+            format!(". If that is outside the cluster, add \"{driver}: External\" to spec.storage.drivers")
+        });
         let driver = driver(volume).unwrap_or("this volume type");
         let answer = |verdict, message: &str| Assessment::new(&name, verdict, message);
+        let mode = self.cluster.and_then(|cluster| cluster.driver(driver));
         let found = match (location(volume), sole_node(volume, nodes)) {
+            (Location::Unknown, _) if mode == Some(DriverMode::External) => {
+                answer(Answer::Safe, "declared as External in spec.storage.drivers")
+            }
             _ if is_here => answer(
                 Answer::Lost,
                 &format!("PersistentVolume {}", volume.name_any()),
@@ -119,25 +131,16 @@ impl Reads<'_> {
                 Answer::Lost,
                 &format!("{driver} stores data on Nodes, and Ichor cannot locate the replicas"),
             ),
+            (Location::Unknown, None) => answer(
+                Answer::Lost,
+                &format!("Ichor does not know where {driver} stores data{hint}"),
+            ),
             (Location::Local, None) => answer(
                 Answer::NotChecked,
                 "a local volume that names no existing Node",
             ),
-            (Location::Unknown, None) => answer(
-                Answer::NotChecked,
-                &format!("Ichor does not know where {driver} stores data"),
-            ),
         };
-        if found.verdict == Answer::Lost {
-            self.seen.kept.push(Kept {
-                claim: name,
-                what: found.message,
-                pods: Vec::new(),
-                copying: false,
-            });
-        } else {
-            self.seen.others.push(found);
-        }
+        self.seen.add(found);
         Ok(())
     }
 
@@ -161,6 +164,8 @@ impl Reads<'_> {
                 }
                 if !placement.pods.is_empty() {
                     placement.pools = Pools::read(self.reader).await?;
+                    let unreadable = placement.pools.unreadable.as_deref();
+                    self.seen.unseen.extend(unreadable.map(not_allowed));
                     placement.hosts = nodes.iter().flat_map(names_of).cloned().collect();
                 }
             }
@@ -201,9 +206,11 @@ impl Reads<'_> {
         let what = resource(kind);
         match self.reader.list_foreign(kind, trim::object).await {
             Ok(found) => return Some(found),
-            Err(error) if error.is_forbidden() && volumes.is_empty() => self.seen.others.push(
-                Assessment::new(&what, Answer::NotChecked, "permission denied"),
-            ),
+            // Ceph can hold buckets without any volume.
+            Err(error) if error.is_forbidden() && volumes.is_empty() && store != Store::Ceph => {
+                let denied = Assessment::new(&what, Answer::NotChecked, "permission denied");
+                self.seen.add(denied);
+            }
             Err(error) if error.is_forbidden() => self.seen.unseen.push(not_allowed(&what)),
             Err(error) if volumes.is_empty() => self.seen.kept.push(Kept {
                 claim: what,

@@ -9,6 +9,7 @@ pub(super) mod recovery;
 use std::collections::BTreeSet;
 
 use ichor_k8s::json::text;
+use ichor_rules::drivers::{LONGHORN, MAYASTOR};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
@@ -52,9 +53,9 @@ impl Store {
             return false;
         };
         match self {
-            Self::Longhorn => driver == "driver.longhorn.io",
+            Self::Longhorn => driver == LONGHORN,
             Self::Ceph => driver.ends_with(".csi.ceph.com"),
-            Self::Mayastor => driver == "io.openebs.csi-mayastor",
+            Self::Mayastor => driver == MAYASTOR,
         }
     }
 
@@ -120,10 +121,8 @@ impl Store {
                         is_endangered = true;
                     } else if volumes.is_empty() && ceph::has_osd(own, &placement.pods, Some(here))
                     {
-                        seen.others.push(copies_in_ceph(
-                            &full_name(cluster),
-                            placement.pools.why_unchecked(own, None),
-                        ));
+                        let unchecked = placement.pools.why_unchecked(own, None);
+                        seen.add(copies_in_ceph(&full_name(cluster), unchecked));
                     }
                 }
             }
@@ -160,10 +159,8 @@ impl Store {
                     continue;
                 }
                 Self::Ceph if ceph::has_osd(found, &placement.pods, Some(here)) => {
-                    seen.others.push(copies_in_ceph(
-                        &name,
-                        placement.pools.why_unchecked(found, Some(volume)),
-                    ));
+                    let unchecked = placement.pools.why_unchecked(found, Some(volume));
+                    seen.add(copies_in_ceph(&name, unchecked));
                     continue;
                 }
                 Self::Ceph => (Answer::Safe, "stored on the Ceph OSDs of other machines"),
@@ -173,7 +170,7 @@ impl Store {
                 }
                 Self::Mayastor if seen.kept.iter().any(|kept| kept.claim == name) => continue,
                 Self::Mayastor if used_pool(found, here).is_some() => (
-                    Answer::NotChecked,
+                    Answer::Lost,
                     "Mayastor does not report whether the other replicas are current",
                 ),
                 Self::Mayastor => (
@@ -181,7 +178,7 @@ impl Store {
                     "stored in the Mayastor pools of other machines",
                 ),
             };
-            seen.others.push(Assessment::new(&name, answer, message));
+            seen.add(Assessment::new(&name, answer, message));
         }
     }
 }
@@ -191,7 +188,7 @@ const LEFT_BEHIND: &str = "unless the machine returns, its Mayastor DiskPool sta
 /// The answer for data of which some copies are on the machine's OSDs.
 fn copies_in_ceph(name: &str, unchecked: Option<String>) -> Assessment {
     match unchecked {
-        Some(cause) => Assessment::new(name, Answer::NotChecked, cause),
+        Some(cause) => Assessment::new(name, Answer::Lost, cause),
         None => Assessment::new(
             name,
             Answer::Safe,
@@ -205,7 +202,7 @@ pub(super) fn resource(kind: &ForeignKind) -> String {
     format!("{}.{}", kind.plural, kind.group)
 }
 
-fn claim_name(volume: &PersistentVolume) -> String {
+pub(super) fn claim_name(volume: &PersistentVolume) -> String {
     let (namespace, claim) = claim_of(volume).unwrap_or_default();
     format!("{namespace}/{claim}")
 }
@@ -215,7 +212,7 @@ pub(super) fn handle(volume: &PersistentVolume) -> &str {
     csi.map_or("", |csi| &csi.volume_handle)
 }
 
-fn full_name(object: &Value) -> String {
+pub(super) fn full_name(object: &Value) -> String {
     let namespace = text(object, "/metadata/namespace");
     format!("{namespace}/{}", text(object, "/metadata/name"))
 }

@@ -1,10 +1,13 @@
 //! What the wait for storage does not protect during a rollout.
 
+use ichor_rules::drivers::EXAMPLES;
 use ichor_text::printable;
 
-/// A risk that plans report, and that blocks no rollout.
+/// A risk that plans report, and that blocks no requested rollout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
+    /// This CSI driver replicates between Nodes, and Ichor cannot see its rebuilds.
+    Undeclared(String),
     /// This CSI driver may replicate between Nodes, and Ichor cannot see its rebuilds.
     Unwatched(String),
     /// The layout of this CephCluster does not survive the failure of one host, for this cause.
@@ -18,6 +21,9 @@ pub enum Warning {
 impl std::fmt::Display for Warning {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&printable(&match self {
+            Self::Undeclared(driver) => format!(
+                "Ichor cannot see whether the replicas of {driver} are in sync. Automatic rollouts wait until you add a health check or a delay, as in {EXAMPLES}, and add \"{driver}: HealthChecked\" to spec.storage.drivers"
+            ),
             Self::Unwatched(driver) => format!(
                 "a rollout cannot see whether the volumes of {driver} are in sync. If their replicas are on Nodes, only spec.rollout.healthChecks or spec.rollout.delay protects them"
             ),

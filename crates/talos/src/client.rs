@@ -645,6 +645,7 @@ impl TalosClient {
                     error: spec.error_message,
                     location: spec.location,
                     parent: spec.parent_id,
+                    is_encrypted: spec.encryption_provider != 0,
                 })
             })
             .collect()

@@ -456,6 +456,7 @@ mod tests {
             error: String::new(),
             location: String::new(),
             parent: String::new(),
+            is_encrypted: false,
         }
     }
 

@@ -12,6 +12,7 @@ pub mod client;
 pub mod config;
 pub mod error;
 pub mod events;
+pub mod files;
 mod health;
 pub mod irreversible;
 pub mod kubernetes;

@@ -367,6 +367,8 @@ pub struct Volume {
     pub location: String,
     /// The volume that contains this directory volume; empty for partitions and disks.
     pub parent: String,
+    /// Whether Talos has opened the volume with a key.
+    pub is_encrypted: bool,
 }
 
 impl Volume {

@@ -10,7 +10,6 @@ use ichor_lock::Permit;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use tonic::Response;
 
 use crate::client::TalosClient;
 use crate::error::{CallError, Kind, classify, late};
@@ -82,48 +81,6 @@ impl TalosClient {
         let missing = || self.odd("EtcdSpecs", "etcd is not configured");
         let argument = specs.pop().ok_or_else(missing)?.extra_args.remove(name);
         Ok(argument.and_then(|mut argument| argument.values.pop()))
-    }
-
-    /// The names in a directory. Empty if `path` does not exist or is a file.
-    pub async fn directory(&self, path: &str) -> Result<Vec<String>, CallError> {
-        let entries = self.list_path(path).await?.into_iter().skip(1);
-        Ok(entries.map(|entry| entry.relative_name).collect())
-    }
-
-    /// Whether `path` holds no data: it is missing, or a directory without entries.
-    pub async fn is_empty_directory(&self, path: &str) -> Result<bool, CallError> {
-        let entries = self.list_path(path).await?;
-        Ok(entries.len() <= 1 && entries.iter().all(|entry| entry.is_dir))
-    }
-
-    /// The first entry is `path` itself.
-    async fn list_path(&self, path: &str) -> Result<Vec<machine::FileInfo>, CallError> {
-        let request = machine::ListRequest {
-            root: path.to_owned(),
-        };
-        let mut machine = self.machine();
-        let list = async {
-            let entries = machine.list(request).await?.into_inner();
-            entries.try_collect::<Vec<_>>().await.map(Response::new)
-        };
-        let entries = match self.read("List", list).await {
-            // Talos reports this with the code Unknown.
-            Err(CallError::Refused { message, .. })
-                if message.ends_with("no such file or directory") =>
-            {
-                Vec::new()
-            }
-            other => other?,
-        };
-        if let Some(failed) = entries.iter().find(|entry| !entry.error.is_empty()) {
-            return Err(self.odd("List", &failed.error));
-        }
-        Ok(entries)
-    }
-
-    /// The content of `/proc/mounts`.
-    pub async fn mount_table(&self) -> Result<String, CallError> {
-        Ok(String::from_utf8_lossy(&self.read_file("/proc/mounts").await?).into_owned())
     }
 
     /// Streams [`ETCD_DATABASE`]. After a disk error, Talos ends the stream as if it were complete.

@@ -2,6 +2,9 @@
 # No Kubernetes object shows a resynchronization, so set a delay that covers one.
 # Merge these fields into your TalosCluster, and apply rbac.yaml.
 spec:
+  storage:
+    drivers:
+      linstor.csi.linbit.com: HealthChecked
   workers:
     maxUnavailable: 1
   rollout:

@@ -6,6 +6,7 @@ mod preview;
 use ichor_api::names::WAIT_FOR_STORAGE;
 use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
+use ichor_fleet::storage::is_awaited_by;
 use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord};
@@ -26,7 +27,7 @@ use crate::watch::operation::{first_report, follow};
 pub struct Options {
     pub watch: bool,
     pub queue: bool,
-    pub wait_for_storage: bool,
+    pub wait_for_storage: Option<bool>,
     pub allow_downtime: bool,
     pub yes: bool,
 }
@@ -72,9 +73,25 @@ pub async fn run(
     output::only(io.output, &output::CHANGES, &verb(action))?;
     io.lines_to_stderr = io.output.is_some();
     let machines = selection.machines(session, selection.reboot()).await?;
-    let request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
-    if args.wait_for_storage {
-        crate::client::resources::check_agent(session, &request.spec.cluster_ref.name).await?;
+    let mut request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
+    // The default is written too, because an agent of release 0.3 waits only on request.
+    match args
+        .wait_for_storage
+        .or(is_awaited_by(&request).then_some(true))
+    {
+        Some(waits) if request.spec.node.is_some() => {
+            if args.wait_for_storage == Some(true) {
+                resources::check_agent(session, &request.spec.cluster_ref.name).await?;
+            }
+            let annotations = request.metadata.annotations.get_or_insert_default();
+            annotations.insert(WAIT_FOR_STORAGE.to_owned(), waits.to_string());
+        }
+        Some(false) => {
+            return Err(Error::usage(
+                "--wait-for-storage=false applies only to one machine. A rollout waits for storage, and `kubectl ichor why` prints how to end that wait",
+            ));
+        }
+        _ => {}
     }
     let this = Operate {
         session,
@@ -94,14 +111,6 @@ pub async fn run(
     } else {
         if !args.watch {
             Box::pin(this.check_plan()).await?;
-        }
-        if let (Some(_), [machine], false) = (
-            &this.request.spec.node,
-            &this.machines[..],
-            args.wait_for_storage,
-        ) && let Some(warning) = crate::plan::storage::warning(session, machine).await
-        {
-            io.note(&warning);
         }
         Box::pin(this.confirm(io)).await?;
         this.create().await?
@@ -184,16 +193,17 @@ impl Operate<'_> {
         let Some(other) = found else {
             return Ok(None);
         };
-        let waits = other.annotation(WAIT_FOR_STORAGE) == Some("true");
+        let (waits, should_wait) = (is_awaited_by(&other), is_awaited_by(&self.request));
         let difference = if self.args.allow_downtime && !is_override(&other.spec) {
             "without --allow-downtime"
         } else if is_power_cycle(&self.request.spec) && !is_power_cycle(&other.spec) {
             "without --mode powercycle"
-        } else if self.request.spec.node.is_some() && self.args.wait_for_storage && !waits {
+        } else if should_wait && !waits && self.args.wait_for_storage.is_some() {
             "without --wait-for-storage"
-        } else if waits && !self.args.wait_for_storage && !self.session.is_dry() {
+        } else if waits && !should_wait && !self.session.is_dry() {
             // A shutdown on battery power must not inherit the wait.
-            let patch = serde_json::json!({"metadata": {"annotations": {WAIT_FOR_STORAGE: null}}});
+            let patch =
+                serde_json::json!({"metadata": {"annotations": {WAIT_FOR_STORAGE: "false"}}});
             return resources::patch(self.session, &other, patch)
                 .await
                 .map(Some);
@@ -212,15 +222,7 @@ impl Operate<'_> {
     }
 
     async fn create(&self) -> Result<TalosOperation, Error> {
-        let mut operation = self.request.clone();
-        if operation.metadata.annotations.is_none()
-            && self.args.wait_for_storage
-            && self.request.spec.node.is_some()
-        {
-            operation.metadata.annotations =
-                Some([(WAIT_FOR_STORAGE.to_owned(), "true".to_owned())].into());
-        }
-        submit::create_operation(self.session, operation, self.existing()).await
+        submit::create_operation(self.session, self.request.clone(), self.existing()).await
     }
 
     async fn report<'r>(

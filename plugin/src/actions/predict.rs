@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::data;
 use ichor_machine_config::network::Check;
 use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
 use ichor_machine_config::{
@@ -218,6 +219,9 @@ impl Target<'_> {
         if preview.edit == Edit::DeleteParts {
             notes.push("only the fields or items that the patch names".to_owned());
         }
+        if preview.edit == Edit::Delete {
+            notes.extend(data::removal_note(&preview.entry));
+        }
         let is_new = !on_record(self.machine).iter().any(|own| {
             is_of(own, &preview.entry)
                 && own
@@ -320,6 +324,9 @@ impl Target<'_> {
             change.notes.extend(
                 kept.map(|left| format!("the value that patch {} left behind stays", left.patch)),
             );
+            if action != Action::Release && remaining.is_none() && own.before.is_none() {
+                change.notes.extend(data::removal_note(&entry));
+            }
             if action == Action::Remove {
                 change.notes.extend(self.restored_defaults(&entry));
             }

@@ -69,7 +69,7 @@ pub struct SelectionArgs {
     /// Select the machines that need a reboot to apply configuration changes
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub pending: bool,
-    /// Select the machines with this role
+    /// Select machines by role
     #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
     pub role: Option<String>,
     /// Select machines by TalosMachine labels (not Node labels)
@@ -82,12 +82,14 @@ pub struct SelectionArgs {
 /// Arguments of `reboot` and `shutdown`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OperateArgs {
-    /// Queue the operation if it is blocked. It starts automatically once it is safe
+    /// Queue a blocked operation, which then starts as soon as that is safe
     #[arg(long)]
     pub queue: bool,
-    /// Wait until replicated storage is healthy, as a reboot of several machines always does. Implies --queue
-    #[arg(long)]
-    pub wait_for_storage: bool,
+    /// Whether one machine waits until replicated storage is healthy
+    ///
+    /// Defaults to true for a reboot, and to false for a shutdown. Setting the flag to true implies --queue. A reboot of several machines always waits
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub wait_for_storage: Option<bool>,
     /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
     ///
     /// Also allows booting an image that an unfinished upgrade has installed
@@ -126,7 +128,7 @@ impl OperateArgs {
     pub fn options(self) -> Options {
         Options {
             watch: self.follow.watch,
-            queue: self.queue || self.wait_for_storage,
+            queue: self.queue || self.wait_for_storage == Some(true),
             wait_for_storage: self.wait_for_storage,
             allow_downtime: self.allow_downtime,
             yes: self.write.yes,

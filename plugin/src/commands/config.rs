@@ -32,7 +32,7 @@ pub enum ConfigAction {
     DeletePatch(delete_patch::DeletePatchArgs),
     Apply(apply::ApplyArgs),
     Plan(plan::ConfigPlanArgs),
-    Import(import::ImportArgs),
+    Import(Box<import::ImportArgs>),
     Render(render::RenderArgs),
     CleanBase(clean_base::CleanBaseArgs),
 }

@@ -19,13 +19,16 @@ use crate::ui::output;
 
 /// Print a cluster's objects as manifests for Git
 ///
-/// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included.
+/// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included, and neither are the objects that Argo CD or Flux applies.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("export demo --only machines,patches"))]
 pub struct ExportArgs {
     /// Print only the objects of these kinds
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     pub only: Vec<Exported>,
+    /// Also print the objects that Argo CD or Flux applies, with any values that were substituted or decrypted
+    #[arg(long)]
+    pub include_managed: bool,
     #[command(flatten)]
     pub cluster: ClusterArg,
 }
@@ -89,13 +92,29 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
     session.tell(io);
     // A sync would recreate an object that is being deleted.
     objects.retain(|object| object["metadata"]["deletionTimestamp"].is_null());
-    let managed = objects
-        .iter()
-        .filter_map(|object| Subject::from_json(object).ok())
-        .filter(Subject::is_marked);
-    let managed: Vec<_> = managed.map(|subject| subject.name).collect();
+    let mut managed = Vec::new();
+    objects.retain(|object| {
+        let subject = Subject::from_json(object).ok().filter(Subject::is_marked);
+        let is_printed = args.include_managed || subject.is_none();
+        managed.extend(subject.map(|subject| subject.name));
+        is_printed
+    });
     if !managed.is_empty() {
-        io.note(&format!("Warning: Argo CD or Flux already applies {}. Do not commit a second copy, or any secret that was substituted or decrypted in a patch.", ichor_text::abridged(&managed, 5)));
+        let managed = ichor_text::abridged(&managed, 5);
+        let omitted = format!(
+            "{managed}, which Argo CD or Flux applies and may have filled with secrets. To print such objects, add --include-managed."
+        );
+        if objects.is_empty() {
+            // An empty manifest in Git would delete the objects.
+            return Err(Error::failed(format!(
+                "nothing was exported, because the only objects are {omitted}"
+            )));
+        }
+        io.note(&if args.include_managed {
+            format!("Warning: Argo CD or Flux already applies {managed}. Do not commit a second copy, or any secret that was substituted or decrypted in a patch.")
+        } else {
+            format!("Omitted {omitted}")
+        });
     }
     if objects.iter().any(|object| {
         object["metadata"]["annotations"]

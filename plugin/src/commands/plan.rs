@@ -97,11 +97,7 @@ pub async fn run(session: &Session, args: &PlanArgs, io: &mut Io<'_>) -> Result<
     let machines = std::slice::from_ref(&machine);
     let request = action.map(|a| Selection::Names(&[]).request(session, machines, a, None, false));
     let plan = gather::plan_for(session, &machine, request.transpose()?.as_ref()).await?;
-    let mut lines = render::lines(&plan, &format, wide);
-    if action.is_some() {
-        lines.splice(1..1, crate::plan::storage::warning(session, &machine).await);
-    }
-    print(&plan, lines, &plan.unseen, io)?;
+    print(&plan, render::lines(&plan, &format, wide), &plan.unseen, io)?;
     Ok(plan.exit_code())
 }
 
@@ -113,8 +109,6 @@ async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutP
     let start = selection
         .append_to(Command::new("kubectl ichor reboot"))
         .words("-w");
-    // A single reboot passes no gate, but has the same risks to the storage.
-    Box::pin(snapshot.fleet(session, ichor_fleet::Request::Planned(&request, &[]))).await;
     let here = session.here();
     Ok(RolloutPlan::new(&machines, plans, &snapshot, start, &here))
 }

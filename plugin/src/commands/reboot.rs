@@ -20,7 +20,9 @@ use crate::ui::io::Io;
 pub struct RebootArgs {
     #[command(flatten)]
     pub selection: SelectionArgs,
-    /// How the machines restart. "powercycle" goes through the firmware instead of using kexec
+    /// How the machines restart
+    ///
+    /// "powercycle" goes through the firmware instead of using kexec
     #[arg(long, default_value = "default")]
     pub mode: Mode,
     #[command(flatten)]

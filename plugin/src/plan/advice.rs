@@ -62,6 +62,7 @@ async fn advise(
         && let Some(node) = resources::node_of(machine)
         && let Ok(seen) = Box::pin(ichor_storage::read(
             &session.reader(),
+            group.cluster,
             &node,
             &machine.identity(),
         ))

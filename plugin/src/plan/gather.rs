@@ -10,15 +10,16 @@ use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
 use ichor_fleet::requests;
+use ichor_k8s::kubevirt;
 use ichor_k8s::reader::{DirectReader, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::workloads::outline;
-use ichor_rules::drain::{DrainPolicy, Operator, budgets_of, controller};
+use ichor_rules::drain::{DrainPolicy, NOT_MIGRATABLE, Operator, budgets_of, controller, pod_name};
 use ichor_rules::nodes::foreign_worker;
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage as local_data;
-use ichor_storage::Seen as Kept;
+use ichor_storage::{PathUse, Seen as Kept};
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -33,7 +34,7 @@ use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
 use crate::plan::reset::Reset;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED};
+use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED, storage};
 use crate::ui::error::{Error, Request, ichor};
 use crate::ui::format::Format;
 
@@ -93,11 +94,16 @@ pub async fn plan_in(
     let (seen, kept) = tokio::join!(
         node_pods(session, node.as_deref()),
         // Only a removal can lose data.
-        kept(&reader, machine, node.as_deref().filter(|_| !reboot)),
+        kept(
+            &reader,
+            cluster.as_ref(),
+            machine,
+            node.as_deref().filter(|_| !reboot)
+        ),
     );
     let (mut seen, mut unseen) = seen?;
     seen.is_dead = !reboot && judge::is_dead(machine);
-    let mut kept = kept?;
+    let (mut kept, mut uses) = kept?;
     if judge::is_dead(machine) || machine.consents(names::JOIN_AGAIN) {
         kept.excuse_pools();
     }
@@ -171,13 +177,20 @@ pub async fn plan_in(
             && is_only_node(session, node.as_deref(), machines.len()).await;
         if elsewhere {
             // The Node belongs to another API server. A local Node with the same name is unrelated.
-            (seen, kept) = Default::default();
+            (seen, kept, uses) = Default::default();
             unseen =
                 vec!["pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned()];
         } else if !undrained && let Ok(policy) = DrainPolicy::new(&options) {
-            seen.tried = try_budgets(session, &seen, &policy).await;
+            (seen.tried, seen.immovable) = tokio::join!(
+                try_budgets(session, &seen, &policy),
+                immovable(&reader, &seen)
+            );
         }
         kept.add_wiped(name, machine.wiped_volumes().unwrap_or_default());
+        match machine.directories().filter(|_| !judge::is_dead(machine)) {
+            Some(found) => kept.add_directories(name, found, &uses),
+            None => kept.add_unscanned(name, "the agent looks for files there before the drain"),
+        }
         if !reboot && (!elsewhere || !kept.kept.is_empty()) {
             unseen.extend_from_slice(&kept.unseen);
             let (check, claims) = judge::local_data(machine, &kept);
@@ -264,7 +277,7 @@ pub async fn plan_in(
     let staged = groups.first().filter(|_| reboot);
     let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));
     let staged = staged.map(|risk| risk.to_string());
-    Ok(Plan {
+    let mut plan = Plan {
         volumes,
         lost,
         keeps_data: kept.open(accepted.unwrap_or_default()).is_empty(),
@@ -272,7 +285,14 @@ pub async fn plan_in(
         downtime,
         next,
         ..plan
-    })
+    };
+    if let Some(request) = request.filter(|_| governed && touched) {
+        Box::pin(storage::add_to(
+            &mut plan, session, snapshot, machine, request,
+        ))
+        .await;
+    }
+    Ok(plan)
 }
 
 /// Whether the cluster has no Node but `node`. If Nodes cannot be listed, its machines are counted.
@@ -295,9 +315,11 @@ fn blocked_pod(plan: &Plan) -> Option<&PlanPod> {
     blocking
         .find(|check| check.reason != Some(BlockedReason::ClusterLockHeld))
         .filter(|check| check.rule == DRAIN)?;
-    plan.pods
-        .iter()
-        .find(|pod| pod.action == "Evict" && pod.blocked_by.is_some())
+    plan.pods.iter().find(|pod| {
+        pod.blocked_by
+            .as_ref()
+            .is_some_and(|by| pod.action == "Evict" || by == NOT_MIGRATABLE)
+    })
 }
 
 async fn unblock(session: &Session, pod: &PlanPod, format: &Format) -> Advice {
@@ -311,10 +333,19 @@ async fn unblock(session: &Session, pod: &PlanPod, format: &Format) -> Advice {
     let pod = DrainPodStatus {
         namespace: pod.namespace.clone(),
         name: pod.name.clone(),
-        budget: pod.blocked_by.clone().map(|name| BudgetStatus {
-            name,
-            ..BudgetStatus::default()
-        }),
+        reason: pod
+            .blocked_by
+            .clone()
+            .filter(|_| pod.action != "Evict")
+            .unwrap_or_default(),
+        budget: pod
+            .blocked_by
+            .clone()
+            .filter(|_| pod.action == "Evict")
+            .map(|name| BudgetStatus {
+                name,
+                ..BudgetStatus::default()
+            }),
         ..DrainPodStatus::default()
     };
     advice::drain(&pod, &hold(session, &pod).await, format)
@@ -396,19 +427,36 @@ async fn cordoned(
         .collect()
 }
 
-/// Reads the data that is stored only on the Node.
+/// Reads the data that is stored only on the Node, and what uses the machine's directories.
 async fn kept(
     reader: &DirectReader,
+    cluster: Option<&TalosCluster>,
     machine: &TalosMachine,
     node: Option<&str>,
-) -> Result<Kept, ReadError> {
-    match node {
-        Some(node) => local_data::read(reader, node, &machine.identity()).await,
-        None => Ok(Kept {
-            unseen: vec!["volumes (the Node name is unknown)".to_owned()],
-            ..Kept::default()
-        }),
-    }
+) -> Result<(Kept, Vec<PathUse>), ReadError> {
+    let (identity, mut kept) = (machine.identity(), Kept::default());
+    let Some(node) = node else {
+        kept.unseen = vec!["volumes (the Node name is unknown)".to_owned()];
+        return Ok((kept, Vec::new()));
+    };
+    let uses = async {
+        machine.directories()?.first()?;
+        // Without permission, the plan names a directory that the agent may find explained.
+        Box::pin(local_data::uses(reader, node, &identity))
+            .await
+            .ok()
+    };
+    let (kept, uses) = tokio::join!(local_data::read(reader, cluster, node, &identity), uses);
+    Ok((kept?, uses.unwrap_or_default()))
+}
+
+/// By pod, why KubeVirt can neither migrate nor stop its virtual machine.
+async fn immovable(reader: &DirectReader, seen: &Seen) -> BTreeMap<String, String> {
+    let each = seen.pods.iter().flatten().map(async |pod| {
+        let cause = kubevirt::why_immovable(reader, pod).await.ok()??;
+        Some((pod_name(pod), cause))
+    });
+    join_all(each).await.into_iter().flatten().collect()
 }
 
 /// Lists the Node's pods and their PodDisruptionBudgets. Missing permissions are noted, not fatal.
@@ -511,7 +559,9 @@ async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
     if operator == Operator::Longhorn && !last_replicas(session, pod).await.is_empty() {
         return None;
     }
-    (!is_cordoned && operator.can_release(pod, &others.unwrap_or_default())).then_some(operator)
+    // KubeVirt reacts to the eviction itself.
+    let may_react = !is_cordoned || operator == Operator::KubeVirt;
+    (may_react && operator.can_release(pod, &others.unwrap_or_default())).then_some(operator)
 }
 
 async fn try_eviction(session: &Session, pod: &Pod) -> Option<Tried> {

@@ -72,6 +72,10 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
                 instances.unwrap_or_default().len(),
             ));
         }
+        Some(Operator::KubeVirt) => {
+            let instance = &controller(&typed)?.name;
+            return Some(Hold::Owned(format!("VirtualMachineInstance {instance}")));
+        }
         None if let Some(owned) = owned(&budget) => return Some(owned),
         None if is_rook(&typed) => return Some(Hold::Ceph(None)),
         None if let Some(own) = controller(&typed).filter(|own| own.api_version.contains('.')) => {

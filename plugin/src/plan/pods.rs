@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use ichor_api::common::DrainOptions;
 use ichor_rules::Verdict;
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
-    controller, explain_for, forecast, is_agent_pod, is_ready,
+    Disposition, DrainContext, DrainPolicy, Forecast, NOT_MIGRATABLE, Operator, blocked_by,
+    budgets_of, classify, controller, explain_for, forecast, is_agent_pod, is_ready, pod_name,
 };
+use ichor_storage::{User, host_paths, top_directory};
 use ichor_text as text;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -42,6 +43,8 @@ pub struct Seen {
     pub is_dead: bool,
     /// The dry-run result for each PodDisruptionBudget.
     pub tried: BTreeMap<BudgetKey, Tried>,
+    /// By pod, why its virtual machine cannot leave the Node.
+    pub immovable: BTreeMap<String, String>,
 }
 
 fn key(budget: &PodDisruptionBudget) -> BudgetKey {
@@ -106,7 +109,7 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
             } else {
                 budgets
             };
-            judge_pod(pod, budgets, &seen.tried, &policy)
+            judge_pod(pod, budgets, seen, &policy)
         })
         .collect();
     judged.sort_by(|a, b| {
@@ -129,7 +132,7 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
 fn judge_pod(
     pod: &Pod,
     budgets: &[PodDisruptionBudget],
-    tried: &BTreeMap<BudgetKey, Tried>,
+    seen: &Seen,
     policy: &DrainPolicy,
 ) -> PlanPod {
     let mut has_note = false;
@@ -142,8 +145,13 @@ fn judge_pod(
             Some(why.as_str().to_owned()),
             why.explain().to_owned(),
         ),
+        Disposition::Evict
+            if let Some(cause) = seen.immovable.get(&pod_name(pod)).filter(|_| !seen.is_dead) =>
+        {
+            ("Refuse", Some(NOT_MIGRATABLE.to_owned()), cause.clone())
+        }
         Disposition::Evict => {
-            let (blocked, mut detail) = eviction(pod, budgets, tried);
+            let (blocked, mut detail) = eviction(pod, budgets, &seen.tried);
             has_note = Operator::of(pod).is_some() && !detail.is_empty();
             if let Some(path) = own_directory(pod) {
                 has_note = true;
@@ -181,29 +189,10 @@ fn judge_pod(
     }
 }
 
-/// Returns a hostPath directory in which `pod` stores files. System directories and read-only
-/// mounts are ignored.
-fn own_directory(pod: &Pod) -> Option<&str> {
-    /// Sockets, logs, and the data of the kubelet and its plugins. Talos persists nothing outside
-    /// `/var`.
-    const SYSTEM: [&str; 5] = [
-        "/var/run",
-        "/var/log",
-        "/var/lib/kubelet",
-        "/var/lib/containerd",
-        "/var/lib/cni",
-    ];
-    let spec = pod.spec.as_ref()?;
-    let is_written = |volume: &str| {
-        let mounts = spec.containers.iter().flat_map(|c| &c.volume_mounts);
-        let mut mounts = mounts.flatten();
-        mounts.any(|m| m.name == volume && m.read_only != Some(true))
-    };
-    spec.volumes.iter().flatten().find_map(|volume| {
-        let path = volume.host_path.as_ref()?.path.as_str();
-        let lasts = path.starts_with("/var/") && !SYSTEM.iter().any(|s| path.starts_with(s));
-        (lasts && is_written(&volume.name)).then_some(path)
-    })
+/// A hostPath directory in which `pod` stores files that last.
+fn own_directory(pod: &Pod) -> Option<String> {
+    let mut written = host_paths(pod).filter(|used| used.user == User::Pod);
+    written.find_map(|used| top_directory(&used.path).is_some().then_some(used.path))
 }
 
 fn eviction(
@@ -212,6 +201,9 @@ fn eviction(
     tried: &BTreeMap<BudgetKey, Tried>,
 ) -> (Option<String>, String) {
     match forecast(pod, budgets) {
+        Forecast::Free if Operator::of(pod) == Some(Operator::KubeVirt) => {
+            (None, Operator::KubeVirt.action().to_owned())
+        }
         Forecast::Free => (None, String::new()),
         Forecast::Allowed(budget) => {
             let numbers = blocked_by(budget);

@@ -2,6 +2,7 @@
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{BlockedReason, JOINING, MachineReadyReason, READY};
+use ichor_api::config_record::HeldReason;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::age::seconds_between;
@@ -283,8 +284,12 @@ pub async fn is_spare(session: &Session, new: &TalosMachine) -> Result<bool, Err
 }
 
 /// Whether an earlier TalosMachine with this name was wiped within the last hour. This keeps a
-/// repeated command from wiping the machine again.
+/// repeated command from wiping the machine again, unless a later change needs another installation.
 pub async fn was_wiped(session: &Session, machine: &TalosMachine) -> Result<bool, Error> {
+    let mut held = machine.held_changes().iter();
+    if held.any(|change| change.reason == HeldReason::NeedsReinstall) {
+        return Ok(false);
+    }
     let (meta, now) = (&machine.metadata, session.clock().now);
     let clusters = resources::clusters(session, Some(&session.namespace), None).await?;
     let removals = clusters.iter().filter_map(|c| c.status.as_ref());

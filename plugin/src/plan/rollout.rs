@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::gather::{CONCURRENCY, plan_in};
 use super::snapshot::Snapshot;
-use super::{Plan, PlanCheck, exit_code};
+use super::{Plan, PlanCheck, STORAGE, exit_code};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -175,7 +175,7 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
         Wait::Workload { .. } => ("recovery", wait.to_string(), fix),
         Wait::HealthCheck(check) => ("health-checks", check.stored.message.clone(), fix),
         Wait::Storage(problem) => (
-            "storage",
+            STORAGE,
             problem.cause.clone(),
             "The rollout would wait until the storage has recovered.",
         ),
@@ -214,7 +214,8 @@ impl RolloutPlan {
         let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
         let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all)));
         let mut notes = notes(selected, cluster, all, here);
-        notes.extend(snapshot.storage_warnings());
+        // The plan of a single machine has these warnings itself.
+        notes.extend(snapshot.storage_warnings().filter(|_| selected.len() > 1));
         let verdict = machines
             .iter()
             .map(|plan| plan.verdict)

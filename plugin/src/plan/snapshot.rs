@@ -60,13 +60,23 @@ impl Snapshot {
         self.nodes.get_or_init(read).await.as_deref()
     }
 
+    pub(super) async fn storage(
+        &self,
+        session: &Session,
+        cluster: &TalosCluster,
+    ) -> &Result<Recovery, Unchecked> {
+        self.storage
+            .get_or_init(|| storage::read(session, cluster))
+            .await
+    }
+
     /// The facts for `request`. The first call reads the Nodes and the storage.
     pub async fn fleet(&self, session: &Session, request: Request<'_>) -> Facts {
         let (cluster, now) = (self.cluster.as_ref(), session.clock().now);
         let mut live = Live::default();
         if let Some(cluster) = cluster {
-            let storage = self.storage.get_or_init(|| storage::read(session, cluster));
-            let (nodes, storage) = tokio::join!(self.nodes(session), storage);
+            let (nodes, storage) =
+                tokio::join!(self.nodes(session), self.storage(session, cluster));
             live.nodes = nodes.map(|all| all.iter().map(|n| (n.name.clone(), n.clone())).collect());
             live.storage = storage.as_ref().ok().cloned();
             live.failing_checks = Live::reported_checks(cluster, now);

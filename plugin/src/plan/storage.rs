@@ -1,32 +1,94 @@
-//! Reads replicated storage, and warns if it is degraded.
+//! Reads replicated storage, and adds what a reboot or shutdown means for the volumes to its plan.
 
 use std::time::Duration;
 
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::operation::NodeAction;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_diagnosis::advice::Advice;
+use ichor_fleet::Live;
+use ichor_fleet::storage::{for_single, is_awaited_by};
+use ichor_rollout::{Fact, Machine, Wait};
+use ichor_rules::Verdict;
 use ichor_storage::{Problem, Recovery};
+use ichor_text::abridged;
 
-use crate::client::resources::node_of;
+use super::snapshot::Snapshot;
+use super::{Plan, PlanCheck, STORAGE};
 use crate::client::session::Session;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// A shutdown on battery power must not wait for a warning.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The flag that skips the wait.
+pub const WAIVER: &str = "--wait-for-storage=false";
 
-/// The warning for a reboot or shutdown of `machine` alone, if the caller can read the storage.
-pub async fn warning(session: &Session, machine: &TalosMachine) -> Option<String> {
-    let reader = session.reader();
-    let read = async {
-        let cluster = reader
-            .get::<TalosCluster>(&session.namespace, &machine.spec.cluster_ref.name)
-            .await;
-        cluster.ok()?.filter(TalosCluster::is_local)?;
-        Recovery::read(&reader).await.ok()
+/// Adds the volumes that go offline and, for a request for one machine, the wait for storage.
+pub async fn add_to(
+    plan: &mut Plan,
+    session: &Session,
+    snapshot: &Snapshot,
+    machine: &TalosMachine,
+    request: &TalosOperation,
+) {
+    let Some(cluster) = snapshot.cluster.as_ref().filter(|c| c.is_local()) else {
+        return;
     };
-    let recovery = tokio::time::timeout(TIMEOUT, Box::pin(read)).await.ok()??;
-    let problems = recovery.beyond(node_of(machine).as_deref());
-    (!problems.is_empty()).then(|| {
-        format!("Warning: volumes may go offline, because {}. A reboot or shutdown of one machine waits for storage only with --wait-for-storage.", Problem::list(&problems))
-    })
+    let (waits, is_single) = (is_awaited_by(request), request.spec.node.is_some());
+    let read = snapshot.storage(session, cluster);
+    let read = if is_single && !waits {
+        tokio::time::timeout(TIMEOUT, read).await.ok()
+    } else {
+        Some(read.await)
+    };
+    let Some(Ok(stores)) = read else {
+        plan.unseen
+            .extend(waits.then(|| snapshot.unchecked(Fact::Storage)));
+        return;
+    };
+    let facts = Machine::reported(machine);
+    let node = facts.node.as_deref().unwrap_or_default();
+    if let Some(claims) = stores.sole_copies.get(node) {
+        plan.warnings.push(format!(
+            "these volumes are only on {}, and are offline until it returns: {}",
+            plan.machine,
+            abridged(&claims.iter().cloned().collect::<Vec<_>>(), 5)
+        ));
+    }
+    if !is_single {
+        return;
+    }
+    plan.warnings
+        .extend(stores.warnings.iter().map(ToString::to_string));
+    let failing = async { Live::reported_checks(cluster, session.clock().now).unwrap_or_default() };
+    let cause = match for_single(stores.clone(), cluster, request, &facts, failing).await {
+        Some(Wait::HealthCheck(check)) => check.stored.message,
+        Some(Wait::Storage(problem)) => problem.cause,
+        _ => {
+            let problems = stores.endangered_by(node);
+            let warning = |_| {
+                format!(
+                    "volumes may go offline, because {}",
+                    Problem::list(&problems)
+                )
+            };
+            plan.warnings.extend(problems.first().map(warning));
+            return;
+        }
+    };
+    plan.checks
+        .push(PlanCheck::own(STORAGE, Verdict::Wait, cause));
+    if plan.verdict == Verdict::Proceed {
+        let verb = match plan.action {
+            Some(NodeAction::Shutdown) => "shutdown",
+            _ => "reboot",
+        };
+        let text = format!("To queue the {verb}, which starts when the storage has recovered:");
+        let queue = ichor(verb, &plan.machine).words("--wait-for-storage -w");
+        (plan.verdict, plan.next) = (
+            Verdict::Wait,
+            Some(Advice::run(text, queue, &session.here())),
+        );
+    }
 }
 
 /// The storage of `cluster`, before any waiver.
@@ -35,7 +97,9 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Result<Recovery,
         return Err(Unchecked::Remote);
     }
     let read = Box::pin(Recovery::for_plan(&session.reader())).await;
-    read.map_err(|error| Unchecked::Read(Box::new(error.into())))
+    let mut stores = read.map_err(|error| Unchecked::Read(Box::new(error.into())))?;
+    stores.declare(cluster);
+    Ok(stores)
 }
 
 /// Why a plan lacks the state of the storage.

@@ -490,6 +490,7 @@ fn seen(budgets: Vec<k8s_openapi::api::policy::v1::PodDisruptionBudget>) -> Seen
     let daemon = json!({"labels": {}, "ownerReferences": [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "d", "controller": true}]});
     Seen {
         is_dead: false,
+        immovable: std::collections::BTreeMap::new(),
         pods: Some(vec![
             pod("cni", daemon),
             pod("bare", json!({"labels": {}, "ownerReferences": []})),

@@ -109,7 +109,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
 }
 
 /// The warnings of `plans` that block nothing.
-fn risk_lines<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> impl Iterator<Item = String> {
+pub fn risk_lines<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> impl Iterator<Item = String> {
     let all = plans.into_iter().flat_map(|plan| &plan.warnings);
     all.map(|risk| format!("Warning: {risk}."))
 }

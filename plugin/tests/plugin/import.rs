@@ -141,6 +141,7 @@ fn an_unresolved_variable_fails_even_a_partial_import() {
         let words = format!("{PATCHES}/{file}.yaml --partial");
         assert_fails(&import(&[], &words), &[name]);
         assert_fails(&import(&[(name, "")], &words), &[name]);
+        let words = format!("{words} --public {name}");
         assert_eq!(
             values(&import(&[(name, value)], &words), pointer),
             [value; 2]
@@ -271,7 +272,7 @@ fn utf16_and_crlf_give_the_same_result() {
         ),
     ];
     let files = Files::new(&texts);
-    let expected = files.import("DIR/talconfig.yaml");
+    let expected = files.import("DIR/talconfig.yaml --public SITE");
     assert_eq!(
         values(&expected, "/machine/nodeAnnotations/site"),
         ["Zürich"; 2]
@@ -284,10 +285,16 @@ fn utf16_and_crlf_give_the_same_result() {
                 text.encode_utf16().flat_map(encode).collect::<Vec<_>>(),
             );
         }
-        assert_eq!(files.import("DIR/talconfig.yaml").out, expected.out);
+        assert_eq!(
+            files.import("DIR/talconfig.yaml --public SITE").out,
+            expected.out
+        );
     }
     files.write("p.yaml", b"\xff\xfem");
-    assert_fails(&files.import("DIR/talconfig.yaml"), &["p.yaml"]);
+    assert_fails(
+        &files.import("DIR/talconfig.yaml --public SITE"),
+        &["p.yaml"],
+    );
 }
 
 #[cfg(unix)]

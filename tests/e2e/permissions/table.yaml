@@ -54,6 +54,7 @@ TalosCluster:
   - {field: spec.schedulable, needs: override, when: "false", values: ["false"]}
   - field: spec.talos
     values: [{version: v1.14.2}, {configSecretRef: {name: other}}, {credentialsSecretRef: {name: other}}]
+  - {field: spec.storage, values: [{drivers: {csi.example.com: External}}]}
   - {field: spec.upgrades.backup, values: [Skip]}
   - field: spec.upgrades.installers
     needs: override-or-git
@@ -118,15 +119,15 @@ TalosOperation:
     needs: refused
     with: &no-node {node: null}
     values:
-      - {machineRef: {name: a}, skipHashCheck: true, source: {file: a}}
+      - {machineRef: {name: a, uid: a}, skipHashCheck: true, source: {file: a}}
       - machineRef: {name: a}
         source: &object
           s3: {endpoint: "https://s3.test", region: a, bucket: a, key: a, credentialsSecretRef: {name: a}}
   - field: spec.etcdSnapshot
     with: *no-node
-    values: [{machineRef: {name: a}}, {destination: {file: a}}, {destination: *object}]
-  - {field: spec.node, values: [{action: Shutdown}, {machineRef: {name: b}}, {mode: PowerCycle}]}
-  - {field: spec.node.action, needs: override, when: Reset, values: [Reset]}
+    values: [{machineRef: {name: a, uid: a}}, {destination: {file: a}}, {destination: *object}]
+  - {field: spec.node, values: [{action: Shutdown}, {machineRef: {name: b, uid: b}}, {mode: PowerCycle}]}
+  - {field: spec.node.action, needs: override, when: Reset, values: [Reset], with: {node: {machineRef: {uid: a}}}}
   - {field: spec.node.breakGlassReason, needs: override, values: [""]}
   - {field: spec.node.override, needs: override, values: [true]}
   - {field: spec.node.overrideReason, needs: override, values: [""]}

@@ -39,6 +39,7 @@ fn nothing_is_wiped_until_every_check_passes() {
         }
         let replicas = survivor.host_path("/var/lib/longhorn/replicas").unwrap();
         fs::create_dir_all(&replicas).unwrap();
+        fs::write(replicas.join("volume.img"), "data").unwrap();
         fs::write(survivor.host_path("/var/lib/app.db").unwrap(), "data").unwrap();
 
         workstation.is_refused("--yes", "quorum").await;

@@ -2,6 +2,10 @@
 //! or takes the last healthy replica offline.
 
 mod advice;
+mod directories;
+mod drivers;
+mod generated;
+mod patches;
 mod reports;
 mod volume;
 
@@ -10,7 +14,7 @@ use std::time::Duration;
 use ichor_api::names::ACCEPT_DATA_LOSS;
 use serde_json::{Value, json};
 
-use self::Action::{Reboot, Reinstall, Remove, Rename};
+use self::Action::{Reboot, RebootAlone, Reinstall, Remove, Rename};
 use self::volume::{Layout, Volume};
 use super::operations::{cancel, reboot_all};
 use super::steps::{assert_mentions, managed_again, on_workers, prints};
@@ -24,7 +28,9 @@ enum Action {
     Remove,
     Reinstall,
     Rename,
+    /// A rollout with one machine.
     Reboot,
+    RebootAlone,
 }
 
 type Step = (Action, &'static str);
@@ -79,8 +85,13 @@ async fn attempt(world: &World, (action, name): Step) -> bool {
             clock::minutes(2).await;
             true
         }
-        Reboot => {
-            reboot_all(world, "roll", &[name]);
+        Reboot | RebootAlone => {
+            if action == Reboot {
+                reboot_all(world, "roll", &[name]);
+            } else {
+                let node = json!({"machineRef": {"name": name}, "action": "Reboot"});
+                world.create(OPERATION, "roll", json!({"node": node}));
+            }
             let is_complete =
                 || world.object(OPERATION, "roll").unwrap()["status"]["phase"] == "Complete";
             let is_done = world.within(PATIENCE, is_complete).await;
@@ -119,6 +130,32 @@ fn a_wiped_replica_of_a_detached_volume_is_not_a_copy() {
             (Reinstall, "worker-2", false),
             (Remove, "worker-2", false),
             (Remove, "worker-1", true),
+        ],
+    );
+}
+
+#[test]
+fn two_single_reboots_in_a_row_keep_a_healthy_copy_online() {
+    for layout in [Layout::AttachedLonghorn, Layout::Ceph] {
+        expect(
+            layout,
+            &[
+                (RebootAlone, "worker-1", true),
+                (RebootAlone, "worker-2", true),
+            ],
+        );
+    }
+}
+
+#[test]
+fn the_last_replica_of_a_detached_volume_blocks_only_its_machine() {
+    expect(
+        Layout::DetachedLonghorn,
+        &[
+            (Reinstall, "worker-1", true),
+            (Reboot, "worker-3", true),
+            (Reboot, "worker-2", false),
+            (RebootAlone, "worker-2", false),
         ],
     );
 }

@@ -183,3 +183,58 @@ fn the_budget_of_a_pod_on_a_dead_worker_does_not_block_its_removal() {
             .await;
     });
 }
+
+#[test]
+fn a_virtual_machine_blocks_a_drain_only_if_it_cannot_migrate() {
+    on_workers(2, async |world| {
+        let status = |migrates| json!({"conditions": [{"type": "LiveMigratable", "status": migrates, "message": "a disk is not shared"}]});
+        let instance = crate::api::resources::VIRTUAL_MACHINE;
+        store(
+            world,
+            instance,
+            json!({"evictionStrategy": "LiveMigrate"}),
+            status("True"),
+        );
+        protect(world, "worker-1").await;
+        own(world, "kubevirt.io/v1", "VirtualMachineInstance", json!({}));
+        prints(
+            world,
+            "kubectl ichor plan reboot worker-1",
+            0,
+            &["KubeVirt migrates"],
+        )
+        .await;
+        prints(
+            world,
+            "kubectl ichor plan upgrade --talos v1.14.2",
+            0,
+            &["No drain"],
+        )
+        .await;
+
+        free(world, "worker-1");
+        world.edit(instance, "stored", json!({"status": status("False")}));
+        let cause = ["a disk is not shared", "LiveMigrateIfPossible"];
+        prints(world, "kubectl ichor plan reboot worker-1", 4, &cause).await;
+        prints(
+            world,
+            "kubectl ichor plan upgrade --talos v1.14.2",
+            4,
+            &["on-worker-1"],
+        )
+        .await;
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.operation_with("DrainFailed").await;
+        prints(world, "kubectl ichor why", 4, &cause).await;
+        let was_cordoned =
+            |n: &crate::api::Stored| n.name() == "worker-1" && n["spec"]["unschedulable"] == true;
+        assert!(!world.versions(NODE).iter().any(was_cordoned));
+
+        world.edit(
+            instance,
+            "stored",
+            json!({"spec": {"evictionStrategy": "LiveMigrateIfPossible"}}),
+        );
+        world.up_to_date("VersionsMatch").await;
+    });
+}

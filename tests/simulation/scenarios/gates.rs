@@ -243,7 +243,7 @@ fn a_faulted_volume_needs_action_and_its_waiver_covers_no_other_volume() {
 }
 
 #[test]
-fn a_single_reboot_warns_about_degraded_storage_and_waits_only_on_request() {
+fn a_single_reboot_waits_for_degraded_storage_and_a_shutdown_only_warns() {
     on_workers(2, async |world| {
         longhorn(world, "db", "degraded");
         for (node, failed) in [("worker-1", ""), ("worker-2", "t")] {
@@ -251,17 +251,31 @@ fn a_single_reboot_warns_about_degraded_storage_and_waits_only_on_request() {
                 json!({"volumeName": "db", "nodeID": node, "healthyAt": "t", "failedAt": failed});
             create(world, LONGHORN_REPLICA, node, Value::Null, spec);
         }
-        let warning = ["default/db", "--wait-for-storage"];
-        prints(world, "kubectl ichor plan reboot worker-1", 0, &warning).await;
-        let ran = world.run_command("kubectl ichor reboot worker-1 -w").await;
-        assert_mentions(&ran.stderr, &warning);
+        prints(
+            world,
+            "kubectl ichor plan reboot worker-1",
+            4,
+            &["default/db"],
+        )
+        .await;
+        let warning = ["volumes may go offline", "default/db"];
+        prints(world, "kubectl ichor plan shutdown worker-1", 0, &warning).await;
+        prints(
+            world,
+            "kubectl ichor shutdown worker-1 --dry-run",
+            0,
+            &warning,
+        )
+        .await;
+        let refused = world.run_command("kubectl ichor reboot worker-1").await;
+        assert!(refused.code == 4 && world.unfinished_operations().is_empty());
+        let waiver = refused.stderr.lines().last().unwrap().trim();
+        assert_mentions(&world.types(&format!("{waiver} -w")).await, &warning);
         // This machine has only the failed replica.
-        world
-            .types("kubectl ichor reboot worker-2 --wait-for-storage -w")
-            .await;
-        world
-            .types("kubectl ichor reboot worker-1 --wait-for-storage")
-            .await;
+        world.types("kubectl ichor reboot worker-2 -w").await;
+        // A request without the plugin waits too.
+        let node = json!({"machineRef": {"name": "worker-1"}, "action": "Reboot"});
+        world.create(OPERATION, "plain", json!({"node": node}));
         world.operation_with("StorageRecovering").await;
         crate::clock::minutes(5).await;
         assert!(!is_cordoned(world, "worker-1"));

@@ -31,7 +31,8 @@ async fn assert_each_check_makes(world: &World, calls: usize) {
     });
     let before = world.calls_to("worker-1");
     clock::seconds(5 * 60).await;
-    assert_eq!(world.calls_to("worker-1") - before, 5 * calls);
+    // One check in five also lists the directories, in four calls.
+    assert_eq!(world.calls_to("worker-1") - before, 5 * calls + 4);
     assert_eq!(*requests.lock().unwrap(), [http::Method::GET; 5]);
 }
 

@@ -61,9 +61,6 @@ async fn survives(world: &World, arguments: &str, result: &str) {
     let (output, ()) = tokio::join!(command, async {
         while requests.changed().await.is_ok() {
             outages += 1;
-            // The agent refuses these unless it has stored the record of the override.
-            let is_override = arguments.starts_with("rollback") || arguments.starts_with("reset");
-            clock::seconds(if is_override { 3 } else { 0 }).await;
             outage(world).await;
             // Without a gap, the outages would add up to a stale status, which stops a command.
             catching_up.send_replace(true);

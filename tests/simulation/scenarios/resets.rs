@@ -19,7 +19,7 @@ const WORKER: &str = "worker-1";
 /// Creates a reset through admission, and returns the TalosMachine as it was before.
 async fn reset(world: &World, name: &str, machine: &str) -> Stored {
     let before = world.object(MACHINE, machine).unwrap();
-    let node = json!({"machineRef": {"name": machine}, "action": "Reset", "override": true});
+    let node = json!({"machineRef": {"name": machine, "uid": before.uid()}, "action": "Reset", "override": true});
     world
         .submit(User::Admin, OPERATION, name, json!({"node": node}))
         .await
@@ -205,5 +205,41 @@ fn a_reset_without_an_admission_record_is_declined() {
         assert!(world.end_of("reset").await.starts_with("Failed"));
         assert!(!world.object(MACHINE, WORKER).unwrap().is_deleted());
         assert_unchanged(world);
+    });
+}
+
+#[test]
+fn a_recreated_reset_is_refused_because_the_machine_has_another_uid() {
+    super::steps::on_workers(2, async |world| {
+        let old = reset(world, "reset", WORKER).await;
+        completes(world, &old).await;
+        for (reference, cause) in [
+            (
+                json!({"name": WORKER, "uid": old.uid()}),
+                "an earlier TalosMachine",
+            ),
+            (json!({"name": WORKER}), "requires spec.node.machineRef.uid"),
+        ] {
+            let spec = json!({"node": {"machineRef": reference, "action": "Reset"}});
+            let refused = world.submit(User::Admin, OPERATION, "again", spec).await;
+            super::steps::assert_mentions(&refused.unwrap_err().to_string(), &[cause]);
+        }
+    });
+}
+
+#[test]
+fn a_reset_survives_a_long_outage_right_after_its_creation() {
+    super::steps::on_workers(2, async |world| {
+        world.api.intercept(|request| {
+            let is_user = request.extensions().get() == Some(&User::Admin);
+            let is_about_it = request.uri().path().contains("/talosoperations/reset");
+            (is_about_it && !is_user).then_some(crate::api::RequestFault::Status(503))
+        });
+        let old = reset(world, "reset", WORKER).await;
+        crate::clock::minutes(4).await;
+        super::steps::end_request_faults(world);
+        completes(world, &old).await;
+        // The operation and the machine each get an Event.
+        assert_eq!(world.events("Override").len(), 2);
     });
 }

@@ -349,3 +349,29 @@ fn kubernetes_upgrade_finishes_after_a_long_power_cut_during_its_last_step() {
         world.settle().await;
     });
 }
+
+#[test]
+fn a_digest_blocks_a_kubernetes_upgrade_until_the_printed_patch_drops_it() {
+    use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
+    let images = regex::Regex::new(r"(kubelet|kube-scheduler):v[0-9.]+").unwrap();
+    for (version, target) in [(V1_13, "v1.36.9"), (V1_14, "v1.37.9")] {
+        super::configuration::fixture::on_cluster(Single, 0, version, async |world| {
+            let machine = world.machine("cp-1");
+            let digest = format!("$0@sha256:{}", "a".repeat(64));
+            let pinned = images.replace_all(&machine.config(), digest).into_owned();
+            machine.reconfigure(pinned, ichor_talos::ApplyMode::Now);
+            clock::minutes(2).await;
+            world.edit_cluster(json!({"kubernetes": {"version": target}}));
+            let blocked = world.operation_with("PreflightFailed").await;
+            assert!(
+                machine.config().contains("@sha256")
+                    && world.calls("ApplyConfiguration").is_empty()
+            );
+            let message = text(&blocked.condition("Progressing")["message"]);
+            world
+                .types(&message[message.find("talosctl").unwrap()..])
+                .await;
+            world.up_to_date("VersionsMatch").await;
+        });
+    }
+}

@@ -317,6 +317,20 @@ impl World {
                 clock::seconds(1).await;
                 self.restore_power(&machine.name).await;
             }
+            ["patch", "machineconfig", patches @ ..] => {
+                let mut documents = ichor_fake_talos::documents(&machine.config()).to_vec();
+                for patch in patches.iter().filter(|word| **word != "--patch") {
+                    let patch: Value =
+                        serde_json::from_str(patch.trim_start_matches("--patch=")).ok()?;
+                    let is_patched = |document: &&mut Value| document["kind"] == patch["kind"];
+                    crate::api::merge(documents.iter_mut().find(is_patched)?, &patch);
+                }
+                let texts: Vec<_> = documents
+                    .iter()
+                    .map(|document| format!("{document:#}"))
+                    .collect();
+                machine.reconfigure(texts.join("\n---\n"), ichor_talos::ApplyMode::Now);
+            }
             ["etcd", "downgrade", "enable", "3.6"] => self.sim.downgrade_etcd(),
             ["etcd", "leave"] => Box::pin(self.call_as_user(machine, None)).await?,
             [

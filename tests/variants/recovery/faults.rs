@@ -119,6 +119,7 @@ fn a_single_node_with_an_etcd_partition_keeps_its_local_data() {
         let node = fixture.node("cp-1");
         let replicas = node.host_path("/var/lib/longhorn/replicas").unwrap();
         std::fs::create_dir_all(&replicas).unwrap();
+        std::fs::write(replicas.join("volume.img"), "data").unwrap();
         node.etcd_stop();
         until_service(&fixture.sim, "cp-1", "Waiting").await;
         std::fs::write(

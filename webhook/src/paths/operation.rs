@@ -3,7 +3,7 @@
 //! Permissions are checked here, and `status.admission` proves that to the controller. The
 //! controller checks the safety rules again while it holds the cluster lock.
 
-use ichor_api::operation::{NodeAction, RESTORE_REFUSAL};
+use ichor_api::operation::{NodeAction, RESET_REFUSAL, RESTORE_REFUSAL};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
@@ -23,6 +23,8 @@ pub const CLUSTER_MISMATCH: &str = "cluster-mismatch";
 pub const OVERRIDE_GATE: &str = "override-gate";
 /// The rule that requires the verb `override` for a reset.
 pub const RESET_GATE: &str = "reset-gate";
+/// The rule that `machineRef.uid` is the UID of the named TalosMachine.
+pub const MACHINE_UID: &str = "machine-uid";
 /// The rule that refuses `spec.etcdRestore`.
 pub const RESTORE_GATE: &str = "restore-gate";
 /// The gate before an upgrade or a rollback.
@@ -76,6 +78,16 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
             ),
         ));
     }
+    let uid = named.or_else(source).and_then(|named| named.uid.as_ref());
+    if let Some((uid, machine)) = uid.zip(machine.as_ref())
+        && machine.metadata.uid.as_ref() != Some(uid)
+    {
+        let message = format!(
+            "TalosOperation {} is for an earlier TalosMachine of that name, because machineRef.uid differs. Delete the operation from Git or the backup",
+            request.name()
+        );
+        return Err(Refusal::rule(MACHINE_UID, message));
+    }
     let gate = if let Some(node) = &spec.node {
         let name = &node.machine_ref.name;
         let reset = node.action == NodeAction::Reset;
@@ -109,6 +121,9 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
                 override_permission(request, resource, name),
             ),
         ));
+    }
+    if gate == RESET_GATE && uid.is_none() {
+        return Err(Refusal::rule(MACHINE_UID, RESET_REFUSAL));
     }
     Ok(Admitted {
         crossing: Some(OverrideUse {

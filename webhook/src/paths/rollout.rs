@@ -21,6 +21,7 @@ pub(super) async fn judge(
 ) -> Result<Admitted, Refusal> {
     let new: TalosCluster = request.wanted()?;
     cluster::rollout(old, &new, ichor_clock::now())?;
+    cluster::storage(old, &new)?;
     let checks = cluster::new_health_checks(old, &new).into_iter();
     let reviews = checks
         .filter(|_| new.is_local())

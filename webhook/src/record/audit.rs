@@ -73,6 +73,13 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
         let location = new.backup_location()?;
         actions.push((AuditAction::BackupDestinationSet, location));
     }
+    if new.drivers().ne(old.iter().flat_map(TalosCluster::drivers)) {
+        let each = new
+            .drivers()
+            .map(|(name, mode)| format!("{name}: {mode:?}"));
+        let detail = each.collect::<Vec<_>>().join(", ");
+        actions.push((AuditAction::StorageDriversChanged, detail));
+    }
     let Some(old) = old else {
         return Some(actions);
     };

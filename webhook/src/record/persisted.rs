@@ -7,9 +7,9 @@ use futures::StreamExt as _;
 use k8s_openapi::jiff::SignedDuration;
 use kube::api::{Api, DynamicObject, WatchEvent, WatchParams};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::store::is_transient;
+use super::store::{OUTAGE, is_transient};
 use super::uid_of;
 use crate::judge::Judge;
 use crate::objects::{self, Kind};
@@ -38,10 +38,9 @@ pub(super) async fn persisted(
     {
         return Ok(stored.then(|| uid_of(request)));
     }
-    timeout(limit, poll(judge, &api, request))
+    timeout(OUTAGE, poll(judge, &api, request))
         .await
-        .ok()
-        .transpose()
+        .unwrap_or(Ok(None))
 }
 
 /// Whether the version that follows the reviewed one contains the update.
@@ -66,12 +65,13 @@ async fn is_next_version(api: &Api<DynamicObject>, request: &Request) -> Option<
     }
 }
 
-/// Reads the object until it reflects the write, and returns its UID.
+/// Reads the object until it reflects the write, and returns its UID. Only a response can show that
+/// the write was not stored.
 async fn poll(
     judge: &Judge,
     api: &Api<DynamicObject>,
     request: &Request,
-) -> Result<String, kube::Error> {
+) -> Result<Option<String>, kube::Error> {
     let uid = uid_of(request);
     let is_deletion = request.operation == Operation::Delete;
     let may_vanish = is_deletion
@@ -89,6 +89,7 @@ async fn poll(
             has_changes(&serde_json::to_value(object).unwrap_or_default(), request)
         }
     };
+    let last_chance = Instant::now() + judge.limits.persisted_within;
     let mut pause = Duration::from_millis(50);
     loop {
         match timeout(judge.limits.lookup, api.get_opt(request.name())).await {
@@ -96,9 +97,10 @@ async fn poll(
             Ok(Ok(found)) => {
                 match found.filter(|o| uid.is_empty() || o.metadata.uid.as_ref() == Some(&uid)) {
                     Some(object) if is_written(&object) => {
-                        return Ok(object.metadata.uid.unwrap_or_default());
+                        return Ok(Some(object.metadata.uid.unwrap_or_default()));
                     }
-                    None if may_vanish => return Ok(uid),
+                    None if may_vanish => return Ok(Some(uid)),
+                    _ if Instant::now() >= last_chance => return Ok(None),
                     _ => {}
                 }
             }

@@ -18,8 +18,10 @@ use crate::review::Request;
 
 /// The maximum length of `status.overrides` and `status.audit`.
 const REMEMBERED: usize = 50;
-/// With [`Backoff`], these retries span about 25 seconds.
+/// With [`Backoff`], these retries after conflicts span about 25 seconds.
 const RETRIES: u32 = 18;
+/// How long a record waits for an API server that fails. A bad release causes both outages and rollbacks.
+pub(super) const OUTAGE: Duration = Duration::from_hours(1);
 
 /// Whether a retry may succeed. The failed request may have taken effect.
 pub(super) fn is_transient(error: &kube::Error) -> bool {
@@ -32,17 +34,24 @@ pub(super) fn is_transient(error: &kube::Error) -> bool {
 #[derive(Default)]
 struct Backoff {
     retries: u32,
+    conflicts: u32,
+    waited: Duration,
 }
 
 impl Backoff {
     /// Waits before the next attempt, or returns the error if there should be none.
     async fn after(&mut self, error: kube::Error) -> Result<(), kube::Error> {
         let is_conflict = matches!(&error, kube::Error::Api(status) if status.is_conflict());
-        if self.retries == RETRIES || !(is_conflict || is_transient(&error)) {
+        self.conflicts += u32::from(is_conflict);
+        if self.conflicts > RETRIES
+            || self.waited >= OUTAGE
+            || !(is_conflict || is_transient(&error))
+        {
             return Err(error);
         }
-        tokio::time::sleep(Duration::from_millis(50 << self.retries.min(5))).await;
-        self.retries += 1;
+        let pause = Duration::from_millis(50 << self.retries.min(5));
+        tokio::time::sleep(pause).await;
+        (self.retries, self.waited) = (self.retries + 1, self.waited + pause);
         Ok(())
     }
 }

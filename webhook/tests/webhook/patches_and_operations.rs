@@ -181,7 +181,8 @@ async fn deleting_or_retargeting_warns_that_adopted_values_stay() {
 }
 
 fn node(action: &str, machine: &str, more: &Value) -> Value {
-    let node = json!({"machineRef": {"name": machine}, "action": action});
+    let node =
+        json!({"machineRef": {"name": machine, "uid": format!("uid-{machine}")}, "action": action});
     operation("o1", json!({"node": patched(node, more.clone())}))
 }
 

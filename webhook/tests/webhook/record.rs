@@ -537,7 +537,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
 async fn created_operation_is_recorded_only_if_its_uid_matches() {
     let reset = operation(
         "reset-1",
-        json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reset"}}),
+        json!({"node": {"machineRef": {"name": "worker-1", "uid": "uid-worker-1"}, "action": "Reset"}}),
     );
     for (stored_uid, recorded) in [("uid-reset-1", 2), ("another", 0)] {
         let api = FakeApi::demo();

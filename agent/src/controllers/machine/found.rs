@@ -46,6 +46,8 @@ pub struct Found {
     pub powers_off: Option<bool>,
     /// `None`: unchanged or unreadable.
     pub system: Option<System>,
+    /// `None`: not scanned.
+    pub directories: Option<Vec<String>>,
     /// `None`: the Node was not read.
     pub node_ready: Option<bool>,
     pub schedulable: Option<SchedulableReason>,
@@ -73,6 +75,7 @@ impl Found {
             platform: None,
             powers_off: None,
             system: None,
+            directories: None,
             node_ready: None,
             schedulable: None,
             control_plane: None,
@@ -157,6 +160,7 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     if let Some(system) = &found.system {
         system.store(status);
     }
+    status.directories = found.directories.or(status.directories.take());
     status.powers_off_after_reset = found.powers_off.or(status.powers_off_after_reset);
     status.found_at = found.elsewhere;
     status.unexpected_hardware_uuid = found.unexpected_uuid.map(plain);

@@ -18,6 +18,7 @@ use super::unanswered::{unanswered, unmanaged};
 use super::{api_server, identity, moved};
 use crate::drain;
 use crate::error::PassError;
+use crate::probe::directories::{self, Access};
 use crate::probe::etcd;
 use crate::probe::facts::Answer;
 use crate::probe::installation::System;
@@ -28,7 +29,13 @@ use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::safeguards::mode::{self, Work};
 
-pub async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found, PassError> {
+/// With `scans`, the probe also looks for the directories that a wipe would erase.
+pub async fn look(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+    scans: bool,
+) -> Result<Found, PassError> {
     use MachineReadyReason as Reason;
     if let Some(found) = unmanaged(ctx, machine).await {
         return Ok(found);
@@ -62,12 +69,20 @@ pub async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Fo
         Err(error) => Err(NoAnswer::Failed(error)),
     };
     let found = match asked {
-        Ok((client, answered)) => match identity::mismatch(machine, &answered) {
-            Some(found) => found,
-            None => {
-                return identified(ctx, key, machine, &cluster, &config, &client, answered).await;
+        Ok((_, answered)) if let Some(found) = identity::mismatch(machine, &answered) => found,
+        Ok((client, answered)) => {
+            let found = identified(ctx, key, machine, &cluster, &config, &client, answered);
+            let mut found = found.await?;
+            if scans && found.identity.is_some() {
+                let access = if found.lacks_admin {
+                    Access::Reader
+                } else {
+                    Access::Admin
+                };
+                found.directories = Box::pin(directories::scan(&client, access)).await.ok();
             }
-        },
+            return Ok(found);
+        }
         Err(error) => unanswered(ctx, key, machine, &cluster, machine.identity(), error).await,
     };
     Ok(Box::pin(moved::explain(ctx, machine, &cluster, &config, found)).await)
@@ -188,6 +203,7 @@ async fn identified(
         maintenance: None,
         platform: Some(answered.version.platform),
         system,
+        directories: None,
         powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,
         control_plane,

@@ -9,11 +9,11 @@ use ichor_api::TalosOperation;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{elapsed, stamp};
 use crate::status::write;
 
-/// How long the webhook has to write `status.admission`, including its retries.
-pub(in crate::controllers) const WAIT: Duration = Duration::from_secs(60);
+/// How long the webhook has to write `status.admission`, once the API server accepts writes.
+const WAIT: Duration = Duration::from_secs(60);
 /// How long an operation that needs no proof waits for the name of its user.
 const SHORT_WAIT: Duration = Duration::from_secs(5);
 
@@ -39,7 +39,7 @@ pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<V
     if !operation.spec.is_privileged() {
         return Ok(Verdict::Run);
     }
-    if age >= WAIT || operation.is_being_deleted() {
+    if is_overdue(operation) || operation.is_being_deleted() {
         return Ok(Verdict::Decline(
             "the operation was not run, because it requires the RBAC verb override and has no admission record: an older agent pod admitted it, or the webhook was interrupted. Create a new operation when all agent pods run this release",
         ));
@@ -47,9 +47,20 @@ pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<V
     let message = "waiting for the webhook to record who requested the operation";
     write(&ctx.client, operation, |s| {
         message.clone_into(&mut s.message);
+        s.blocked_since.get_or_insert_with(stamp);
     })
     .await?;
     Ok(Verdict::Wait(SHORT_WAIT))
+}
+
+/// Whether the webhook has had its time. An outage stops its writes too, so the wait counts from the
+/// agent's first write, which sets `status.blockedSince`.
+pub(in crate::controllers) fn is_overdue(operation: &TalosOperation) -> bool {
+    let since = operation
+        .status
+        .as_ref()
+        .and_then(|s| s.blocked_since.as_ref());
+    since.map(elapsed) >= Some(WAIT)
 }
 
 /// Only the admission policy protects the annotation, so it covers only what the agent creates.

@@ -12,7 +12,6 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_text::printable;
 use kube::ResourceExt as _;
 
-use crate::controllers::operation::admission::WAIT as ADMISSION_WAIT;
 use crate::runtime::time::minutes;
 
 pub(super) struct Facts<'a> {
@@ -25,6 +24,8 @@ pub(super) struct Facts<'a> {
     /// The time since the operation was created.
     pub age: Duration,
     pub expires_after: Duration,
+    /// Whether the webhook can still write a missing admission record.
+    pub awaits_admission: bool,
 }
 
 pub(super) enum Step<'a> {
@@ -96,7 +97,7 @@ fn without_admission(facts: &Facts<'_>) -> Report {
         Report::failed(format!("TalosMachine {name} does not exist"))
     } else if facts.operation.is_being_deleted() {
         Report::failed(format!("the reset of {name} was canceled"))
-    } else if facts.age < ADMISSION_WAIT {
+    } else if facts.awaits_admission {
         let message = "waiting for the webhook to record who requested the reset";
         Report::new(Pending, RemovalStep::Check.as_str(), message)
     } else {
@@ -114,10 +115,6 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
         "the operation was deleted".to_owned()
     } else if machine.is_being_deleted() {
         "it is already being removed".to_owned()
-    } else if has_run_before(facts, machine) {
-        format!(
-            "an operation of this name has run before, and Git or a backup tool may have recreated that operation. {RETRY}"
-        )
     } else if facts.age >= facts.expires_after {
         let limit = minutes(facts.expires_after);
         format!("the operation did not start within {limit}. {RETRY}")
@@ -129,15 +126,6 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
     } else {
         return None;
     })
-}
-
-/// Whether an earlier operation of the same name removed this machine, or was canceled doing so.
-fn has_run_before(facts: &Facts<'_>, machine: &TalosMachine) -> bool {
-    let name = Some(facts.operation.name_any());
-    let status = facts.cluster.and_then(|cluster| cluster.status.as_ref());
-    let mut removals = status.into_iter().flat_map(|status| &status.removals);
-    machine.identity().reset_by == name
-        || removals.any(|removal| removal.machine == facts.name && removal.operation == name)
 }
 
 fn mirror(machine: &TalosMachine) -> Report {

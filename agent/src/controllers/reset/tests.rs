@@ -49,6 +49,7 @@ impl Objects {
             cluster: cluster.as_ref(),
             age: Duration::from_secs(self.age_seconds),
             expires_after: Duration::from_secs(3600),
+            awaits_admission: self.age_seconds < 60,
         }) {
             Step::Start(..) => "Start".to_owned(),
             Step::Cancel(_) => "Cancel".to_owned(),
@@ -132,23 +133,5 @@ fn a_reset_completes_only_if_its_own_removal_reset_the_machine() {
             "requestedAt": TIME, "finishedAt": TIME,
         }]});
         assert_eq!(objects.step(), expected, "{operation:?} {outcome}");
-    }
-}
-
-#[test]
-fn a_recreated_operation_does_not_reset_its_machine_again() {
-    for (earlier, expected) in [("wipe", "Failed/Failed"), ("other", "Start")] {
-        let mut objects = Objects::admitted();
-        objects.machine["status"]["identity"]["resetBy"] = json!(earlier);
-        assert_eq!(objects.step(), expected);
-
-        for outcome in ["Wiped", "TakenBack"] {
-            let mut objects = Objects::admitted();
-            objects.cluster["status"] = json!({"removals": [{
-                "machine": "m", "uid": "earlier", "operation": earlier, "outcome": outcome,
-                "requestedAt": TIME, "finishedAt": TIME,
-            }]});
-            assert_eq!(objects.step(), expected, "{outcome}");
-        }
     }
 }

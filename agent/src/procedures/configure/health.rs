@@ -285,16 +285,7 @@ async fn check_volumes(
     let given = given
         .iter()
         .filter(|own| own.is_open() && !own.patch.is_empty());
-    let names = given.filter_map(|own| {
-        let prefix = match own.map.as_str() {
-            "UserVolumeConfig" => "u-",
-            "RawVolumeConfig" => "r-",
-            "ExistingVolumeConfig" => "e-",
-            "SwapVolumeConfig" => "s-",
-            _ => return None,
-        };
-        Some(format!("{prefix}{}", own.key))
-    });
+    let names = given.filter_map(|own| ichor_machine_config::data::volume_id(&own.map, &own.key));
     let names: Vec<String> = names.collect();
     if names.is_empty() {
         return Ok(());

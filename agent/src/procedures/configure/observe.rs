@@ -1,7 +1,6 @@
 //! Reads the state of one machine, its cluster and its patches for one configuration step.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ichor_api::conditions::READY;
@@ -10,10 +9,10 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_fleet::patch::{outstanding, settle_time};
 use ichor_k8s::reader::ReadError;
+use ichor_machine_config::Wanted;
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::disruption::only_boot_changes;
 use ichor_machine_config::repair::only_fixes;
-use ichor_machine_config::{ParsedPatch, Wanted, on_record};
 use ichor_rollout::stored::undoes_at_boot;
 use ichor_rules::taken_back::with_taken_back;
 
@@ -31,6 +30,7 @@ use crate::error::PassError;
 use crate::probe::etcd::{self, History};
 use crate::probe::facts::{NodeFact, TargetFact};
 use crate::probe::machines::{self, related};
+use crate::probe::patches::are_current;
 use crate::probe::{look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -345,46 +345,4 @@ fn may_begin(machine: &TalosMachine, due: &Wanted, is_settled: bool) -> bool {
         || (is_settled
             && !ichor_machine_config::changes(due, &without_waived_conflicts(machine, due))
                 .is_empty())
-}
-
-/// Whether the cached patches of `machine` match the API server. A watch can stall for minutes, and
-/// omits patches that cannot be decoded.
-async fn are_current(
-    ctx: &Context,
-    machine: &TalosMachine,
-    watched: &[ParsedPatch],
-    manages_kubernetes: bool,
-) -> Result<bool, PassError> {
-    // The cache drops component images once it has seen `spec.kubernetes.version`.
-    let sets_image = |said: &ParsedPatch| {
-        said.reaches(machine) && said.entries.as_ref().is_ok_and(|e| !e.images().is_empty())
-    };
-    if manages_kubernetes && watched.iter().any(sets_image) {
-        return Ok(false);
-    }
-    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
-    let cluster = &machine.spec.cluster_ref.name;
-    let stored = ctx
-        .reader
-        .versions::<TalosConfigPatch>(namespace, cluster)
-        .await?;
-    let stored: HashMap<_, _> = stored
-        .iter()
-        .map(|patch| (&patch.uid, patch.generation))
-        .collect();
-    let known: BTreeSet<_> = watched
-        .iter()
-        .map(|said| &said.patch.metadata.uid)
-        .collect();
-    let is_read = stored.keys().all(|uid| known.contains(uid));
-    let given: BTreeSet<_> = on_record(machine).iter().map(|own| &own.patch).collect();
-    let is_same = |said: &ParsedPatch| {
-        let old = &said.patch.metadata;
-        let is_of = old.namespace == machine.metadata.namespace
-            && said.patch.spec.cluster_ref == machine.spec.cluster_ref
-            && (said.reaches(machine)
-                || old.name.as_ref().is_some_and(|name| given.contains(name)));
-        !is_of || stored.get(&old.uid) == Some(&old.generation)
-    };
-    Ok(is_read && watched.iter().all(is_same))
 }

@@ -5,6 +5,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, names};
 use ichor_k8s::DirectReader;
 use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::data::{self, Data};
 use ichor_machine_config::network::{Surroundings, firewall, mtu};
 use ichor_machine_config::virtual_ip::{StillWithdrawn, is_withdrawn};
 use ichor_machine_config::{
@@ -16,7 +17,7 @@ use ichor_talos::{CallError, TalosClient};
 
 use super::record::{Record, Warning, confirmed};
 use super::state::State;
-use crate::probe::surroundings;
+use crate::probe::{surroundings, volumes};
 use crate::runtime::seal::Key;
 use crate::status::overwrite::Overwritten;
 
@@ -90,7 +91,9 @@ impl Planner<'_> {
             || is_in_between(&active, &base, self.recorded);
 
         let surroundings = Box::pin(self.surroundings(talos)).await;
+        let data = Box::pin(self.data(talos, &active)).await?;
         let context = &Context {
+            data: data.as_ref(),
             surroundings: surroundings.as_ref().ok().and_then(Option::as_ref),
             ..self.context
         };
@@ -201,6 +204,19 @@ impl Planner<'_> {
             }
         }
         Ok(Some(around))
+    }
+
+    /// The facts for a change of volumes or mounts, if there is one.
+    async fn data(&self, talos: &TalosClient, active: &str) -> Result<Option<Data>, CallError> {
+        let changes = ichor_machine_config::changes(self.wanted, self.recorded);
+        let open = self.recorded.iter().filter(|entry| entry.is_open());
+        let open = open.map(ichor_machine_config::Entry::of);
+        let mut entries = changes.into_iter().map(|(entry, _)| entry).chain(open);
+        if !entries.any(|entry| data::is_part(&entry)) {
+            return Ok(None);
+        }
+        let read = volumes::data(talos, self.kubernetes, self.context.machine, active);
+        read.await.map(Some)
     }
 
     /// Splits off the entries of a trial that waits to be repeated. The revert of a failed boot passes

@@ -68,7 +68,13 @@ pub(super) fn verdict(
     if let Some(message) = reverted(machine).filter(|_| boot::is_reverting(machine)) {
         return (Reason::Reverted, message);
     }
-    if entries.iter().any(ConfigurationEntry::is_open) {
+    // An unmount whose call was lost stays open while the volume is in use.
+    let held = machine.held_changes().iter();
+    let in_use = held.filter(|change| change.reason == HeldReason::InUse);
+    let is_in_use = |entry: &ConfigurationEntry| {
+        (in_use.clone()).any(|change| (&change.map, &change.key) == (&entry.map, &entry.key))
+    };
+    if entries.iter().any(|e| e.is_open() && !is_in_use(e)) {
         return (
             Reason::Sending,
             "configuration sent; checking the machine's health".to_owned(),
@@ -99,7 +105,8 @@ pub(super) fn verdict(
             ),
         );
     }
-    if let Some(entry) = of(EntryState::Staged).or(of(EntryState::TakenBack)) {
+    let removal = of(EntryState::TakenBack).filter(|entry| !entry.is_open());
+    if let Some(entry) = of(EntryState::Staged).or(removal) {
         return (
             Reason::RebootPending,
             format!(

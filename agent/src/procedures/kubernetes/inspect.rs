@@ -10,8 +10,10 @@ use ichor_rules::belonging::{Belonging, belonging};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::Namespace;
 use ichor_text::printable;
+use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
+use serde_json::{Value, json};
 
 use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
@@ -133,13 +135,40 @@ impl Inspection {
             settings.extend(removed::settings(&documents, component, &current, version));
         }
         if settings.is_empty() {
-            return Ok(());
+            return self.check_digests(&documents, version);
         }
         let message = format!(
             "Kubernetes {version} does not support these settings: {}. Remove them from the machine configuration",
             settings.join(", ")
         );
         Err(Blocked::new(RemovedFeatureInUse, message))
+    }
+
+    /// A digest is a decision to run exactly that image, which only the user may give up.
+    fn check_digests(&self, documents: &[Value], version: &Version) -> Result<(), Blocked> {
+        let patches = self.images.keys().filter_map(|component| {
+            let (image, _) = component.image(documents)?.split_once('@')?;
+            let (index, path) = component.locate(documents)?;
+            let patch = match path {
+                [section, field] => json!({*section: {*field: {"image": image}}}),
+                _ => json!({"apiVersion": "v1alpha1", "kind": documents[index]["kind"], "image": image}),
+            };
+            (image_version(image).as_ref() != Some(version)).then_some((component.name(), patch))
+        });
+        let (names, patches): (Vec<_>, Vec<_>) = patches.unzip();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let command = Command::new("talosctl -n")
+            .arg(&self.talos.address().host)
+            .words("patch machineconfig");
+        let command = patches
+            .iter()
+            .fold(command, |command, patch| command.flag("--patch", patch));
+        Err(Blocked::check(format!(
+            "the upgrade would drop the digest that pins the image of {}. To continue with tags only: {command}",
+            names.join(", ")
+        )))
     }
 }
 

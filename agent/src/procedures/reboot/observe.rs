@@ -234,6 +234,8 @@ pub(super) async fn observe(
         && run.state.drain.started.is_none()
         && !run.state.drained
         && observed.snapshot.left_boot.is_none()
+        && observed.snapshot.node_ready == Some(true)
+        && observed.priority() != Priority::Repair
     {
         observed.snapshot.storage = rollout
             .before_single(managed, observed.subject())

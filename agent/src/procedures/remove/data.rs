@@ -2,20 +2,22 @@
 
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
 use ichor_api::volume::WipedVolume;
-use ichor_api::{TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus, names};
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::Check;
 use ichor_storage::{Seen, cannot_tell, local_data, read};
 use ichor_talos::TalosClient;
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 
 use super::facts::{ClusterState, MachineFacts};
+use crate::probe::directories::{self, Access};
 use crate::probe::{node_name, volumes};
 
 /// The data that exists only on the machine's Node; `None` unless a wipe is imminent.
 pub(super) async fn seen(
     client: Option<&Client>,
+    cluster: Option<&TalosCluster>,
     machine: &TalosMachine,
     facts: &MachineFacts,
     governing: &ClusterState,
@@ -45,7 +47,8 @@ pub(super) async fn seen(
             ..Seen::default()
         }));
     };
-    let mut seen = read(&DirectReader::new(client.clone()), &node, &facts.identity).await?;
+    let reader = DirectReader::new(client.clone());
+    let mut seen = read(&reader, cluster, &node, &facts.identity).await?;
     if machine.consents(names::JOIN_AGAIN) {
         seen.excuse_pools();
     }
@@ -59,21 +62,61 @@ pub(super) fn unfit_pools(seen: &Seen) -> Option<String> {
     Some(ichor_text::printable(&messages.join("; ")).into_owned())
 }
 
-/// Adds the user volumes that the wipe destroys, and returns them. The status may lack a volume
-/// that was added outside Ichor.
-pub(super) async fn add_wiped(
+/// What the machine itself reports about the data that a wipe destroys.
+#[derive(Debug)]
+pub(super) struct Erased {
+    volumes: Vec<WipedVolume>,
+    directories: Option<Vec<String>>,
+}
+
+impl Erased {
+    pub(super) fn store(&self, status: &mut TalosMachineStatus) {
+        status.wiped_volumes = Some(self.volumes.clone());
+        status.directories.clone_from(&self.directories);
+    }
+}
+
+/// Adds the user volumes and the directories that the wipe destroys. The status may lack a recent one.
+///
+/// A failed disk cannot be listed, and has no partition to wipe. A failed listing therefore blocks
+/// only if `has_partitions` is set, which is known after the drain.
+pub(super) async fn add_erased(
     seen: &mut Seen,
     talos: &TalosClient,
-    machine: &str,
-) -> Option<Vec<WipedVolume>> {
-    let read = volumes::read(talos).await;
-    match &read {
-        Ok(volumes) => seen.add_wiped(machine, volumes),
-        Err(error) => seen
-            .unseen
-            .push(format!("the machine's user volumes ({error})")),
+    client: Option<&Client>,
+    machine: &TalosMachine,
+    has_partitions: bool,
+) -> Result<Option<Erased>, ReadError> {
+    let scan = async {
+        match Box::pin(directories::scan(talos, Access::Admin)).await {
+            Err(_) if !has_partitions => Ok(machine.directories().map(<[_]>::to_vec)),
+            listed => Ok(Some(listed?)),
+        }
+    };
+    let (volumes, directories) = match tokio::try_join!(volumes::read(talos), scan) {
+        Ok(both) => both,
+        Err(error) => {
+            let unseen = format!("the machine's user volumes and directories ({error})");
+            seen.unseen.push(unseen);
+            return Ok(None);
+        }
+    };
+    let found = directories.as_deref().unwrap_or_default();
+    let uses = match client.zip(node_name(machine, None)) {
+        Some((client, node)) if !found.is_empty() && seen.unseen.is_empty() => {
+            let reader = DirectReader::new(client.clone());
+            Box::pin(ichor_storage::uses(&reader, &node, &machine.identity())).await?
+        }
+        _ => Vec::new(),
+    };
+    seen.add_wiped(&machine.name_any(), &volumes);
+    if seen.unseen.is_empty() {
+        seen.add_directories(&machine.name_any(), found, &uses);
     }
-    read.ok()
+    Ok(Some(Erased {
+        volumes,
+        directories,
+    }))
 }
 
 fn is_blocked(machine: &TalosMachine) -> bool {
@@ -107,7 +150,6 @@ pub(super) fn check(machine: &TalosMachine, seen: &Seen) -> Check {
 #[cfg(test)]
 mod tests {
     use ichor_rules::Rule;
-    use kube::ResourceExt as _;
 
     use super::*;
 

@@ -21,7 +21,7 @@ use super::report::update_ready;
 use super::send::send_call;
 use super::state::State;
 use super::step::{LetGo, Step};
-use crate::cleanup::abandoned::{record_not_wiped, record_predecessor};
+use crate::cleanup::abandoned::{record_not_wiped, record_predecessor, record_unconfirmed};
 use crate::cleanup::recreate;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
@@ -197,6 +197,8 @@ impl Procedure for Removal<'_> {
             } => {
                 if not_wiped && !observed.snapshot.machine.not_wiped {
                     record_not_wiped(ctx, observed.cluster.as_ref(), &observed.machine).await?;
+                } else if !not_wiped && !confirmed {
+                    record_unconfirmed(ctx, observed.cluster.as_ref(), &observed.machine).await?;
                 }
                 let message = if confirmed {
                     "the machine's system partitions are wiped, and it is in maintenance mode"
@@ -283,8 +285,8 @@ async fn block(
     let starts_again = !past_leave && observed.snapshot.intent.is_none();
     let report = write(&ctx.client, &observed.machine, |status| {
         set_blocked(status, generation, reason.as_str(), message);
-        if observed.wiped.is_some() {
-            status.wiped_volumes.clone_from(&observed.wiped);
+        if let Some(erased) = &observed.erased {
+            erased.store(status);
         }
         if observed.is_refused && starts_again {
             let removal = status.removal.get_or_insert_default();

@@ -54,8 +54,8 @@ pub struct Observed {
     /// Whether a rule blocks the removal, so that the time counts towards the hold.
     pub is_refused: bool,
     pub checked: Option<Checked>,
-    /// The value for `status.wipedVolumes`, if this pass has read it.
-    pub wiped: Option<Vec<ichor_api::volume::WipedVolume>>,
+    /// What a wipe destroys, if this pass has asked the machine.
+    pub(super) erased: Option<data::Erased>,
     /// Describes the Ceph pools that do not fit on the other hosts, if this pass has read them.
     pub unfit_pools: Option<String>,
 }
@@ -116,7 +116,14 @@ pub(super) async fn observe(
         Some(etcd::observe(ctx, config, &known, history, Some(&key.name)).await)
     };
     let client = kubernetes.as_ref().ok();
-    let local_data = data::seen(client, &machine, &facts, &governing, run.lock.is_held());
+    let local_data = data::seen(
+        client,
+        cluster.as_ref(),
+        &machine,
+        &facts,
+        &governing,
+        run.lock.is_held(),
+    );
     let peers = async {
         match (&kubernetes, &config) {
             (Ok(client), Ok(config)) if scope.peers => {
@@ -129,9 +136,17 @@ pub(super) async fn observe(
     let ((target, talos), mut observation, kept, peers) =
         tokio::join!(probe, members, local_data, peers);
     let mut kept = kept?;
-    let wiped = match (&mut kept, &talos, &target) {
-        (Some(seen), Some(talos), TargetFact::Answers(_)) => {
-            Box::pin(data::add_wiped(seen, talos, &key.name)).await
+    let erased = match (&mut kept, &talos, &target) {
+        (Some(seen), Some(talos), TargetFact::Answers(answer)) => {
+            let has_partitions = !answer.partitions.is_empty();
+            Box::pin(data::add_erased(
+                seen,
+                talos,
+                client,
+                &machine,
+                has_partitions,
+            ))
+            .await?
         }
         _ => None,
     };
@@ -270,7 +285,7 @@ pub(super) async fn observe(
         dead_in,
         is_refused,
         checked,
-        wiped,
+        erased,
         unfit_pools,
     })
 }

@@ -1,6 +1,6 @@
 //! Checks every machine and pulls its images before anything changes. Needs no lock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use ichor_api::TalosMachine;
@@ -21,7 +21,6 @@ use crate::engine::Blocked;
 use crate::probe::components::{self, Images};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
 
-use crate::status::events;
 use crate::upgrade::kubernetes::bootstrap::Admin;
 use ichor_api::reason::Reason;
 
@@ -58,17 +57,6 @@ impl Upgrade<'_> {
             }
         }
         self.check_apis(first, &from).await?;
-        if let Some(note) = dropped_digests(&images, &self.version) {
-            let reason = "ImageDigestsDropped";
-            Box::pin(events::rollout_warning(
-                self.ctx,
-                &self.operation,
-                "preflight",
-                reason,
-                &note,
-            ))
-            .await;
-        }
         // The DaemonSet from this control plane runs on every machine.
         if let Some(proxy) = images[&first.name_any()].get(&Component::Proxy).cloned() {
             for images in images.values_mut() {
@@ -193,51 +181,5 @@ impl Upgrade<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// A warning that names the pinned images whose digests an upgrade to `version` drops.
-fn dropped_digests(images: &BTreeMap<String, Images>, version: &Version) -> Option<String> {
-    let pinned: BTreeSet<&String> = images
-        .values()
-        .flat_map(BTreeMap::values)
-        .filter(|image| image.contains('@') && image_version(image).as_ref() != Some(version))
-        .collect();
-    if pinned.is_empty() {
-        return None;
-    }
-    let names: Vec<String> = pinned.into_iter().cloned().collect();
-    Some(format!(
-        "the upgrade to Kubernetes {version} replaces these pinned images with tags that have no digest: {}",
-        printable(&ichor_rules::deletion::list(&names))
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warning_names_each_dropped_digest_once() {
-        let machine = Images::from([
-            (Component::ApiServer, "api:v1.37.0@sha256:ab".to_owned()),
-            (Component::Scheduler, "scheduler:v1.36.3".to_owned()),
-            (Component::Kubelet, "kubelet:v1.36.3@sha256:cd".to_owned()),
-        ]);
-        let mut images = BTreeMap::from([
-            ("cp-1".to_owned(), machine.clone()),
-            ("cp-2".to_owned(), machine),
-        ]);
-        let version: Version = "v1.37.0".parse().unwrap();
-        let note = dropped_digests(&images, &version).unwrap();
-        assert!(
-            note.ends_with("digest: kubelet:v1.36.3@sha256:cd"),
-            "{note}"
-        );
-
-        for machine in images.values_mut() {
-            machine.remove(&Component::Kubelet);
-        }
-        assert_eq!(dropped_digests(&images, &version), None);
     }
 }

@@ -41,6 +41,10 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                 "If you do not need the pod or its data, delete it:",
                 Command::new("kubectl delete").object("pod", &pod.name),
             ),
+            ichor_rules::drain::NOT_MIGRATABLE => run(
+                "Stop the virtual machine, or set its evictionStrategy to LiveMigrateIfPossible and restart it. To see which ones can migrate:",
+                Command::new("kubectl get virtualmachineinstances -o wide"),
+            ),
             "Finalizer" => run(
                 "Fix the controller that owns the finalizer, or remove the finalizer if that controller is gone. To see the pod:",
                 Command::new("kubectl get")

@@ -6,7 +6,9 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::{Live, Objects, Request};
 use ichor_rollout::Wait;
+use ichor_rules::drivers::hides_rebuilds;
 use ichor_text::shell::Command;
+use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor, is_from_git};
 use crate::objects::{self, name_of};
@@ -67,6 +69,12 @@ impl Advisor<'_> {
         operation: Option<&TalosOperation>,
         obstacle: Option<&Obstacle>,
     ) -> Advice {
+        let objects = obstacle.map_or(&[][..], |obstacle| &obstacle.objects);
+        if let Some(driver) = objects.iter().find(|object| hides_rebuilds(object))
+            && let Some(cluster) = self.group.cluster
+        {
+            return self.declare_driver(cluster, driver);
+        }
         let fix = if reason == Reason::StorageFaulted {
             "Repair or delete the faulted storage."
         } else {
@@ -84,13 +92,26 @@ impl Advisor<'_> {
         };
         self.run(
             format!("{fix} To continue now, and risk taking the last replica of a volume offline:"),
-            storage_waiver(
-                cluster,
-                operation,
-                obstacle.map_or(&[], |obstacle| &obstacle.objects),
-            ),
+            storage_waiver(cluster, operation, objects),
         )
         .risky()
+    }
+
+    /// How to declare that the health checks or the delay of `cluster` protect the volumes of `driver`.
+    fn declare_driver(&self, cluster: &TalosCluster, driver: &str) -> Advice {
+        let name = name_of(&cluster.metadata);
+        if is_from_git(cluster) {
+            let find = ichor("where", &format!("tcl/{name}"));
+            return self.run("Change the TalosCluster in Git. To find its file:", find);
+        }
+        let mut spec = json!({"storage": {"drivers": {driver: "HealthChecked"}}});
+        let mut text = format!("If your health checks or delay cover a rebuild of {driver}:");
+        if cluster.rollout().health_checks.is_empty() && cluster.rollout().delay().is_zero() {
+            spec["rollout"] = json!({"delay": "10m"});
+            text = format!("If {driver} rebuilds its replicas within ten minutes:");
+        }
+        let patch = Command::new("kubectl patch").object("tcl", name);
+        self.run(text, patch.merge_patch(&json!({"spec": spec})))
     }
 
     fn health_check(&self, reason: Reason) -> Advice {

@@ -220,3 +220,34 @@ fn an_omni_template_finds_its_patches_from_the_working_directory() {
         "{kind: Cluster, name: a, patches: [{file: ../../tests/patches/20-list-order.yaml}]}";
     assert!(import(template).patches()[0].1[0]["machine"]["kernel"].is_object());
 }
+
+#[test]
+fn a_substituted_value_is_secret_unless_it_is_harmless_or_declared_public() {
+    let text = "machine: {sysctls: {a: 'x${VALUE}'}}";
+    for (value, public, is_secret) in [
+        ("dXNlcjpodW50ZXIy", "", true),
+        ("hunter2", "OTHER", true),
+        ("12345678901234567890", "", true),
+        ("hunter2", "VALUE", false),
+        ("192.0.2.1", "", false),
+        ("2001:db8::/64,192.0.2.0/24", "", false),
+        ("9000", "", false),
+        ("v1.14.1", "", false),
+    ] {
+        let files = Files::new(&[("p.yaml", text), ("env", &format!("VALUE={value}"))]);
+        let options = Options {
+            files: &[files.path("p.yaml")],
+            env_files: &[files.path("env")],
+            public: &[public.to_owned()],
+            ..options()
+        };
+        let outcome = run(options, "");
+        let for_git = json!(outcome.manifests().patches).to_string();
+        assert_eq!(for_git.contains(value), !is_secret, "{value}");
+        assert_eq!(
+            outcome.messages.contains("--public VALUE"),
+            is_secret,
+            "{value}"
+        );
+    }
+}

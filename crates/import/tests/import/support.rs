@@ -51,6 +51,7 @@ pub fn options<'a>() -> Options<'a> {
         machines: &[],
         rename: &[],
         env_files: &[],
+        public: &[],
         against: None,
         priority: -100,
         prefix: None,

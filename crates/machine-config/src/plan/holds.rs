@@ -3,11 +3,12 @@
 use ichor_api::config_record::HeldReason;
 use ichor_text::shell::Command;
 
-use super::node;
 use super::ownership::Ownership;
 use super::step::Planner;
+use super::{data, node};
 use crate::entry::{Entry, MOVED, is_within};
 use crate::forms::{Component, Form};
+use crate::network::Check;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::{checks, extension_services, risk};
 
@@ -22,6 +23,32 @@ pub(super) enum Held {
         "the new link settings raise the MTU for the machine's address above 1500, which Ichor cannot test. If the network drops such frames, new connections hang, and a rebooted control plane cannot rejoin etcd. Test two hosts with that MTU on the same switches (for 9000: ping -M do -s 8972 ADDRESS), then add this to the patch: spec.allow: [mtu]"
     )]
     Mtu,
+    #[error(
+        "it would unmount {0}, which is in use by {1}. The change is applied when nothing uses that volume"
+    )]
+    VolumeInUse(String, String),
+    #[error(
+        "the new volume would hide the files of {0}. Give the volume another name, and move the files there"
+    )]
+    HidesFiles(String),
+    #[error("the kubelet would lose a mount that is in use by {0}. The change is applied when nothing uses that mount. To apply it now, add this to any patch of the machine: spec.allow: [{name}]", name = Check::KubeletMounts.name())]
+    MountInUse(String),
+    #[error(
+        "it may unmount a volume, and the agent cannot tell whether that volume is in use: {0}"
+    )]
+    UsesUnknown(String),
+    #[error(
+        "Talos cannot {0} the existing volume {1}, so the machine would not boot. Only a new installation applies this change"
+    )]
+    NeedsReinstall(&'static str, String),
+    #[error(
+        "Talos cannot {0} the existing volume {1}. To create the volume again without its data, remove it from the patch, run `{2}`, and add it with the new settings"
+    )]
+    NeedsWipe(&'static str, String, String),
+    #[error(
+        "none of the new keys opens the volume {0}. Keep one current key until the machine has rebooted with the new ones"
+    )]
+    NoCommonKey(String),
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
     NeedsUpgrade(String),
     #[error(
@@ -76,6 +103,12 @@ impl Held {
     pub fn reason(&self) -> HeldReason {
         match self {
             Self::Guarded(_) | Self::Firewall(_) | Self::Mtu => HeldReason::Guarded,
+            Self::VolumeInUse(..)
+            | Self::HidesFiles(_)
+            | Self::MountInUse(_)
+            | Self::UsesUnknown(_) => HeldReason::InUse,
+            Self::NeedsReinstall(..) => HeldReason::NeedsReinstall,
+            Self::NeedsWipe(..) => HeldReason::NeedsWipe,
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
             Self::NeedsFile => HeldReason::NeedsFile,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,
@@ -156,6 +189,7 @@ pub(super) fn check(
             return Err(Held::WorkerLabel);
         }
     }
+    data::check_encrypts(context, planner.config, entry, own.target.get())?;
     node::check_taints(planner, own)?;
     node::check_earlier_hold(planner, entry)?;
     let layers = planner

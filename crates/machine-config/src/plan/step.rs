@@ -65,6 +65,16 @@ pub(super) struct Step {
     pub node: NodeChanges,
 }
 
+impl Step {
+    /// A step that changes neither the machine nor the record.
+    pub fn keeping(record: Option<&ConfigurationEntry>) -> Self {
+        Self {
+            record: record.cloned(),
+            ..Self::default()
+        }
+    }
+}
+
 impl<'p> Planner<'p> {
     pub fn new(
         store: &'p Store<'p>,

@@ -80,7 +80,7 @@ fn page() -> Result<String, std::fmt::Error> {
         writeln!(out, "| {subject} | {} |", code(paths))?;
     }
     let checks = crate::network::Check::ALL.map(crate::network::Check::name);
-    let subject = "[Network checks](patches.md#damage-that-shows-later)";
+    let subject = "Checks of the [network](patches.md#damage-that-shows-later) and of [mounts](patches.md#volumes)";
     writeln!(out, "| {subject} | {} |", code(&checks.join(" ")))?;
     out += "\n## Effects that show later\n\n| Paths | Note in `config plan` |\n|---|---|\n";
     for (note, paths) in table::UNTESTED {

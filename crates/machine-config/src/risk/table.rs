@@ -123,7 +123,7 @@ pub const RISKS: [(Risk, &str); 15] = [
     (
         quiet(
             Reboot,
-            "Talos does not encrypt or decrypt an existing volume",
+            "a change that encrypts or decrypts an existing volume is never applied; only replace applies it",
         ),
         "machine.systemDiskEncryption VolumeConfig.encryption",
     ),

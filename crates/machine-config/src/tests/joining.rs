@@ -1,7 +1,6 @@
-//! A new machine takes over the values that the others run while a patch's own value is unavailable.
+//! A new machine takes over the values that the others run while a patch's new value is unproven.
 
 use super::machine::{KEY, Machine, assert_equivalent, from_secret, inline, object};
-use crate::patch_text::PatchError;
 use crate::{Context, Effect, ParsedPatch, Wanted, inherit, merge_all};
 
 const ORIGINAL: &str = "machine: {}";
@@ -26,19 +25,12 @@ fn join(patches: &[ParsedPatch], peer: &Machine) -> Machine {
 }
 
 #[test]
-fn a_new_machine_gets_the_running_value_and_not_the_staged_or_unusable_one() {
+fn a_new_machine_gets_the_running_value_and_not_the_staged_one() {
     for parse in [inline, from_secret] {
         for content in ["short".to_owned(), "long".repeat(1000)] {
             let (running, mut peer) = ([parse("p", &file(&content))], Machine::new(ORIGINAL));
             peer.apply(&running);
             peer.reboot(&running);
-
-            let mut unusable = [parse("p", ORIGINAL)];
-            unusable[0].entries = Err(PatchError::Empty);
-            let mut joined = join(&unusable, &peer);
-            assert_equivalent(&joined.text, &file(&content));
-            assert_eq!(joined.apply(&unusable), []);
-            joined.assert_restores(ORIGINAL);
 
             let edited = [parse("p", &file("unproven"))];
             assert_eq!(peer.apply(&edited), [Effect::AtBoot]);

@@ -46,13 +46,18 @@ fn tolerates_cordon(toleration: &Toleration) -> bool {
         && ((key.is_empty() && exists) || (key == UNSCHEDULABLE && value.is_empty()))
 }
 
-/// An operator that allows the eviction of its pod only after the Node is cordoned.
+/// The reason of a pod whose virtual machine must migrate, and cannot.
+pub const NOT_MIGRATABLE: &str = "NotMigratable";
+
+/// An operator that allows the eviction of its pod only after the drain has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
     /// Deletes the PodDisruptionBudget of the Node's instance manager.
     Longhorn,
     /// Makes a replica the primary, which moves the primary's PodDisruptionBudget to that pod.
     CloudNativePg,
+    /// Denies the eviction, and migrates the pod's virtual machine instead.
+    KubeVirt,
 }
 
 impl Operator {
@@ -62,6 +67,7 @@ impl Operator {
         let is_database = owner.api_version.starts_with("postgresql.cnpg.io/");
         match owner.kind.as_str() {
             "InstanceManager" => Some(Self::Longhorn),
+            "VirtualMachineInstance" => Some(Self::KubeVirt),
             "Cluster" if is_database && role(pod) == Some("primary") => Some(Self::CloudNativePg),
             _ => None,
         }
@@ -76,7 +82,7 @@ impl Operator {
                 && is_ready(other)
                 && node(other) != node(pod)
         };
-        self == Self::Longhorn || others.iter().any(is_successor)
+        self != Self::CloudNativePg || others.iter().any(is_successor)
     }
 
     /// What the operator does once the Node is cordoned.
@@ -84,6 +90,9 @@ impl Operator {
         match self {
             Self::Longhorn => {
                 "Longhorn allows the eviction after the cordon, once the Node's volumes are detached and have a healthy replica elsewhere"
+            }
+            Self::KubeVirt => {
+                "KubeVirt migrates the virtual machine to another Node, or stops it if its evictionStrategy allows that"
             }
             Self::CloudNativePg => {
                 "CloudNativePG allows the eviction after the cordon, once it has promoted a Ready replica on another Node"

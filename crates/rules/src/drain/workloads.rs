@@ -100,7 +100,8 @@ impl Interruptions {
             Some(Operator::CloudNativePg) => note(Interruption::Switchover),
             // Each of Ceph's daemons has its own Deployment.
             None if super::is_rook(pod) => return,
-            None => {}
+            // By default, KubeVirt stops a virtual machine instead of migrating it.
+            Some(Operator::KubeVirt) | None => {}
         }
         if is_serving(pod) {
             note(Interruption::SingleReplica);

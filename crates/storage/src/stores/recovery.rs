@@ -1,6 +1,7 @@
 //! Determines whether replicated storage can tolerate another reboot, and which Nodes hold its data.
 
 mod read;
+mod sole_copies;
 #[cfg(test)]
 mod tests;
 
@@ -64,7 +65,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(state: Unrecovered, object: Option<&str>, cause: String) -> Self {
+    pub(crate) fn new(state: Unrecovered, object: Option<&str>, cause: String) -> Self {
         Self {
             state,
             object: object.map(str::to_owned),
@@ -101,6 +102,10 @@ pub struct Recovery {
     pub nodes: BTreeSet<String>,
     /// Empty if everything has recovered. The most urgent problems come first.
     pub problems: Vec<Problem>,
+    /// By Node, the detached volumes that want several replicas and have their last one there.
+    pub last_replicas: BTreeMap<String, Vec<Problem>>,
+    /// By Node, the claims that are offline while that Node is down.
+    pub sole_copies: BTreeMap<String, BTreeSet<String>>,
     /// What this wait does not protect.
     pub warnings: BTreeSet<Warning>,
 }
@@ -122,6 +127,12 @@ impl Recovery {
             .collect()
     }
 
+    /// The problems that make it unsafe to stop `node`, the most urgent first.
+    pub fn endangered_by(&self, node: &str) -> Vec<&Problem> {
+        let last = self.last_replicas.get(node).into_iter().flatten();
+        last.chain(self.beyond(Some(node))).collect()
+    }
+
     /// `claims` has the name of each Longhorn volume and of its claim. `hosts` are Longhorn's Nodes.
     fn add_longhorn(
         &mut self,
@@ -130,6 +141,7 @@ impl Recovery {
         replicas: &[Value],
         hosts: &[Value],
     ) {
+        let reported = hosts;
         let has_disks = |host: &&Value| {
             [&host["spec"]["disks"], &host["status"]["diskStatus"]]
                 .iter()
@@ -161,6 +173,7 @@ impl Recovery {
                 ))
             })
             .collect();
+        self.add_sole_replicas(claims, volumes, replicas, reported, hosts.len());
 
         let mut all_healthy = BTreeMap::new();
         for replica in replicas {

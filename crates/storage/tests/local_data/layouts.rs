@@ -42,7 +42,7 @@ fn only_declared_pools_that_span_hosts_are_safe() {
             json!({"replicated": {"size": 0}, "erasureCoded": {"dataChunks": 1, "codingChunks": 1}}),
             Safe,
         ),
-        (CEPH_POOL, "other", size(3), NotChecked),
+        (CEPH_POOL, "other", size(3), Lost),
         (CEPH_POOL, "other", size(1), Lost),
         (
             CEPH_POOL,
@@ -61,7 +61,8 @@ fn only_declared_pools_that_span_hosts_are_safe() {
         let world = |pools| ceph(std::slice::from_ref(&volume)).with(resource, pools);
         let pools = json!([{"metadata": {"namespace": "rook-ceph", "name": name}, "spec": spec}]);
         // The two other hosts cannot take three copies.
-        let moves = (expected == Lost).then(|| {
+        let is_undeclared = name == "other" && spec == size(3);
+        let moves = (expected == Lost && !is_undeclared).then(|| {
             if spec.to_string().contains('3') {
                 Evacuation::Nowhere
             } else {
@@ -73,7 +74,7 @@ fn only_declared_pools_that_span_hosts_are_safe() {
         });
         assert_eq!(world(pools.clone()).seen().evacuations, moves.as_slice());
         assert_eq!(answers(world(pools)), [expected], "{spec}");
-        assert_eq!(answers(world(403.into())), [NotChecked]);
+        assert_eq!(world(403.into()).seen().unseen.len(), 1);
     }
 }
 
@@ -183,8 +184,8 @@ fn a_store_without_volumes_is_found_by_its_own_objects() {
         ("rook-ceph/rook", vec![Evacuation::Nowhere])
     );
     assert_eq!(
-        answers(ceph(&[]).with(CEPH_CLUSTER, 403.into())),
-        [NotChecked]
+        ceph(&[]).with(CEPH_CLUSTER, 403.into()).seen().unseen.len(),
+        1
     );
     assert_eq!(
         ceph(&[]).with(CEPH_CLUSTER, 500.into()).kept(),

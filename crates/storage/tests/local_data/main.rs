@@ -59,7 +59,10 @@ impl World {
         let reader = DirectReader::new(self.0.client());
         let identity = json!({"hardwareUUID": "abc", "formerNodeNames": ["former"]});
         let identity = serde_json::from_value(identity).unwrap();
-        (read(&reader, "worker-1", &identity).await, self.0.paths())
+        (
+            read(&reader, None, "worker-1", &identity).await,
+            self.0.paths(),
+        )
     }
 
     fn seen(self) -> Seen {
@@ -262,8 +265,10 @@ fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
         let cluster = json!({"metadata": {"namespace": "rook-ceph", "name": "rook"},
             "status": {"ceph": {"health": "HEALTH_WARN", "details": details,
                 "lastChecked": Timestamp::now().to_string()}}});
+        let pool = json!({"metadata": {"namespace": "rook-ceph"}, "spec": {"replicated": {"size": 2}, "failureDomain": "rack"}});
         let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
             .with(CEPH_CLUSTER, json!([cluster]))
+            .with(ichor_fake_kubernetes::resources::CEPH_POOL, json!([pool]))
             .with(POD, json!([disk, rook_pod("osd", "worker-3", "True")]));
         local_data("worker-1", &world.seen(), "")
     };
@@ -294,7 +299,7 @@ fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
 }
 
 #[test]
-fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
+fn any_mayastor_volume_may_have_its_only_current_replica_in_the_local_pool() {
     let pool = |node: &str, used: u64, status: &str| {
         json!({"metadata": {"namespace": "openebs", "name": format!("on-{node}")},
             "spec": {"node": node}, "status": {"used": used, "pool_status": status}})
@@ -308,7 +313,7 @@ fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
     let other = pool("worker-2", 9, "Online");
     assert_eq!(
         kept(&[pool("worker-1", 9, "Online"), other.clone()]),
-        ["work/one"]
+        ["work/one", "work/three"]
     );
     assert_eq!(kept(&[pool("worker-1", 0, "Online"), other]), [""; 0]);
     assert_eq!(
@@ -316,7 +321,7 @@ fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
             pool("worker-1", 9, "Online"),
             pool("worker-2", 9, "Faulted")
         ]),
-        ["work/one", "openebs/on-worker-1"]
+        ["work/one", "openebs/on-worker-1", "work/three"]
     );
 }
 
@@ -467,7 +472,7 @@ fn an_unreachable_mayastor_pool_is_neither_empty_nor_online() {
         );
         assert_eq!(
             mayastor_keeps(json!({"repl": "2"}), online(), unknown),
-            ["openebs/worker-1"]
+            ["openebs/worker-1", "work/db"]
         );
     }
 }

@@ -81,6 +81,10 @@ rules:
   - apiGroups: [openebs.io]
     resources: [diskpools]
     verbs: [list]
+  # Before a drain, check whether a virtual machine can migrate.
+  - apiGroups: [kubevirt.io]
+    resources: [virtualmachineinstances]
+    verbs: [get]
   # Observe the cluster locks. Write access is granted per namespace.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -507,6 +507,14 @@ spec:
                 - reason
                 - since
                 type: object
+              directories:
+                description: >-
+                  The directories with files that a wipe would erase, other than those of Talos
+                  and Kubernetes. The agent looks for them every five minutes, and before a wipe.
+                items:
+                  type: string
+                nullable: true
+                type: array
               drain:
                 description: The progress of the Node's drain.
                 nullable: true
@@ -563,7 +571,8 @@ spec:
                         reason:
                           description: >-
                             Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`,
-                            `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+                            `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled`
+                            or `Error`.
                           type: string
                         since:
                           description: >-
@@ -661,11 +670,14 @@ spec:
                       description: The TalosConfigPatch that requests the change.
                       type: string
                     reason:
-                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `KeyUnavailable` or `Unsupported`."
+                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`."
                       enum:
                       - Guarded
                       - NeedsUpgrade
                       - NeedsFile
+                      - InUse
+                      - NeedsReinstall
+                      - NeedsWipe
                       - KeyUnavailable
                       - Unsupported
                       type: string

@@ -73,6 +73,13 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      uid:
+                        description: >-
+                          The UID of that TalosMachine. A reset requires it, so that a recreated
+                          operation cannot wipe a rebuilt machine.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
                     required:
                     - name
                     type: object
@@ -205,6 +212,13 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      uid:
+                        description: >-
+                          The UID of that TalosMachine. A reset requires it, so that a recreated
+                          operation cannot wipe a rebuilt machine.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
                     required:
                     - name
                     type: object
@@ -231,6 +245,13 @@ spec:
                       name:
                         description: The name of a TalosMachine in the same namespace.
                         maxLength: 253
+                        minLength: 1
+                        type: string
+                      uid:
+                        description: >-
+                          The UID of that TalosMachine. A reset requires it, so that a recreated
+                          operation cannot wipe a rebuilt machine.
+                        maxLength: 64
                         minLength: 1
                         type: string
                     required:
@@ -786,7 +807,8 @@ spec:
                         reason:
                           description: >-
                             Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`,
-                            `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+                            `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled`
+                            or `Error`.
                           type: string
                         since:
                           description: >-

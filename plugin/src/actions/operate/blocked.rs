@@ -15,7 +15,8 @@ use ichor_text::shell::Command;
 use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
 use crate::plan::snapshot::Snapshot;
-use crate::plan::{INSTALLATION, Plan, PlanCheck, gather, rollout};
+use crate::plan::storage::WAIVER;
+use crate::plan::{INSTALLATION, Plan, PlanCheck, STORAGE, gather, rollout};
 use crate::ui::error::{Error, ichor};
 use crate::view::operation::{has_report, message, reason};
 use crate::view::render;
@@ -77,6 +78,16 @@ impl Operate<'_> {
             let command = ichor("plan", &verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
+            if blocking.iter().all(|check| check.rule == STORAGE) {
+                let waiver = Command::new("kubectl ichor")
+                    .arg(&verb)
+                    .arg(name)
+                    .words(self.mode_flag())
+                    .words(WAIVER);
+                lines.push(format!(
+                    "To continue now, and risk taking the last replica of a volume offline:\n  {waiver}{here}"
+                ));
+            }
             if self.request.spec.reboot.is_some()
                 && blocking
                     .iter()

@@ -6,19 +6,19 @@ use ichor_text::{count, printable};
 
 use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
-use crate::plan::{rollout, storage};
+use crate::plan::{gather, rollout, storage};
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
+use crate::ui::format::{Output, escaped};
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::ui::table::Table;
-use crate::view::status;
+use crate::view::{render, status};
 
 impl Operate<'_> {
     /// Asks on a terminal. A script gets only the notes about its rollout.
     pub(super) async fn confirm(&self, io: &mut Io<'_>) -> Result<(), Error> {
         if self.args.yes || !io.is_interactive() {
-            for note in self.notes().await {
+            for note in [self.notes().await, self.risks().await].concat() {
                 io.note(&note);
             }
             return Ok(());
@@ -53,6 +53,8 @@ impl Operate<'_> {
         }
         if self.args.watch || self.args.queue {
             io.out_lines(self.warnings().await);
+        } else {
+            io.out_lines(self.risks().await);
         }
         self.create().await?;
         let dry = self.session.dry_run.suffix();
@@ -99,6 +101,15 @@ impl Operate<'_> {
             ]);
         }
         [table.lines(), self.notes().await].concat()
+    }
+
+    /// The risks of a request for one machine, such as the volumes that go offline.
+    async fn risks(&self) -> Vec<String> {
+        let (Some(_), [machine]) = (&self.request.spec.node, &self.machines[..]) else {
+            return Vec::new();
+        };
+        let plan = Box::pin(gather::plan_for(self.session, machine, Some(&self.request))).await;
+        escaped(render::risk_lines(&plan))
     }
 
     /// Creating an operation does not require access to the TalosCluster, so these reads may fail.

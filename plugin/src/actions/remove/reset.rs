@@ -58,11 +58,13 @@ async fn request(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (session, args, name) = (remove.session, remove.args, remove.name.clone());
+    let mut node = NodeOperation::new(&name, NodeAction::Reset, None);
+    node.machine_ref.uid.clone_from(&machine.metadata.uid);
     let submission = Submission {
         session,
         spec: TalosOperationSpec {
             cluster_ref: machine.spec.cluster_ref.clone(),
-            node: Some(NodeOperation::new(&name, NodeAction::Reset, None)),
+            node: Some(node),
             ..TalosOperationSpec::default()
         },
         machines: std::slice::from_ref(&machine),

@@ -72,6 +72,11 @@ pub struct ImportArgs {
     /// Can be repeated. Defaults to the talenv files beside a talconfig.yaml
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub env_file: Vec<PathBuf>,
+    /// A variable whose value needs no Secret
+    ///
+    /// Can be repeated. By default, only IP addresses, numbers and versions are public
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub public: Vec<String>,
     /// Fail if the patches would change a machine configuration in this directory, such as talhelper's clusterconfig
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub against: Option<PathBuf>,
@@ -83,7 +88,9 @@ pub struct ImportArgs {
     /// Each later patch for the same machines gets the next one
     #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
     pub priority: i32,
-    /// Start the name of every generated object with this text, so that it differs from those of other imports
+    /// A prefix for the name of every generated object
+    ///
+    /// Use it to tell the objects from those of other imports
     #[arg(long, value_name = "NAME", value_parser = parse_prefix)]
     pub prefix: Option<String>,
     /// Print the remaining settings and succeed even if some cannot be imported
@@ -109,6 +116,7 @@ pub fn run(
         machines: &args.machine,
         rename: &args.rename,
         env_files: &args.env_file,
+        public: &args.public,
         against: args.against.as_deref(),
         priority: args.priority,
         prefix: args.prefix.as_deref(),

@@ -238,6 +238,11 @@ impl Check<'_> {
             .collect();
         let limit = waits.iter().find(|wait| **wait == Wait::ZeroLimit);
         obstacles.extend(limit.map(Obstacle::from));
+        let last_replicas = fleet
+            .machines
+            .iter()
+            .filter_map(|m| m.last_replicas.clone());
+        obstacles.extend(last_replicas.map(|problem| Obstacle::from(&Wait::Storage(problem))));
         self.preview.notes.extend(snapshot.storage_warnings());
 
         let unfinished = snapshot.operations.iter().filter(|o| !o.phase().is_over());

@@ -301,7 +301,14 @@ fn an_export_has_only_what_belongs_in_git() {
         fix(world, "--override --start").await;
         track(world);
         world.types("kubectl annotate tm/cp-1 ichor.maesh.dev/allow-delete=true ichor.maesh.dev/skip-reset=true").await;
-        let export = world.run_command("kubectl ichor export").await.stdout;
+        // A controller may have substituted or decrypted a value of the patch.
+        let export = world.run_command("kubectl ichor export").await;
+        assert!(!export.text().contains("4321") && export.stdout.contains("approved: true"));
+        assert!(export.stderr.contains("--include-managed"));
+        let export = world
+            .run_command("kubectl ichor export --include-managed")
+            .await
+            .stdout;
         for absent in [
             "status",
             "uid",
@@ -317,7 +324,7 @@ fn an_export_has_only_what_belongs_in_git() {
         }
         assert!(
             !world
-                .types("kubectl ichor export --only cluster")
+                .types("kubectl ichor export --only cluster --include-managed")
                 .await
                 .contains("TalosMachine")
         );

@@ -123,7 +123,7 @@ fn every_view_of_a_rollout_names_a_driver_that_it_cannot_watch() {
                 .text();
             assert_mentions(
                 &text,
-                &["cannot see whether the volumes of linstor.csi.linbit.com"],
+                &["cannot see whether the replicas of linstor.csi.linbit.com"],
             );
         }
     });

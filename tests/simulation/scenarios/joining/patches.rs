@@ -92,18 +92,34 @@ fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
 }
 
 #[test]
-fn a_new_machine_gets_a_long_value_of_an_unusable_patch_from_another_machine() {
+fn a_join_and_a_replacement_wait_while_a_patch_is_unusable() {
     with_workers(async |world| {
         let long = MARK.repeat(200);
         let store = |text: &str| put_secret(world, "note", "configuration", "patch", text);
-        store(&format!("machine: {{nodeAnnotations: {{note: {long}}}}}"));
+        let valid = format!("machine: {{nodeAnnotations: {{note: {long}}}}}");
+        store(&valid);
         let source = json!({"secretKeyRef": {"name": "note", "key": "patch"}});
         apply(world, "note", json!({"patchFrom": source})).await;
         store("machine: [");
         reports(world, "note", "Unusable").await;
+        let refused = world
+            .run_command(&format!("kubectl ichor replace {WORKER}"))
+            .await;
+        assert!(
+            refused.code != 0 && refused.stderr.contains("note"),
+            "{refused:?}"
+        );
+        assert_eq!(world.calls("Reset"), [""; 0]);
 
         wipe(world).await;
         rejoin(world);
+        assert!(
+            !world
+                .within(10, || world.machine(WORKER).now().configured)
+                .await
+        );
+        crate::scenarios::steps::prints(world, "kubectl ichor why", 4, &["note", "unusable"]).await;
+        store(&valid);
         healthy(world, WORKER).await;
         assert!(world.machine(WORKER).config().contains(&long));
         unpatch(world, "note").await;

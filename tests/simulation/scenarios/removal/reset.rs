@@ -316,3 +316,30 @@ fn platform_configured_machine_is_reset_without_a_reboot() {
         assert!(!node.now().powered);
     });
 }
+
+#[test]
+fn a_machine_that_returns_with_its_keys_after_an_unconfirmed_wipe_is_reported() {
+    removal(1, async |world| {
+        let node = world.machine("worker-1");
+        remove(world, "worker-1");
+        world
+            .until(5, "the reset starts", || {
+                node.now().stage == Stage::Resetting
+            })
+            .await;
+        // The services have stopped, and the wipe is one second away.
+        clock::seconds(11).await;
+        world.cut_power("worker-1").await;
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(
+            world.cluster()["status"]["removals"][0]["outcome"],
+            "NotSeenAgain"
+        );
+        assert!(not_wiped(world).is_empty() && world.why().await.0 == 0);
+        world.restore_power("worker-1").await;
+        assert_mentions(
+            &cluster_is(world, "Healthy", "False", "NotWipedSeenAgain").await,
+            &["worker-1"],
+        );
+    });
+}

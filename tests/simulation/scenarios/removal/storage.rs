@@ -11,7 +11,8 @@ use super::{
     assert_mentions, blocked, changes, machine, managed_again, removal, run_pod, stays, unlocked,
 };
 use crate::api::resources::{
-    CEPH_CLUSTER, DISK_POOL, LONGHORN_REPLICA, LONGHORN_SHARD, LONGHORN_VOLUME, MACHINE, POD,
+    CEPH_CLUSTER, CEPH_POOL, DISK_POOL, LONGHORN_REPLICA, LONGHORN_SHARD, LONGHORN_VOLUME, MACHINE,
+    POD,
 };
 use crate::api::text;
 use crate::cases::procedures::remove;
@@ -206,7 +207,7 @@ fn only_drivers_that_store_data_on_nodes_need_consent() {
     for (driver, verdict, code) in [
         ("nfs.csi.k8s.io", "Safe", 0),
         ("ebs.csi.aws.com", "Safe", 0),
-        ("csi.example.com", "NotChecked", 0),
+        ("csi.example.com", "Lost", 4),
         ("linstor.csi.linbit.com", "Lost", 4),
     ] {
         on_workers(2, async |world| {
@@ -288,6 +289,8 @@ fn a_wipe_waits_until_ceph_can_have_noticed_a_restart() {
             world.api.create(POD, "default", pod(node));
         }
         store(world, CEPH_CLUSTER, json!({}), json!({}));
+        let pool = json!({"failureDomain": "rack", "replicated": {"size": 2}});
+        store(world, CEPH_POOL, pool, json!({}));
         let report = || {
             let status =
                 json!({"status": {"ceph": {"health": "HEALTH_OK", "lastChecked": clock::stamp()}}});

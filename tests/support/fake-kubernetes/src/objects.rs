@@ -68,7 +68,7 @@ pub fn machine(name: &str, role: &str, host: u32) -> Value {
 
 fn adopted(name: &str, role: &str, host: u32, conditions: Value) -> Value {
     let identity = json!({"clusterUID": "uid-demo", "nodeName": name});
-    let status = json!({"identity": identity, "conditions": conditions});
+    let status = json!({"identity": identity, "conditions": conditions, "directories": []});
     let fields = json!({"metadata": {"finalizers": [MACHINE_FINALIZER]}, "status": status});
     patched(machine(name, role, host), fields)
 }

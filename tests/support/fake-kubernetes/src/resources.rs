@@ -56,6 +56,7 @@ resources! {
     DATABASE = "postgresql.cnpg.io/v1" "Cluster" "clusters" true;
     LONGHORN_NODE = "longhorn.io/v1beta2" "Node" "nodes" true;
     LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
+    VIRTUAL_MACHINE = "kubevirt.io/v1" "VirtualMachineInstance" "virtualmachineinstances" true;
     LONGHORN_SHARD = "longhorn.io/v1beta2" "Shard" "shards" true;
 }
 

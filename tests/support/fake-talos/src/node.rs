@@ -112,6 +112,10 @@ pub(super) struct Disk {
     pub(super) config: Option<String>,
     /// The EPHEMERAL partition exists.
     pub(super) ephemeral: bool,
+    /// The system volumes that were created with encryption.
+    pub(super) encrypted: Vec<&'static str>,
+    /// The paths of the workloads' files on EPHEMERAL.
+    pub(super) files: std::collections::BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -227,6 +231,8 @@ impl Node {
                 node_id: plan.configured.then(node_id),
                 config: None,
                 ephemeral: plan.configured,
+                encrypted: Vec::new(),
+                files: std::collections::BTreeSet::new(),
             },
             active: None,
             tried_at: None,
@@ -593,6 +599,8 @@ impl Node {
                 node_id: None,
                 config: None,
                 ephemeral: false,
+                encrypted: Vec::new(),
+                files: std::collections::BTreeSet::new(),
             };
         });
     }

@@ -9,6 +9,7 @@ use ichor_talos::proto::specs::MachineStage;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::encryption::{SYSTEM_VOLUMES, encrypts};
 use super::etcd_service::{Start, State};
 use super::events::{EventBus, phase, sequence, task};
 use super::lock;
@@ -194,6 +195,7 @@ impl Node {
                 sleep(self.timings().phase).await;
                 if (self.role == Role::Worker || self.etcd.is_healthy())
                     && self.waiting_services().is_empty()
+                    && self.opens_system_volumes()
                 {
                     return;
                 }
@@ -223,6 +225,8 @@ impl Node {
         }
         let life = self.update(|inner| {
             inner.host_name = config.as_deref().and_then(super::network::host_name);
+            let is_encrypted = |id: &&str| config.as_ref().is_some_and(|text| encrypts(text, id));
+            inner.disk.encrypted = SYSTEM_VOLUMES.into_iter().filter(is_encrypted).collect();
             inner.disk.config = config;
             inner.disk.node_id = Some(node_id());
             inner.disk.installed = true;
@@ -474,6 +478,7 @@ impl Node {
             }
             if whole || wiped("EPHEMERAL") {
                 inner.disk.ephemeral = false;
+                inner.disk.files.clear();
                 let _ = std::fs::remove_dir_all(self.var());
             }
             inner.start = Start::Join;

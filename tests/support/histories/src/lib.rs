@@ -452,6 +452,7 @@ impl Cluster {
             machines: &[],
             rename: &[],
             env_files: &[],
+            public: &[],
             against: None,
             priority: -100,
             prefix: None,

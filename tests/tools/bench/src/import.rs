@@ -33,6 +33,7 @@ fn cpu_seconds(machines: usize) -> std::result::Result<f64, Box<dyn std::error::
         machines: &[],
         rename: &[],
         env_files: &[],
+        public: &[],
         against: None,
         priority: -100,
         prefix: None,

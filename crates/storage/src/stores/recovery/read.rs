@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Recovery;
 use crate::affinity::{claim_of, names_of, phase_of};
-use crate::drivers::unwatched;
+use crate::drivers::{pinned_to, unwatched};
 use crate::stores::ceph::{self, OSD, host_of};
 use crate::stores::pools::Pools;
 use crate::stores::{
@@ -41,9 +41,11 @@ impl Recovery {
             // A released volume can outlive its storage system.
             claim_of(&volume)
                 .filter(|_| !matches!(phase_of(&volume), Some("Released" | "Available")))?;
-            recovery
-                .warnings
-                .extend(unwatched(&volume).map(|driver| Warning::Unwatched(driver.to_owned())));
+            recovery.warnings.extend(unwatched(&volume));
+            if let Some(node) = pinned_to(&volume) {
+                let offline = recovery.sole_copies.entry(node.to_owned()).or_default();
+                offline.insert(claim_name(&volume));
+            }
             let store = STORES.into_iter().find(|store| store.made(&volume))?;
             Some((store, handle(&volume).to_owned(), claim_name(&volume)))
         };

@@ -486,6 +486,7 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
                     String::new()
                 },
                 partition_index: if located { index } else { 0 },
+                encryption_provider: (located && node.is_encrypted(id)).into(),
                 r#type: VolumeType::Partition.into(),
                 ..specs::VolumeStatus::default()
             },
@@ -519,7 +520,7 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
         }
     }
     let documents = documents(&node.active_config());
-    for document in documents.iter() {
+    for (document, index) in documents.iter().zip(7..) {
         let prefix = match document["kind"].as_str() {
             Some("UserVolumeConfig") => "u-",
             Some("RawVolumeConfig") => "r-",
@@ -527,8 +528,8 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
         };
         let selector = document["provisioning"]["diskSelector"]["match"].as_str();
         // A simulated machine has only this disk.
-        let is_there = document["volumeType"] == "directory"
-            || selector.is_some_and(|text| text.contains("/dev/sda"));
+        let is_directory = document["volumeType"] == "directory";
+        let is_there = is_directory || selector.is_some_and(|text| text.contains("/dev/sda"));
         let (phase, error) = if is_there {
             (VolumePhase::Ready, "")
         } else {
@@ -539,7 +540,18 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
             spec: specs::VolumeStatus {
                 phase: phase.into(),
                 error_message: error.to_owned(),
-                r#type: VolumeType::Partition.into(),
+                location: if is_there && !is_directory {
+                    format!("/dev/sda{index}")
+                } else {
+                    String::new()
+                },
+                encryption_provider: (is_there && document["encryption"].is_object()).into(),
+                r#type: if is_directory {
+                    VolumeType::Directory
+                } else {
+                    VolumeType::Partition
+                }
+                .into(),
                 ..specs::VolumeStatus::default()
             },
         });

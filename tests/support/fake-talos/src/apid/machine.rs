@@ -17,6 +17,7 @@ use super::answers::{
     alarms, apply, check_reset, chunks, etcd_status, forfeit, member, member_list, member_status,
     over, own, services,
 };
+use super::recovery::mounts;
 use super::{Access, Answers, Apid, requests};
 use crate::etcd_service::Start;
 use crate::lock;
@@ -189,6 +190,26 @@ impl MachineService for Apid {
         self.list_directory(request).await
     }
 
+    async fn mounts(&self, request: Request<()>) -> Result<Response<MountsResponse>, Status> {
+        self.call(
+            "Mounts",
+            Access::Read,
+            &request,
+            json!({}),
+            |caller| async move {
+                let stats = mounts(&caller.node).map(|(filesystem, mounted_on)| MountStat {
+                    filesystem,
+                    mounted_on,
+                });
+                let messages = vec![Mounts {
+                    stats: stats.collect(),
+                }];
+                Ok(MountsResponse { messages })
+            },
+        )
+        .await
+    }
+
     async fn etcd_recover(
         &self,
         request: Request<tonic::Streaming<Data>>,
@@ -243,11 +264,15 @@ impl MachineService for Apid {
             &request,
             written,
             |caller| async move {
+                if path == "/proc/mounts" {
+                    let line = |(device, path)| format!("{device} {path} xfs rw 0 0\n");
+                    let lines: Vec<_> = mounts(&caller.node).map(line).collect();
+                    return Ok(chunks(lines.concat().as_bytes()));
+                }
                 let inner = lock(&caller.node.inner);
                 let content = match path.as_str() {
                     "/proc/sys/kernel/random/boot_id" => inner.boot_id.clone(),
                     "/proc/uptime" => format!("{:.2} 0.00", inner.booted.elapsed().as_secs_f64()),
-                    "/proc/mounts" => "/dev/sda5 /var xfs rw 0 0".to_owned(),
                     _ => return super::recovery::read(&caller.node, &path),
                 };
                 Ok(chunks(format!("{content}\n").as_bytes()))

@@ -28,6 +28,17 @@ impl Apid {
                 if is_unreadable || caller.node.disk_is_broken() {
                     return Err(Status::unknown(format!("lstat {root}: input/output error")));
                 }
+                if let Some(files) = caller.node.files_in(&root) {
+                    let entries = [(".".to_owned(), true)].into_iter().chain(files);
+                    let entries = entries.map(|(relative_name, is_dir)| {
+                        Ok(FileInfo {
+                            is_dir,
+                            relative_name,
+                            error: String::new(),
+                        })
+                    });
+                    return Ok(Box::pin(futures::stream::iter(entries)) as Answers<FileInfo>);
+                }
                 let path = caller.node.host_path(&root).filter(|path| path.exists());
                 // An etcd in memory has no files on the host.
                 if path.is_none()
@@ -132,6 +143,17 @@ impl Apid {
         )
         .await
     }
+}
+
+/// The device and the mount point of EPHEMERAL, and of each user volume that has a partition.
+pub(super) fn mounts(node: &Node) -> impl Iterator<Item = (String, String)> + use<> {
+    let volumes = super::cosi::volumes(node).into_iter();
+    let volumes = volumes.filter(|volume| !volume.spec.location.is_empty());
+    let user = volumes.filter_map(|volume| {
+        let path = format!("/var/mnt/{}", volume.id.strip_prefix("u-")?);
+        Some((volume.spec.location, path))
+    });
+    std::iter::once(("/dev/sda5".to_owned(), "/var".to_owned())).chain(user)
 }
 
 /// Reads a file under `/var`.

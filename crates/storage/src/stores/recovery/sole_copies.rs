@@ -1,0 +1,55 @@
+//! Finds the Longhorn volumes that have healthy replicas on only one Node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{Problem, Recovery, Unrecovered};
+use crate::stores::longhorn::is_healthy;
+use crate::stores::text;
+
+impl Recovery {
+    /// `reported` are Longhorn's Nodes, and `hosts` is the number of Nodes that can hold a replica.
+    pub(super) fn add_sole_replicas(
+        &mut self,
+        claims: &[(&str, String)],
+        volumes: &[Value],
+        replicas: &[Value],
+        reported: &[Value],
+        hosts: usize,
+    ) {
+        let disks: BTreeSet<_> = (reported.iter())
+            .filter_map(|host| host["status"]["diskStatus"].as_object())
+            .flat_map(|disks| disks.values().map(|disk| text(disk, "/diskUUID")))
+            .collect();
+        let mut holders = BTreeMap::<_, BTreeSet<_>>::new();
+        for replica in replicas.iter().filter(|replica| is_healthy(replica)) {
+            // Longhorn fails a detached volume's replica only at the next attach, even if its disk is gone.
+            if disks.is_empty() || disks.contains(text(replica, "/spec/diskID")) {
+                let nodes = holders.entry(text(replica, "/spec/volumeName"));
+                nodes.or_default().insert(text(replica, "/spec/nodeID"));
+            }
+        }
+        let unprotected: BTreeSet<_> = (volumes.iter())
+            .filter(|volume| volume["status"]["state"] == "detached")
+            .filter(|volume| volume["spec"]["numberOfReplicas"].as_u64() > Some(1) && hosts > 1)
+            .map(|volume| text(volume, "/metadata/name"))
+            .collect();
+        for (handle, claim) in claims {
+            let nodes = holders.get(handle).filter(|nodes| nodes.len() == 1);
+            let Some(node) = nodes.and_then(BTreeSet::first).map(ToString::to_string) else {
+                continue;
+            };
+            if unprotected.contains(handle) {
+                let cause = format!(
+                    "Longhorn volume {handle} has its last healthy replica on {node} (claim {claim}). Attach the volume, so that Longhorn rebuilds it"
+                );
+                let problem = Problem::new(Unrecovered::Degraded, Some(claim), cause);
+                self.last_replicas.entry(node).or_default().push(problem);
+            } else {
+                let offline = self.sole_copies.entry(node).or_default();
+                offline.insert(claim.clone());
+            }
+        }
+    }
+}
