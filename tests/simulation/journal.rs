@@ -15,13 +15,20 @@ thread_local! {
     static STEPS: RefCell<DefaultHasher> = RefCell::default();
 }
 
-/// Adds a line to the record that a failure prints.
-pub fn note(line: impl Display) {
+/// Replaces the parts of `line` that the seed does not decide.
+fn repeatable(line: &str) -> String {
     // age adds a header of random length to each backup, and cannot be seeded.
     static SIZE: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r#"size"?: \d{4}\b|\b1\.\d ?KiB"#).unwrap());
-    let (seconds, line) = (clock::elapsed().as_secs(), line.to_string());
-    let line = SIZE.replace_all(&line, "SIZE");
+    // A temporary file gets another name if a concurrent test has drawn the same one.
+    static FILE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"/\.tmp\w{6}").unwrap());
+    FILE.replace_all(&SIZE.replace_all(line, "SIZE"), "/TEMPORARY")
+        .into_owned()
+}
+
+/// Adds a line to the record that a failure prints.
+pub fn note(line: impl Display) {
+    let (seconds, line) = (clock::elapsed().as_secs(), repeatable(&line.to_string()));
     tracing::info!("{line}");
     TEXT.with_borrow_mut(|text| writeln!(text, "{:4}:{:02} {line}", seconds / 60, seconds % 60))
         .unwrap();
@@ -51,4 +58,15 @@ pub fn save(test: &str) {
     std::fs::create_dir_all(&directory)
         .and_then(|()| std::fs::write(&path, text))
         .unwrap_or_else(|error| panic!("cannot write the journal {}: {error}", path.display()));
+}
+
+#[test]
+fn a_temporary_name_that_is_taken_does_not_change_the_journal() {
+    let files = [0; 2].map(|seed| {
+        fastrand::seed(seed);
+        tempfile::NamedTempFile::new().unwrap()
+    });
+    let [first, second] = (files.each_ref()).map(|file| format!("-f {}", file.path().display()));
+    assert_ne!(first, second);
+    assert_eq!(repeatable(&first), repeatable(&second));
 }
