@@ -7,6 +7,7 @@ mod chart;
 mod cilium;
 mod clients;
 mod configuration;
+mod data;
 mod forms;
 mod import;
 mod judge;

@@ -88,6 +88,7 @@ fn talos_name(ours: &str) -> String {
         "VolumeType" => definitions("enums.BlockVolumeType"),
         "EncryptionProvider" => definitions("enums.BlockEncryptionProviderType"),
         "VolumeStatus" => definitions("block.VolumeStatusSpec"),
+        "DiscoveredVolume" => definitions("block.DiscoveredVolumeSpec"),
         "SystemDisk" => definitions("block.SystemDiskSpec"),
         "Service" => definitions("v1alpha1.ServiceSpec"),
         "SecurityState" => definitions("runtime.SecurityStateSpec"),

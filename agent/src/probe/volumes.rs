@@ -4,6 +4,7 @@ use ichor_api::volume::{WipeCause, WipedVolume};
 use ichor_api::{TalosMachine, TalosMachineStatus};
 use ichor_k8s::DirectReader;
 use ichor_machine_config::data::{Data, Use, Volume};
+use ichor_storage::User;
 use ichor_talos::proto::specs::VolumePhase;
 use ichor_talos::{CallError, TalosClient};
 use serde_json::Value;
@@ -26,7 +27,7 @@ pub fn invalidate(before: &TalosMachine, status: &mut TalosMachineStatus) {
     }
 }
 
-/// The ready volumes of `machine`, and the directories that its Node uses.
+/// The volumes of `machine`, and the directories that its Node uses.
 pub async fn data(
     talos: &TalosClient,
     kubernetes: Option<&kube::Client>,
@@ -46,25 +47,43 @@ pub async fn data(
             .filter(|used| used.is_active);
         let uses = active.map(|used| Use {
             user: used.to_string(),
+            covers_volumes: used.user == User::Pod,
             path: used.path,
         });
         Ok(uses.collect())
     };
-    let (volumes, uses) = tokio::join!(talos.volume_statuses(), uses);
-    let ready = volumes?
+    let (volumes, uses) = tokio::join!(existing(talos), uses);
+    Ok(Data {
+        active: active.to_owned(),
+        volumes: volumes?,
+        uses,
+    })
+}
+
+/// The ready volumes, and the partitions that Talos would use for a volume with their label.
+async fn existing(talos: &TalosClient) -> Result<Vec<Volume>, CallError> {
+    let (declared, found) = tokio::try_join!(talos.volume_statuses(), talos.discovered_volumes())?;
+    let ready = declared
         .into_iter()
         .filter(|v| v.phase == VolumePhase::Ready);
-    let volumes = ready.map(|volume| Volume {
+    let ready = ready.map(|volume| Volume {
         id: volume.id,
         device: volume.location,
         is_encrypted: volume.is_encrypted,
+        is_ready: true,
     });
-    let (active, volumes) = (active.to_owned(), volumes.collect());
-    Ok(Data {
-        active,
-        volumes,
-        uses,
-    })
+    let mut all: Vec<_> = ready.collect();
+    for partition in found {
+        if all.iter().all(|v| v.id != partition.partition_label) {
+            all.push(Volume {
+                id: partition.partition_label,
+                device: partition.dev_path,
+                is_encrypted: partition.name == "luks",
+                is_ready: false,
+            });
+        }
+    }
+    Ok(all)
 }
 
 pub async fn read(talos: &TalosClient) -> Result<Vec<WipedVolume>, SystemError> {

@@ -259,17 +259,23 @@ pub fn is_from_git(object: &impl Resource<DynamicType = ()>) -> bool {
     ichor_gitops::tracking::Subject::of(object).is_marked()
 }
 
-/// Advice to merge `spec` into a TalosMachine, as `text` describes. A sync would revert a direct edit.
-pub(crate) fn edit(machine: &TalosMachine, text: &str, spec: &Value, here: &str) -> Advice {
-    let name = name_of(&machine.metadata);
-    if is_from_git(machine) {
+/// Advice to merge `spec` into `object`, as `text` describes. A sync would revert a direct edit.
+pub(crate) fn edit(
+    (kind, object): (&str, &impl Resource<DynamicType = ()>),
+    text: &str,
+    spec: &Value,
+    here: &str,
+) -> Advice {
+    let name = name_of(object.meta());
+    if is_from_git(object) {
         return Advice::run(
             format!("{text} in Git. To find the file:"),
-            ichor("where", name),
+            ichor("where", &format!("{kind}/{name}")),
             here,
         );
     }
-    let patch = Command::new("kubectl patch tm")
+    let patch = Command::new("kubectl patch")
+        .arg(kind)
         .arg(name)
         .merge_patch(&json!({"spec": spec}));
     Advice::run(format!("{text}:"), patch, here)

@@ -47,7 +47,12 @@ pub fn cut_off_control_plane<'a>(group: &Group<'a>) -> Option<&'a TalosMachine> 
 pub fn new_address(machine: &TalosMachine, here: &str) -> Option<Advice> {
     let (name, address) = (name_of(&machine.metadata), machine.found_at()?);
     let text = format!("Restore the address of {name}, or set spec.address to {address}");
-    Some(edit(machine, &text, &json!({"address": address}), here))
+    Some(edit(
+        ("tm", machine),
+        &text,
+        &json!({"address": address}),
+        here,
+    ))
 }
 
 /// What to do about a machine that is cut off.

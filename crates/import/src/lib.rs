@@ -208,6 +208,15 @@ pub fn convert<'a>(
             ichor_text::abridged(&presumed, 10)
         ));
     }
+    for name in options.public {
+        let cause = match project.variables.substituted.get(name) {
+            None => "no setting uses that variable",
+            Some(true) => "the variable's name or its encrypted file marks the value as secret",
+            Some(false) => continue,
+        };
+        let warning = format!("--public {name} has no effect, because {cause}");
+        project.warnings.insert(warning);
+    }
     if inventory.is_some() {
         project.unmanaged.remove(manifests::KUBERNETES_IMAGES);
     }

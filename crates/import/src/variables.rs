@@ -21,6 +21,8 @@ pub struct Variables {
     pub public: BTreeSet<String>,
     /// The variables that count as secret only because nothing shows that they are public.
     pub presumed_secret: BTreeSet<String>,
+    /// The variables that were substituted, each with whether its name or its file makes it secret.
+    pub substituted: BTreeMap<String, bool>,
 }
 
 fn split_name(text: &str) -> (&str, &str) {
@@ -143,6 +145,7 @@ impl Variables {
             || ["SECRET", "TOKEN", "PASS", "KEY"]
                 .iter()
                 .any(|word| upper.contains(word));
+        self.substituted.insert(name.to_owned(), is_secret);
         let is_presumed = !is_secret && !self.public.contains(name) && !is_harmless(&value);
         self.presumed_secret
             .extend(is_presumed.then(|| name.to_owned()));

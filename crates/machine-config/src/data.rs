@@ -27,7 +27,7 @@ const MOUNTED: usize = 3;
 pub struct Data {
     /// The configuration that the machine runs, without staged changes.
     pub active: String,
-    /// The volumes that Talos reports as ready.
+    /// The volumes that exist on the machine.
     pub volumes: Vec<Volume>,
     /// The directories in use, or why they are unknown.
     pub uses: Result<Vec<Use>, String>,
@@ -40,8 +40,10 @@ pub struct Volume {
     pub id: String,
     /// Such as `/dev/sda5`. Empty for a directory.
     pub device: String,
-    /// Whether Talos has opened the volume with a key.
+    /// Whether the volume needs a key.
     pub is_encrypted: bool,
+    /// Whether Talos uses the volume. The partition of a removed volume stays on the disk.
+    pub is_ready: bool,
 }
 
 /// A directory that has to stay mounted.
@@ -51,6 +53,29 @@ pub struct Use {
     pub path: String,
     /// Such as "claim default/db".
     pub user: String,
+    /// Whether a mount of all of `/var/mnt` counts as a use of each volume there. That holds for a
+    /// workload that can write, but not for a reader or for a daemon that runs on every Node.
+    pub covers_volumes: bool,
+}
+
+impl Data {
+    /// The directories in use, each with its user.
+    pub(crate) fn used_paths(&self) -> Result<Vec<(String, &str)>, &str> {
+        let mounted = self.volumes.iter().filter(|volume| volume.is_ready);
+        let mounted = mounted.filter_map(|volume| {
+            let mut kinds = KINDS[..MOUNTED].iter();
+            kinds.find_map(|(_, prefix)| volume.id.strip_prefix(prefix))
+        });
+        let mut all = Vec::new();
+        for used in self.uses.as_ref().map_err(String::as_str)? {
+            all.push((used.path.clone(), used.user.as_str()));
+            if used.covers_volumes && Path::new(&used.path) == Path::new("/var/mnt") {
+                let each = mounted.clone().map(|name| format!("/var/mnt/{name}"));
+                all.extend(each.map(|path| (path, used.user.as_str())));
+            }
+        }
+        Ok(all)
+    }
 }
 
 /// Whether a change of `entry` can unmount, encrypt or decrypt a volume.
@@ -74,6 +99,23 @@ pub fn removal_note(entry: &Entry) -> Option<String> {
     Some(format!(
         "unmounts {subject}, and waits while a claim, a pod or a Longhorn disk is there"
     ))
+}
+
+/// What a preview says about the guarded path `guard`.
+pub fn consent_note(guard: &str) -> String {
+    if guard == SYSTEM_ENCRYPTION || guard.ends_with("VolumeConfig.encryption") {
+        return format!(
+            "new keys need {guard} in spec.allow, and a reboot; no consent encrypts or decrypts an existing volume"
+        );
+    }
+    format!("to change it, add {guard} to spec.allow")
+}
+
+/// Whether `entry` can hold the keys of the volume `id`.
+pub(crate) fn has_keys_of(entry: &Entry, id: &str) -> bool {
+    let (kind, name) = document_of(id);
+    (entry.map == kind && entry.key == name)
+        || (kind == "VolumeConfig" && is_within(&entry.map, SYSTEM_ENCRYPTION))
 }
 
 /// The ID that Talos gives to the volume of the document `kind`.

@@ -427,9 +427,10 @@ fn decide<'e>(
     let (steps, mut held) = run(wanted);
     let of_groups = [network::holds, data::holds].map(|holds| holds(store.context, config, &steps));
     let risk_data: Vec<_> = of_groups[1].iter().map(|(entry, _)| *entry).collect();
-    for (entry, why) in of_groups.into_iter().flatten() {
-        let old = recorded.get(entry).copied();
-        held.push(held_change(entry, old, wanted.get(entry), &why));
+    let unbootable = data::unbootable(store.context, config, &steps);
+    for (entry, why) in of_groups.iter().flatten().chain(&unbootable) {
+        let old = recorded.get(*entry).copied();
+        held.push(held_change(entry, old, wanted.get(*entry), why));
     }
     if held.is_empty() {
         return (steps, held);
@@ -458,6 +459,9 @@ fn decide<'e>(
             rest.remove(&entry);
             rest.extend(running.map(|value| (entry, value)));
         }
+    }
+    for (entry, _) in unbootable {
+        withhold(&mut rest, entry, recorded, crate::boot::last_working);
     }
     let mut steps = run(&rest).0;
     // A change whose call was lost is already recorded, and must not be sent again.

@@ -31,6 +31,8 @@ pub enum Evacuation {
     CephMonitors,
     /// A pool of Ceph needs more hosts than would remain.
     CephHosts,
+    /// The data of this CSI driver may be outside the cluster, which the user can declare.
+    UnknownDriver(String),
     /// The storage system has no disk on another Node.
     Nowhere,
 }

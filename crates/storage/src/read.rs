@@ -7,6 +7,7 @@ use ichor_api::TalosCluster;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::storage::DriverMode;
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
+use ichor_rules::evacuation::Evacuation;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::ResourceExt as _;
 use serde_json::Value;
@@ -110,9 +111,7 @@ impl Reads<'_> {
         let name = format!("{namespace}/{claim}");
         let is_here = only_on(volume, here)
             || (is_anywhere(volume) && use_of(self.pods_in(namespace).await?, claim, here).1);
-        let hint = driver(volume).map_or(String::new(), |driver| {
-            format!(". If that is outside the cluster, add \"{driver}: External\" to spec.storage.drivers")
-        });
+        let declaration = driver(volume).map(|name| Evacuation::UnknownDriver(name.to_owned()));
         let driver = driver(volume).unwrap_or("this volume type");
         let answer = |verdict, message: &str| Assessment::new(&name, verdict, message);
         let mode = self.cluster.and_then(|cluster| cluster.driver(driver));
@@ -131,10 +130,11 @@ impl Reads<'_> {
                 Answer::Lost,
                 &format!("{driver} stores data on Nodes, and Ichor cannot locate the replicas"),
             ),
-            (Location::Unknown, None) => answer(
-                Answer::Lost,
-                &format!("Ichor does not know where {driver} stores data{hint}"),
-            ),
+            (Location::Unknown, None) => {
+                declaration.into_iter().for_each(|way| self.seen.offer(way));
+                let cause = format!("Ichor does not know where {driver} stores data");
+                answer(Answer::Lost, &cause)
+            }
             (Location::Local, None) => answer(
                 Answer::NotChecked,
                 "a local volume that names no existing Node",

@@ -651,6 +651,13 @@ impl TalosClient {
             .collect()
     }
 
+    /// The node's disks and partitions, including those that its configuration does not declare.
+    pub async fn discovered_volumes(&self) -> Result<Vec<specs::DiscoveredVolume>, CallError> {
+        let kind = "DiscoveredVolumes.block.talos.dev";
+        let all = self.list("runtime", kind).await?.into_iter();
+        all.map(|found| self.decode(kind, Some(found))).collect()
+    }
+
     /// The platform, and whether it supplies a configuration after the machine is wiped.
     pub async fn platform(&self) -> Result<Platform, CallError> {
         self.platform_of(&self.version().await?).await

@@ -40,7 +40,7 @@ pub async fn confirmed(
         machine = probed.unwrap_or(machine);
     }
     if machine.maintenance().is_some() {
-        Box::pin(warn_of_firewall(session, &machine, io)).await;
+        Box::pin(warn_of_patches(session, &machine, io)).await;
     }
     let status = machine.status.as_ref();
     let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
@@ -88,14 +88,23 @@ pub async fn confirmed(
     )))
 }
 
-/// Rules that list single addresses exclude every new machine.
-async fn warn_of_firewall(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) {
+/// An unusable patch stops the join, and rules that list single addresses exclude every new machine.
+async fn warn_of_patches(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) {
     let (Ok(patches), Ok(all)) = tokio::join!(
         super::patch::parsed_patches(session),
         resources::machines(session, Some(&session.namespace), None)
     ) else {
         return;
     };
+    for parsed in patches.iter().filter(|parsed| parsed.reaches(machine)) {
+        if let Some(problem) = findings::patch::problem(&parsed.patch) {
+            let (name, cause) = (
+                resources::name_of(&parsed.patch.metadata),
+                printable(&problem.message),
+            );
+            io.note(&format!("Warning: the join waits until TalosConfigPatch {name} is corrected or deleted: {cause}"));
+        }
+    }
     for warning in crate::plan::firewall::exclusions(machine, &patches, &all) {
         io.note(&format!("Warning: {}. Add the address to the patch with the NetworkRuleConfig before the machine joins.", printable(&warning)));
     }

@@ -238,7 +238,7 @@ impl Target<'_> {
         );
         let allowed = &proposed.patch.spec.allow;
         let guards = preview.guards.iter().filter(|g| !allowed.contains(g));
-        notes.extend(guards.map(|guard| format!("to change it, add {guard} to spec.allow")));
+        notes.extend(guards.map(|guard| data::consent_note(guard)));
         notes.extend(preview.untested.iter().map(|&note| note.to_owned()));
         if preview.has_jumbo_frames {
             let consent = "refused without mtu in spec.allow, if this raises the MTU for the machine's address";

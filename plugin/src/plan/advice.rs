@@ -68,8 +68,11 @@ async fn advise(
         ))
         .await
     {
-        return advice::of(matter, group, format)
-            .after_evacuations(&seen.evacuations, &format.given);
+        return advice::of(matter, group, format).after_evacuations(
+            &seen.evacuations,
+            group.cluster,
+            &format.given,
+        );
     }
     let is_draining = (matches!(matter.subject, Subject::Machine(_))
         || blocking_pod(matter).is_some())

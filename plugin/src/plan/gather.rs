@@ -272,7 +272,8 @@ pub async fn plan_in(
     } else {
         &[]
     };
-    let next = next.map(|next| next.after_evacuations(evacuations, &session.given));
+    let next =
+        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
     let staged = groups.first().filter(|_| reboot);
     let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));

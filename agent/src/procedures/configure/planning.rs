@@ -209,7 +209,7 @@ impl Planner<'_> {
     /// The facts for a change of volumes or mounts, if there is one.
     async fn data(&self, talos: &TalosClient, active: &str) -> Result<Option<Data>, CallError> {
         let changes = ichor_machine_config::changes(self.wanted, self.recorded);
-        let open = self.recorded.iter().filter(|entry| entry.is_open());
+        let open = self.recorded.iter().filter(|entry| entry.is_on_its_way());
         let open = open.map(ichor_machine_config::Entry::of);
         let mut entries = changes.into_iter().map(|(entry, _)| entry).chain(open);
         if !entries.any(|entry| data::is_part(&entry)) {

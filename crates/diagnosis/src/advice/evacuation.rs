@@ -1,16 +1,25 @@
 //! Advice for moving the data that blocks a wipe.
 
+use ichor_api::TalosCluster;
+use ichor_api::storage::DriverMode;
 use ichor_rules::evacuation::Evacuation;
+use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::Advice;
+use super::{Advice, edit};
 use crate::Given;
+use crate::objects::namespace_of;
 
 impl Advice {
     /// Puts the ways to move the data before this advice, which accepts its loss.
     #[must_use]
-    pub fn after_evacuations(self, evacuations: &[Evacuation], given: &Given) -> Self {
+    pub fn after_evacuations(
+        self,
+        evacuations: &[Evacuation],
+        cluster: Option<&TalosCluster>,
+        given: &Given,
+    ) -> Self {
         let (mut steps, mut reverses) = (Vec::new(), Vec::new());
         for evacuation in evacuations {
             match evacuation {
@@ -61,6 +70,15 @@ impl Advice {
                 Evacuation::CephHosts => steps.push(Self::note(
                     "To keep the redundancy of Ceph's pools, first add a Node with an OSD.",
                 )),
+                Evacuation::UnknownDriver(driver) => steps.extend(cluster.map(|cluster| {
+                    let text = format!(
+                        "If that driver stores data outside the cluster, add \"{}: External\" to spec.storage.drivers",
+                        printable(driver)
+                    );
+                    let spec = json!({"storage": {"drivers": {driver: DriverMode::External}}});
+                    let here = given.at(namespace_of(&cluster.metadata));
+                    edit(("tcl", cluster), &text, &spec, &here).risky()
+                })),
                 Evacuation::Nowhere => steps.push(Self::note(
                     "No other Node can take the data. Add a Node with a disk, or change the layout so that the data spans several Nodes.",
                 )),

@@ -15,7 +15,7 @@ use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
-use super::patch::undo_patch;
+use super::patch::{held_for_data, undo_patch};
 use super::{
     AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, inspect, is_ready, talosctl,
 };
@@ -349,7 +349,7 @@ Some(Ready::IdentityMismatch) => self.run(
             {
                 Advice::note("The machine keeps the ExtensionServiceConfig until you remove its extension.")
             }
-            Some(ConfigurationReason::Refused) if let Some(advice) = self.held_for_data(machine) => advice,
+            Some(ConfigurationReason::Refused) if let Some(advice) = held_for_data(machine, machine.held_changes().first(), &self.here) => advice,
             Some(ConfigurationReason::Refused) if let Some(patch) = self.guarded_patch(machine) => {
                 let (text, command) = super::correct_patch(patch);
                 self.run(text, command).or([super::patch::consent(patch, &self.here)])
@@ -366,24 +366,6 @@ Some(ConfigurationReason::Waiting) => {
             None => self.configuration_gate(machine, reason),
             _ => Advice::note(AUTOMATIC),
         }
-    }
-
-    /// Advice for a change that is held because of the machine's data.
-    fn held_for_data(&self, machine: &TalosMachine) -> Option<Advice> {
-        let keep = "To keep the volume as it is, restore its settings in a patch.";
-        Some(match machine.held_changes().first()?.reason {
-            HeldReason::InUse => {
-                Advice::note(format!("Move or delete what uses the volume. {keep}"))
-            }
-            HeldReason::NeedsWipe => Advice::note(keep),
-            HeldReason::NeedsReinstall => {
-                let text =
-                    format!("{keep} To wipe the machine, and install it with the new settings:");
-                self.run(text, ichor("replace", name_of(&machine.metadata)))
-                    .risky()
-            }
-            _ => return None,
-        })
     }
 
     /// A patch whose change needs a correction, or consent in `spec.allow`.

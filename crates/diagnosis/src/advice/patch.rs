@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::PatchState;
+use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::boot::{reboot_command, staged_damage};
 use ichor_text::shell::Command;
@@ -16,6 +17,10 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
     let name = name_of(&patch.metadata);
     let parsed = current.and_then(|ready| PatchReason::parse(&ready.reason));
     let edit = Command::new("kubectl ichor config update-patch").arg(name);
+    let about_data = |machine: &TalosMachine| {
+        let mut held = machine.held_changes().iter();
+        held_for_data(machine, held.find(|change| change.patch == name), here)
+    };
     let advice = match parsed {
         Some(PatchReason::Applied) => None,
         _ if current.is_none() => Some((
@@ -48,6 +53,9 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
         Some(PatchReason::Pending) if all.iter().any(crate::findings::patch::awaits_schedule) => {
             return Some(super::start(&format!("tcp/{name}"), here));
         }
+        Some(PatchReason::Refused) if let Some(advice) = all.iter().find_map(about_data) => {
+            return Some(advice);
+        }
         Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
         _ => Some((
             "To check whether other work blocks the rollout:",
@@ -55,6 +63,24 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
         )),
     };
     advice.map(|(text, command)| Advice::run(text, command, here))
+}
+
+/// Advice for `change`, if `machine` does not receive the change because of its data.
+pub(super) fn held_for_data(
+    machine: &TalosMachine,
+    change: Option<&HeldChange>,
+    here: &str,
+) -> Option<Advice> {
+    let keep = "To keep the volume as it is, restore its settings in a patch.";
+    Some(match change?.reason {
+        HeldReason::InUse => Advice::note(format!("Move or delete what uses the volume. {keep}")),
+        HeldReason::NeedsWipe => Advice::note(keep),
+        HeldReason::NeedsReinstall => {
+            let text = format!("{keep} To wipe the machine, and install it with the new settings:");
+            Advice::run(text, ichor("replace", name_of(&machine.metadata)), here).risky()
+        }
+        _ => return None,
+    })
 }
 
 /// How to add a name to `spec.allow`, which `update-patch` does not edit.

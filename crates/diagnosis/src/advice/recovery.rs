@@ -49,7 +49,7 @@ impl Advisor<'_> {
                 record.node_name
             );
             return edit(
-                machine,
+                ("tm", machine),
                 &text,
                 &json!({"nodeName": renamed.name}),
                 &self.here,

@@ -251,3 +251,29 @@ fn a_substituted_value_is_secret_unless_it_is_harmless_or_declared_public() {
         );
     }
 }
+
+#[test]
+fn a_public_name_without_effect_is_reported() {
+    let text = "machine: {sysctls: {a: '${SSH_KEY}', b: '${ZONE}'}}";
+    let files = Files::new(&[("p.yaml", text), ("env", "SSH_KEY=hunter2\nZONE=north")]);
+    let options = Options {
+        files: &[files.path("p.yaml")],
+        env_files: &[files.path("env")],
+        public: &["SSH_KEY", "ZONE", "ZOEN"].map(str::to_owned),
+        ..options()
+    };
+    let outcome = run(options, "");
+    assert!(
+        !json!(outcome.manifests().patches)
+            .to_string()
+            .contains("hunter2")
+    );
+    for (start, is_reported) in [
+        ("SSH_KEY has no effect, because the variable's name", true),
+        ("ZOEN has no effect, because no setting", true),
+        ("ZONE", false),
+    ] {
+        let is_there = outcome.messages.contains(&format!("--public {start}"));
+        assert_eq!(is_there, is_reported, "{}", outcome.messages);
+    }
+}

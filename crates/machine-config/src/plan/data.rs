@@ -2,15 +2,17 @@
 
 use std::path::Path;
 
+use ichor_api::machine::EntryState;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 
 use super::holds::Held;
 use super::{Context, Steps};
-use crate::Entry;
 use crate::config::Config;
 use crate::data::{self, Data, Volume, document_of, keys, kubelet_source, volume_at};
 use crate::network::Check;
+use crate::risk::table::VOLUME_ENCRYPTION;
+use crate::{Entry, on_record, risk};
 
 /// The most users that a message names.
 const NAMED: usize = 5;
@@ -65,6 +67,32 @@ pub(super) fn holds<'e>(
     held
 }
 
+/// The staged entries with which the next boot could not open a volume. They must be taken back.
+pub(super) fn unbootable<'e>(
+    context: &Context<'_>,
+    config: &Config,
+    steps: &Steps<'e>,
+) -> Vec<(&'e Entry, Held)> {
+    let staged = steps.iter().filter(|(_, step)| {
+        let mut record = step.record.iter();
+        step.change.is_none() && record.any(|kept| kept.previous.is_some())
+    });
+    let each = staged.filter_map(|(entry, _)| {
+        let volumes = context.data?.volumes.iter();
+        let mut affected = volumes.filter(|v| v.is_ready && data::has_keys_of(entry, &v.id));
+        let why = affected.find_map(|v| mismatch(context, v, &keys(config, &v.id)?))?;
+        Some((*entry, why))
+    });
+    each.collect()
+}
+
+/// Whether the change at `paths` gives new keys to an open volume. Talos enrolls them at the next boot.
+pub(super) fn changes_keys(context: &Context<'_>, entry: &Entry, paths: &[String]) -> bool {
+    let mut volumes = context.data.iter().flat_map(|data| &data.volumes);
+    volumes.any(|v| v.is_ready && v.is_encrypted && data::has_keys_of(entry, &v.id))
+        && paths.iter().any(|p| risk::covers(VOLUME_ENCRYPTION, p))
+}
+
 /// Why Talos could not open `volume` after the change from `old` to `new`.
 fn unopened(
     context: &Context<'_>,
@@ -73,23 +101,33 @@ fn unopened(
     new: &Config,
     is_return: bool,
 ) -> Option<Held> {
-    let (old, new) = (keys(old, &volume.id)?, keys(new, &volume.id)?);
-    if volume.device.is_empty() || old == new {
+    let (old, new) = (keys(old, &volume.id), keys(new, &volume.id)?);
+    if old.as_ref() == Some(&new) {
+        return None;
+    }
+    if let Some(why) = mismatch(context, volume, &new) {
+        return Some(why);
+    }
+    // Talos enrolls a new key only after another key has opened the volume.
+    let active = Config::parse(&context.data?.active);
+    let enrolled = active.and_then(|active| keys(&active, &volume.id));
+    let enrolled = enrolled.or(old).filter(|_| volume.is_ready && !is_return)?;
+    let kept = enrolled.iter().filter(|key| new.contains(key)).count();
+    // A live change copies staged keys into the active configuration, but enrolls none of them.
+    let is_unsure = on_record(context.machine).iter().any(|recorded| {
+        recorded.state == EntryState::Staged && data::has_keys_of(&Entry::of(recorded), &volume.id)
+    });
+    let needed = if is_unsure { enrolled.len() } else { 1 };
+    (volume.is_encrypted && kept < needed.min(enrolled.len()))
+        .then(|| Held::NoCommonKey(document_of(&volume.id).1.to_owned()))
+}
+
+/// Why `volume` cannot have `keys`: it is encrypted and they are empty, or the other way around.
+fn mismatch(context: &Context<'_>, volume: &Volume, keys: &[serde_json::Value]) -> Option<Held> {
+    if volume.device.is_empty() || volume.is_encrypted != keys.is_empty() {
         return None;
     }
     let (kind, name) = document_of(&volume.id);
-    if volume.is_encrypted != new.is_empty() {
-        // Talos enrolls a new key only after another key has opened the volume.
-        let active = Config::parse(&context.data?.active);
-        let enrolled = active
-            .and_then(|active| keys(&active, &volume.id))
-            .unwrap_or(old);
-        let keeps_key = is_return
-            || enrolled.is_empty()
-            || new.is_empty()
-            || new.iter().any(|key| enrolled.contains(key));
-        return (!keeps_key).then(|| Held::NoCommonKey(name.to_owned()));
-    }
     let verb = if volume.is_encrypted {
         "decrypt"
     } else {
@@ -103,7 +141,12 @@ fn unopened(
         .words("wipe disk")
         .arg(volume.device.trim_start_matches("/dev/"))
         .words("--drop-partition");
-    Some(Held::NeedsWipe(verb, name.to_owned(), wipe.to_string()))
+    let held = if volume.is_ready {
+        Held::NeedsWipe
+    } else {
+        Held::PartitionRemains
+    };
+    Some(held(verb, name.to_owned(), wipe.to_string()))
 }
 
 /// Why the change of `entry` from `old` to `new` must wait, unless `last` mounts the same again.
@@ -114,29 +157,29 @@ fn unmounted(
     entry: &Entry,
     is_return: bool,
 ) -> Option<Held> {
-    let is_ready = |id: &str| data.volumes.iter().any(|volume| volume.id == id);
+    let is_ready = |id: &str| data.volumes.iter().any(|v| v.is_ready && v.id == id);
     let loses_volume = |path: &str| {
         let before = volume_at(old, path, is_ready)?;
         let differs = |config| volume_at(config, path, |_| true).as_ref() != Some(&before);
         (differs(new) && differs(last)).then_some(before.0)
     };
-    let uses = match &data.uses {
+    let uses = match data.used_paths() {
         Ok(uses) => uses,
         Err(cause) => {
             let may_unmount = old.get(entry).is_some() && data::removal_note(entry).is_some();
-            return (may_unmount && !is_return).then(|| Held::UsesUnknown(cause.clone()));
+            return (may_unmount && !is_return).then(|| Held::UsesUnknown(cause.to_owned()));
         }
     };
     let users = |loses: &dyn Fn(&str) -> bool| {
         let mut names: Vec<_> = uses
             .iter()
-            .filter(|u| loses(&u.path))
-            .map(|u| u.user.as_str())
+            .filter(|(path, _)| loses(path))
+            .map(|(_, user)| *user)
             .collect();
         names.dedup();
         names.first().map(|_| abridged(&names, NAMED))
     };
-    if let Some(point) = uses.iter().find_map(|used| loses_volume(&used.path)) {
+    if let Some(point) = uses.iter().find_map(|(path, _)| loses_volume(path)) {
         let users = users(&|path| loses_volume(path).as_ref() == Some(&point))?;
         return Some(Held::VolumeInUse(point, users));
     }

@@ -46,7 +46,11 @@ pub(super) enum Held {
     )]
     NeedsWipe(&'static str, String, String),
     #[error(
-        "none of the new keys opens the volume {0}. Keep one current key until the machine has rebooted with the new ones"
+        "Talos cannot {0} the partition that an earlier volume {1} has left. To erase that partition, so that Talos creates a new one, run `{2}`"
+    )]
+    PartitionRemains(&'static str, String, String),
+    #[error(
+        "none of the new keys is known to open the volume {0}. Keep the current keys until the machine has rebooted with the new ones"
     )]
     NoCommonKey(String),
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
@@ -108,7 +112,7 @@ impl Held {
             | Self::MountInUse(_)
             | Self::UsesUnknown(_) => HeldReason::InUse,
             Self::NeedsReinstall(..) => HeldReason::NeedsReinstall,
-            Self::NeedsWipe(..) => HeldReason::NeedsWipe,
+            Self::NeedsWipe(..) | Self::PartitionRemains(..) => HeldReason::NeedsWipe,
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
             Self::NeedsFile => HeldReason::NeedsFile,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,

@@ -196,8 +196,11 @@ impl<'p> Planner<'p> {
                 step.original = own.original.get().cloned();
             }
             let risk = risk::of_paths(&paths, self.store.context.talos_version);
-            if previous.is_none() && (risk.class == Class::Reboot || self.reloads_module(&own, old))
-            {
+            let needs_boot = risk.class == Class::Reboot
+                || self.reloads_module(&own, old)
+                || (own.target.value.is_some()
+                    && super::data::changes_keys(self.store.context, entry, &paths));
+            if previous.is_none() && needs_boot {
                 let patch = old.map_or(&new.patch, |old| &old.patch);
                 previous = Some(slot.previous(
                     &own.original,

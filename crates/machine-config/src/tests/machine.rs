@@ -88,6 +88,7 @@ pub struct Machine {
     /// What the plans have asked of the Node.
     pub node: Vec<crate::NodeChanges>,
     pub surroundings: Option<crate::network::Surroundings>,
+    pub data: Option<crate::data::Data>,
     boots: usize,
 }
 
@@ -105,6 +106,7 @@ impl Machine {
             released: Vec::new(),
             node: Vec::new(),
             surroundings: None,
+            data: None,
             boots: 0,
         }
     }
@@ -120,6 +122,7 @@ impl Machine {
             seal: self.key.as_ref().map(|key| key as &dyn Seal),
             manages_kubernetes: self.manages_kubernetes,
             surroundings: self.surroundings.as_ref(),
+            data: self.data.as_ref(),
             ..Context::new(patches, &self.object)
         };
         plan(

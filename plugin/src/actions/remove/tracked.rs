@@ -134,6 +134,8 @@ impl Remove<'_> {
             self.call(false, io).show(&finished, io)?;
         } else if self.session.is_dry() {
             self.done(io, "would be removed");
+        } else if self.args.queue {
+            self.done(io, "is queued for removal");
         } else {
             self.done(io, "is being removed");
         }

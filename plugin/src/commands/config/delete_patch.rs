@@ -2,6 +2,9 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use ichor_machine_config::ParsedPatch;
+use ichor_machine_config::data::removal_note;
+use ichor_text::printable;
 use serde_json::Value;
 
 use crate::actions::gated::{self, Batch};
@@ -45,12 +48,19 @@ pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> 
         ..Batch::new(Action::DeletePatch, &args.names, args.write.yes)
     };
     let mut followed = Vec::new();
-    for name in args
-        .names
-        .iter()
-        .filter(|_| args.follow.watch && !session.is_dry())
-    {
-        followed.push((patch::get(session, name).await?.spec.cluster_ref.name, name));
+    for name in &args.names {
+        // The deletion reports any problem with the name.
+        let Ok(stored) = patch::get(session, name).await else {
+            continue;
+        };
+        if args.follow.watch && !session.is_dry() {
+            followed.push((stored.spec.cluster_ref.name.clone(), name));
+        }
+        let parsed = ParsedPatch::new(stored);
+        let entries = parsed.entries.iter().flat_map(|entries| entries.keys());
+        for note in entries.filter_map(removal_note) {
+            io.note(&format!("Deleting {name} {}.", printable(&note)));
+        }
     }
     let mut code = gated::run(session, batch, io).await?;
     while code == exit::DONE

@@ -32,8 +32,9 @@ fn an_unknown_driver_blocks_a_wipe_until_it_is_external_and_never_a_rollout() {
         let line = "csi.example.com: External";
         prints(world, "kubectl ichor plan remove worker-1", 4, &[line]).await;
         remove(world, "worker-1");
-        assert_mentions(&blocked(world, "worker-1", "LocalData").await, &[line]);
-        assert_eq!(declare(world, "csi.example.com", "External").await, "");
+        let cause = blocked(world, "worker-1", "LocalData").await;
+        assert_mentions(&cause, &["does not know where csi.example.com stores"]);
+        assert_mentions(&world.follow_advice("LocalData").await, &["patch tcl"]);
         world.gone(MACHINE, "worker-1").await;
         let audit = &world.cluster()["status"]["audit"][0];
         assert_eq!(

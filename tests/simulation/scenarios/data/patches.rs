@@ -162,6 +162,13 @@ fn only_a_replacement_encrypts_or_decrypts_a_system_volume() {
             &["cannot encrypt", "EPHEMERAL"],
         );
         assert!(!has(world, "worker-1", "luks2"));
+        prints(
+            world,
+            "kubectl ichor why tcp/luks",
+            4,
+            &["replace worker-1"],
+        )
+        .await;
         assert_mentions(&world.follow_advice("Refused").await, &["replace worker-1"]);
         world.settle().await;
         assert!(has(world, "worker-1", "luks2"));
@@ -180,30 +187,81 @@ fn only_a_replacement_encrypts_or_decrypts_a_system_volume() {
 }
 
 #[test]
-fn a_user_volume_is_not_encrypted_in_place_but_may_gain_a_key() {
+fn a_user_volume_is_encrypted_only_after_its_partition_is_wiped() {
     on_workers(1, async |world| {
-        let (plain, mut encrypted) = (user_volume("plain"), user_volume("secret"));
+        let mut encrypted = user_volume("data");
         encrypted["encryption"] = encryption(&json!([{"slot": 0, "nodeID": {}}]));
-        world.create_patch("plain", "worker-1", &plain);
-        world.create_patch("secret", "worker-1", &encrypted);
+        world.create_patch("data", "worker-1", &user_volume("data"));
         world.settle().await;
-        encrypted["encryption"] =
-            encryption(&json!([{"slot": 0, "nodeID": {}}, {"slot": 1, "tpm": {}}]));
-        edit(
-            world,
-            "secret",
-            &encrypted,
-            &["UserVolumeConfig.encryption"],
-        );
-        world.settle().await;
-        assert!(has(world, "worker-1", "tpm"));
+        edit(world, "data", &encrypted, &["UserVolumeConfig.encryption"]);
+        let wipe = ["cannot encrypt", "wipe disk sda7 --drop-partition"];
+        assert_mentions(&refusal(world, "worker-1").await, &wipe);
 
-        encrypted["name"] = "plain".into();
-        edit(world, "plain", &encrypted, &["UserVolumeConfig.encryption"]);
-        assert_mentions(
-            &refusal(world, "worker-1").await,
-            &["cannot encrypt", "wipe disk sda"],
+        let delete = "kubectl ichor config delete-patch data -w";
+        prints(world, delete, 0, &["unmounts /var/mnt/data"]).await;
+        world.create_patch("data", "worker-1", &encrypted);
+        assert_mentions(&refusal(world, "worker-1").await, &wipe);
+        assert!(!has(world, "worker-1", "luks2"));
+        world.machine("worker-1").drop_partition("sda7");
+        world.settle().await;
+        assert!(has(world, "worker-1", "luks2"));
+
+        world.types(delete).await;
+        world.create_patch("data", "worker-1", &user_volume("data"));
+        assert_mentions(&refusal(world, "worker-1").await, &["cannot decrypt"]);
+    });
+}
+
+#[test]
+fn a_user_volume_keeps_its_key_until_a_reboot_has_enrolled_the_next() {
+    on_workers(2, async |world| {
+        let keyed = |keys| {
+            let mut volume = user_volume("data");
+            volume["encryption"] = encryption(&keys);
+            volume
+        };
+        let (old, new) = (
+            json!({"slot": 0, "nodeID": {}}),
+            json!({"slot": 1, "tpm": {}}),
         );
+        let rekey = |keys| {
+            edit(
+                world,
+                "data",
+                &keyed(keys),
+                &["UserVolumeConfig.encryption"],
+            )
+        };
+        world.create_patch("data", "worker-1", &keyed(json!([old])));
+        world.settle().await;
+        rekey(json!([old, new]));
+        world
+            .machine_with("worker-1", "ConfigApplied", "RebootPending")
+            .await;
+        // This copies both keys into the active configuration.
+        let live = json!({"machine": {"sysctls": {"a": "1"}}});
+        world.create_patch("live", "worker-1", &live);
+        clock::minutes(3).await;
+        rekey(json!([new]));
+        clock::minutes(5).await;
+        assert!(has(world, "worker-1", "nodeID"));
+        world.types("kubectl ichor reboot worker-1 -w").await;
+        world
+            .until(10, "the old key is dropped", || {
+                !has(world, "worker-1", "nodeID")
+            })
+            .await;
+    });
+}
+
+#[test]
+fn a_workload_that_can_write_to_all_volumes_keeps_them_mounted() {
+    on_workers(1, async |world| {
+        world.create_patch("data", "worker-1", &user_volume("data"));
+        world.settle().await;
+        run_pod(world, "store", "worker-1", mounting("/var/mnt/", false)).await;
+        delete(world, PATCH, "data");
+        assert_mentions(&refusal(world, "worker-1").await, &["pod default/store"]);
     });
 }
 

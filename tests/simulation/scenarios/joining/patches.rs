@@ -113,6 +113,10 @@ fn a_join_and_a_replacement_wait_while_a_patch_is_unusable() {
 
         wipe(world).await;
         rejoin(world);
+        clock::minutes(1).await;
+        let approve = format!("kubectl ichor approve {WORKER} --dry-run");
+        let warning = "the join waits until TalosConfigPatch note";
+        crate::scenarios::steps::prints(world, &approve, 0, &[warning]).await;
         assert!(
             !world
                 .within(10, || world.machine(WORKER).now().configured)

@@ -1,4 +1,6 @@
-//! The encryption of the system volumes, which Talos decides once, when it creates them.
+//! Volumes and their encryption, which Talos decides once, when it creates a volume.
+
+use serde_json::Value;
 
 use super::node::Node;
 use super::{documents, lock};
@@ -14,7 +16,52 @@ pub(super) fn encrypts(config: &str, id: &str) -> bool {
     })
 }
 
+/// The partition of a user volume. It outlives the volume's document, and a reset of the system volumes.
+#[derive(Clone, Debug)]
+pub(super) struct Partition {
+    pub device: String,
+    pub is_encrypted: bool,
+}
+
+/// The ID of the user or raw volume that `document` declares.
+pub(super) fn volume_id(document: &Value) -> Option<String> {
+    let prefix = match document["kind"].as_str()? {
+        "UserVolumeConfig" => "u-",
+        "RawVolumeConfig" => "r-",
+        _ => return None,
+    };
+    Some(format!("{prefix}{}", document["name"].as_str()?))
+}
+
 impl Node {
+    /// Creates the missing partitions of the declared volumes. A simulated machine has one disk.
+    pub(super) fn provision_volumes(&self) {
+        let config = self.active_config();
+        if !config.contains("diskSelector") {
+            return;
+        }
+        let mut inner = lock(&self.inner);
+        for document in documents(&config).iter() {
+            let selector = document["provisioning"]["diskSelector"]["match"].as_str();
+            let matches = selector.is_some_and(|text| text.contains("/dev/sda"));
+            if let Some(id) = volume_id(document).filter(|_| matches) {
+                let partitions = &mut inner.disk.partitions;
+                let mut devices = (7..128).map(|index| format!("sda{index}"));
+                let free = devices.find(|name| partitions.values().all(|p| p.device != *name));
+                partitions.entry(id).or_insert(Partition {
+                    device: free.unwrap_or_default(),
+                    is_encrypted: document["encryption"].is_object(),
+                });
+            }
+        }
+    }
+
+    /// Does what `talosctl wipe disk DEVICE --drop-partition` does.
+    pub fn drop_partition(&self, device: &str) {
+        let partitions = &mut lock(&self.inner).disk.partitions;
+        partitions.retain(|_, partition| partition.device != device);
+    }
+
     pub(super) fn is_encrypted(&self, id: &str) -> bool {
         lock(&self.inner).disk.encrypted.contains(&id)
     }

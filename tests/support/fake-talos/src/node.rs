@@ -114,6 +114,8 @@ pub(super) struct Disk {
     pub(super) ephemeral: bool,
     /// The system volumes that were created with encryption.
     pub(super) encrypted: Vec<&'static str>,
+    /// The partitions of user volumes, by label.
+    pub(super) partitions: BTreeMap<String, super::encryption::Partition>,
     /// The paths of the workloads' files on EPHEMERAL.
     pub(super) files: std::collections::BTreeSet<String>,
 }
@@ -232,6 +234,7 @@ impl Node {
                 config: None,
                 ephemeral: plan.configured,
                 encrypted: Vec::new(),
+                partitions: BTreeMap::new(),
                 files: std::collections::BTreeSet::new(),
             },
             active: None,
@@ -600,6 +603,7 @@ impl Node {
                 config: None,
                 ephemeral: false,
                 encrypted: Vec::new(),
+                partitions: BTreeMap::new(),
                 files: std::collections::BTreeSet::new(),
             };
         });
@@ -776,6 +780,7 @@ impl Node {
             }
         }
         drop(inner);
+        self.provision_volumes();
         let node = Arc::clone(self);
         tokio::spawn(async move {
             // Let the response be sent before the network changes.
@@ -789,6 +794,7 @@ impl Node {
 
     /// Puts the active configuration into effect: static pods, kubelet and network.
     pub(super) fn rewire(&self) {
+        self.provision_volumes();
         self.sync_static_pods();
         self.sync_kubernetes();
         let crashes = self.sync_defects() || kubelet::crashes(&self.active_config());

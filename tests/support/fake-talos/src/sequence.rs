@@ -471,6 +471,7 @@ impl Node {
         self.update(|inner| {
             if whole {
                 inner.disk.os = false;
+                inner.disk.partitions.clear();
             }
             if whole || wiped("STATE") {
                 inner.disk.node_id = None;

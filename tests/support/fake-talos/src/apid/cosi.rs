@@ -278,6 +278,18 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 make(&volume.id, volume.spec.encode_to_vec(), yaml)
             })
             .collect()),
+        ("runtime", "DiscoveredVolumes.block.talos.dev") => {
+            let partitions = lock(&node.inner).disk.partitions.clone().into_iter();
+            let each = partitions.map(|(partition_label, found)| {
+                let spec = specs::DiscoveredVolume {
+                    name: if found.is_encrypted { "luks" } else { "xfs" }.to_owned(),
+                    partition_label,
+                    dev_path: format!("/dev/{}", found.device),
+                };
+                make(&found.device, spec.encode_to_vec(), String::new())
+            });
+            Ok(each.collect())
+        }
         ("runtime", "Services.v1alpha1.talos.dev") => {
             Ok(super::answers::services(node, caller.configured)
                 .into_iter()
@@ -519,33 +531,31 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
             });
         }
     }
-    let documents = documents(&node.active_config());
-    for (document, index) in documents.iter().zip(7..) {
-        let prefix = match document["kind"].as_str() {
-            Some("UserVolumeConfig") => "u-",
-            Some("RawVolumeConfig") => "r-",
-            _ => continue,
+    for document in documents(&node.active_config()).iter() {
+        let Some(id) = crate::encryption::volume_id(document) else {
+            continue;
         };
-        let selector = document["provisioning"]["diskSelector"]["match"].as_str();
-        // A simulated machine has only this disk.
         let is_directory = document["volumeType"] == "directory";
-        let is_there = is_directory || selector.is_some_and(|text| text.contains("/dev/sda"));
-        let (phase, error) = if is_there {
-            (VolumePhase::Ready, "")
-        } else {
-            (VolumePhase::Failed, "no disks matched selector for volume")
+        let partition = lock(&node.inner).disk.partitions.get(&id).cloned();
+        let partition = partition.filter(|_| !is_directory);
+        let has_keys = document["encryption"].is_object();
+        let error = match partition.as_ref().map(|found| found.is_encrypted) {
+            None if !is_directory => "no disks matched selector for volume",
+            Some(false) if has_keys => "block dev type mismatch: xfs != luks",
+            Some(true) if !has_keys => "filesystem type mismatch: luks != xfs",
+            _ => "",
+        };
+        let phase = match error {
+            "" => VolumePhase::Ready,
+            _ => VolumePhase::Failed,
         };
         volumes.push(Volume {
-            id: format!("{prefix}{}", document["name"].as_str().unwrap_or_default()),
+            id,
             spec: specs::VolumeStatus {
                 phase: phase.into(),
                 error_message: error.to_owned(),
-                location: if is_there && !is_directory {
-                    format!("/dev/sda{index}")
-                } else {
-                    String::new()
-                },
-                encryption_provider: (is_there && document["encryption"].is_object()).into(),
+                location: partition.map_or(String::new(), |p| format!("/dev/{}", p.device)),
+                encryption_provider: (has_keys && error.is_empty()).into(),
                 r#type: if is_directory {
                     VolumeType::Directory
                 } else {
