@@ -71,15 +71,19 @@ async fn existing(talos: &TalosClient) -> Result<Vec<Volume>, CallError> {
         device: volume.location,
         is_encrypted: volume.is_encrypted,
         is_ready: true,
+        key_types: volume.key_types,
+        only_slot: volume.only_slot,
     });
     let mut all: Vec<_> = ready.collect();
     for partition in found {
-        if all.iter().all(|v| v.id != partition.partition_label) {
+        // A raw volume can hold data in a format that Talos does not recognize.
+        let is_empty = partition.name.is_empty() && !partition.partition_label.starts_with("r-");
+        if !is_empty && all.iter().all(|v| v.id != partition.partition_label) {
             all.push(Volume {
                 id: partition.partition_label,
                 device: partition.dev_path,
                 is_encrypted: partition.name == "luks",
-                is_ready: false,
+                ..Volume::default()
             });
         }
     }

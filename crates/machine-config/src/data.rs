@@ -44,6 +44,19 @@ pub struct Volume {
     pub is_encrypted: bool,
     /// Whether Talos uses the volume. The partition of a removed volume stays on the disk.
     pub is_ready: bool,
+    /// The types of the keys with which Talos has opened the volume. STATE gets a new key only at the
+    /// second boot, because Talos opens STATE before it reads the configuration.
+    pub key_types: Vec<String>,
+    /// The only slot that is known to work, if Talos has failed to enroll a key.
+    pub only_slot: Option<i64>,
+}
+
+impl Volume {
+    /// Whether Talos may have enrolled `key`, which is one of the [`keys`].
+    pub(crate) fn may_have(&self, key: &Value) -> bool {
+        (self.key_types.is_empty() || self.key_types.iter().any(|known| key["type"] == **known))
+            && self.only_slot.is_none_or(|slot| key["slot"] == slot)
+    }
 }
 
 /// A directory that has to stay mounted.
@@ -97,7 +110,7 @@ pub fn removal_note(entry: &Entry) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "unmounts {subject}, and waits while a claim, a pod or a Longhorn disk is there"
+        "can unmount {subject}, and then waits while a claim, a pod or a Longhorn disk is there"
     ))
 }
 
@@ -151,15 +164,13 @@ pub(crate) fn keys(config: &Config, id: &str) -> Option<Vec<Value>> {
     let settings = settings.or_else(|| older.as_ref()?.get(id.to_lowercase()));
     let keys = settings.and_then(|settings| settings["keys"].as_array());
     let identity = |key: &Value| {
-        let kinds = ["static", "nodeID", "kms", "tpm"].map(|kind| key.get(kind).is_some());
-        // Talos salts a key that is locked to STATE.
-        let is_salted = key["lockToState"] == true;
-        json!([
-            key["slot"].as_u64().unwrap_or(0),
-            kinds,
-            key["static"],
-            is_salted
-        ])
+        let mut types = ["static", "nodeID", "kms", "tpm"].into_iter();
+        json!({
+            "slot": key["slot"].as_u64().unwrap_or(0),
+            "type": types.find(|name| key.get(name).is_some()),
+            "static": key["static"],
+            "isSalted": key["lockToState"] == true,
+        })
     };
     Some(keys.into_iter().flatten().map(identity).collect())
 }

@@ -646,6 +646,8 @@ impl TalosClient {
                     location: spec.location,
                     parent: spec.parent_id,
                     is_encrypted: spec.encryption_provider != 0,
+                    key_types: spec.configured_encryption_keys,
+                    only_slot: (spec.encryption_failed_syncs.first()).map(|_| spec.encryption_slot),
                 })
             })
             .collect()

@@ -457,6 +457,8 @@ mod tests {
             location: String::new(),
             parent: String::new(),
             is_encrypted: false,
+            key_types: Vec::new(),
+            only_slot: None,
         }
     }
 

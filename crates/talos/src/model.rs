@@ -369,6 +369,10 @@ pub struct Volume {
     pub parent: String,
     /// Whether Talos has opened the volume with a key.
     pub is_encrypted: bool,
+    /// The types of the keys that were configured at that time, such as `tpm`.
+    pub key_types: Vec<String>,
+    /// The slot of the key that opened the volume, if Talos then failed to enroll another key.
+    pub only_slot: Option<i64>,
 }
 
 impl Volume {

@@ -2,20 +2,46 @@
 
 use std::path::Path;
 
-use ichor_api::machine::EntryState;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 
 use super::holds::Held;
+use super::step::Step;
 use super::{Context, Steps};
 use crate::config::Config;
 use crate::data::{self, Data, Volume, document_of, keys, kubelet_source, volume_at};
 use crate::network::Check;
 use crate::risk::table::VOLUME_ENCRYPTION;
-use crate::{Entry, on_record, risk};
+use crate::{Entry, is_of, on_record, risk};
 
 /// The most users that a message names.
 const NAMED: usize = 5;
+
+/// Which of a volume's current keys a change must keep.
+#[derive(Clone, Copy, PartialEq)]
+enum Keep {
+    Nothing,
+    One,
+    /// A live change copies staged keys into the active configuration, but enrolls none of them.
+    All,
+}
+
+impl Keep {
+    fn of(context: &Context<'_>, entry: &Entry, step: &Step) -> Self {
+        let value = step.record.as_ref().map(|new| &new.value);
+        let is_edited = |old: &ConfigurationEntry| {
+            is_of(old, entry) && old.state == EntryState::Staged && Some(&old.value) != value
+        };
+        if step.is_return {
+            Self::Nothing
+        } else if on_record(context.machine).iter().any(is_edited) {
+            Self::All
+        } else {
+            Self::One
+        }
+    }
+}
 
 /// Holds a value that encrypts an existing volume. No consent helps, so this precedes the guards.
 pub(super) fn check_encrypts(
@@ -30,7 +56,7 @@ pub(super) fn check_encrypts(
     let mut new = config.clone();
     new.set(entry, value.cloned());
     let mut plain = data.volumes.iter().filter(|volume| !volume.is_encrypted);
-    let held = plain.find_map(|volume| unopened(context, volume, config, &new, true));
+    let held = plain.find_map(|volume| unopened(context, volume, config, &new, Keep::Nothing));
     held.map_or(Ok(()), Err)
 }
 
@@ -44,20 +70,20 @@ pub(super) fn holds<'e>(
         return Vec::new();
     };
     let changes = steps.iter().filter(|(entry, _)| data::is_part(entry));
-    let changes =
-        changes.filter_map(|(entry, step)| Some((*entry, step.change.clone()?.1, step.is_return)));
+    let changes = changes.filter_map(|(entry, step)| Some((*entry, step.change.clone()?.1, step)));
     let mut last = config.clone();
     for (entry, value, _) in changes.clone() {
         last.set(entry, value);
     }
     let (mut accepted, mut held) = (config.clone(), Vec::new());
-    for (entry, value, is_return) in changes {
+    for (entry, value, step) in changes {
+        let (is_return, keep) = (step.is_return, Keep::of(context, entry, step));
         let mut new = accepted.clone();
         new.set(entry, value);
         let configs = [config, &new, &last];
         let locked = data.volumes.iter().find_map(|volume| {
-            unopened(context, volume, config, &last, is_return)?;
-            unopened(context, volume, config, &new, is_return)
+            unopened(context, volume, config, &last, keep)?;
+            unopened(context, volume, config, &new, keep)
         });
         match locked.or_else(|| unmounted(context, data, configs, entry, is_return)) {
             Some(why) => held.push((entry, why)),
@@ -99,10 +125,13 @@ fn unopened(
     volume: &Volume,
     old: &Config,
     new: &Config,
-    is_return: bool,
+    keep: Keep,
 ) -> Option<Held> {
+    let (kind, name) = document_of(&volume.id);
+    let form = new.content(kind, name).and_then(|v| v.get("volumeType"));
+    let is_other = !volume.is_ready && form.is_some_and(|form| form != "partition");
     let (old, new) = (keys(old, &volume.id), keys(new, &volume.id)?);
-    if old.as_ref() == Some(&new) {
+    if is_other || old.as_ref() == Some(&new) {
         return None;
     }
     if let Some(why) = mismatch(context, volume, &new) {
@@ -110,16 +139,16 @@ fn unopened(
     }
     // Talos enrolls a new key only after another key has opened the volume.
     let active = Config::parse(&context.data?.active);
-    let enrolled = active.and_then(|active| keys(&active, &volume.id));
-    let enrolled = enrolled.or(old).filter(|_| volume.is_ready && !is_return)?;
-    let kept = enrolled.iter().filter(|key| new.contains(key)).count();
-    // A live change copies staged keys into the active configuration, but enrolls none of them.
-    let is_unsure = on_record(context.machine).iter().any(|recorded| {
-        recorded.state == EntryState::Staged && data::has_keys_of(&Entry::of(recorded), &volume.id)
-    });
-    let needed = if is_unsure { enrolled.len() } else { 1 };
-    (volume.is_encrypted && kept < needed.min(enrolled.len()))
-        .then(|| Held::NoCommonKey(document_of(&volume.id).1.to_owned()))
+    let current = active.and_then(|active| keys(&active, &volume.id));
+    let current = current.or(old).filter(|_| volume.is_ready)?;
+    let mut enrolled = current.iter().filter(|key| volume.may_have(key)).peekable();
+    enrolled.peek().filter(|_| volume.is_encrypted)?;
+    let is_kept = match keep {
+        Keep::Nothing => true,
+        Keep::One => enrolled.any(|key| new.contains(key)),
+        Keep::All => enrolled.all(|key| new.contains(key)),
+    };
+    (!is_kept).then(|| Held::NoCommonKey(name.to_owned()))
 }
 
 /// Why `volume` cannot have `keys`: it is encrypted and they are empty, or the other way around.

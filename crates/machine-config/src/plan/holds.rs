@@ -50,7 +50,7 @@ pub(super) enum Held {
     )]
     PartitionRemains(&'static str, String, String),
     #[error(
-        "none of the new keys is known to open the volume {0}. Keep the current keys until the machine has rebooted with the new ones"
+        "none of the new keys is known to open the volume {0}. Keep the current keys until Talos has enrolled the new ones, which takes a reboot, or two for STATE"
     )]
     NoCommonKey(String),
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]

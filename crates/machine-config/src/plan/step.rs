@@ -13,6 +13,7 @@ use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
 use super::{files, left_behind};
 use crate::config::Config;
+use crate::data::volume_id;
 use crate::network::mtu;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
@@ -141,7 +142,9 @@ impl<'p> Planner<'p> {
             node: node::changes(self, &own, old),
             ..Step::default()
         };
-        let mut previous = old.and_then(|old| old.previous.clone());
+        // An unmount is never staged, because the volume could be in use at the next boot.
+        let unmounts = own.target.value.is_none() && volume_id(&entry.map, &entry.key).is_some();
+        let mut previous = old.and_then(|old| old.previous.clone().filter(|_| !unmounts));
         let is_revert = previous.as_ref().is_some_and(|previous| {
             own.merged(previous.value.as_deref())
                 .is_ok_and(|running| running == own.target)

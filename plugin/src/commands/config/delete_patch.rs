@@ -49,11 +49,13 @@ pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> 
     };
     let mut followed = Vec::new();
     for name in &args.names {
-        // The deletion reports any problem with the name.
-        let Ok(stored) = patch::get(session, name).await else {
-            continue;
+        let follows = args.follow.watch && !session.is_dry();
+        let stored = match patch::get(session, name).await {
+            // The deletion reports any problem with the name.
+            Err(_) if !follows => continue,
+            stored => stored?,
         };
-        if args.follow.watch && !session.is_dry() {
+        if follows {
             followed.push((stored.spec.cluster_ref.name.clone(), name));
         }
         let parsed = ParsedPatch::new(stored);

@@ -198,7 +198,7 @@ fn a_user_volume_is_encrypted_only_after_its_partition_is_wiped() {
         assert_mentions(&refusal(world, "worker-1").await, &wipe);
 
         let delete = "kubectl ichor config delete-patch data -w";
-        prints(world, delete, 0, &["unmounts /var/mnt/data"]).await;
+        prints(world, delete, 0, &["can unmount /var/mnt/data"]).await;
         world.create_patch("data", "worker-1", &encrypted);
         assert_mentions(&refusal(world, "worker-1").await, &wipe);
         assert!(!has(world, "worker-1", "luks2"));
@@ -305,5 +305,29 @@ fn the_last_key_of_the_running_system_stays_until_a_reboot() {
                 !has(world, "worker-1", "nodeID")
             })
             .await;
+    });
+}
+
+#[test]
+fn the_old_key_of_state_stays_until_the_second_reboot() {
+    on_workers(2, async |world| {
+        let keyed = |keys| json!({"apiVersion": "v1alpha1", "kind": "VolumeConfig", "name": "STATE", "encryption": encryption(&keys)});
+        let old = json!({"slot": 0, "nodeID": {}});
+        let new = json!({"slot": 1, "tpm": {}});
+        world.create_patch("luks", "worker-1", &keyed(json!([old])));
+        world.types("kubectl ichor replace worker-1").await;
+        world.settle().await;
+        let rekey = |keys| edit(world, "luks", &keyed(keys), &["VolumeConfig.encryption"]);
+        rekey(json!([old, new]));
+        world
+            .machine_with("worker-1", "ConfigApplied", "RebootPending")
+            .await;
+        world.types("kubectl ichor reboot worker-1 -w").await;
+        world.settle().await;
+        rekey(json!([new]));
+        assert_mentions(&refusal(world, "worker-1").await, &["two for STATE"]);
+        world.types("kubectl ichor reboot worker-1 -w").await;
+        let is_dropped = || !has(world, "worker-1", "nodeID");
+        world.until(10, "the old key is dropped", is_dropped).await;
     });
 }

@@ -33,15 +33,34 @@ pub(super) fn volume_id(document: &Value) -> Option<String> {
     Some(format!("{prefix}{}", document["name"].as_str()?))
 }
 
+/// The volume that `document` encrypts, and the types of its keys.
+fn key_types(document: &Value) -> Option<(String, Vec<String>)> {
+    let keys = document["encryption"]["keys"].as_array()?;
+    let id = volume_id(document).or(document["name"].as_str().map(str::to_owned))?;
+    let all = ["kms", "nodeID", "static", "tpm"].map(str::to_owned);
+    let used = |name: &String| keys.iter().any(|key| key.get(name).is_some());
+    Some((id, all.into_iter().filter(used).collect()))
+}
+
 impl Node {
+    /// Closes the volumes before a boot. Talos opens STATE with the keys of the previous boot.
+    pub(super) fn close_volumes(&self) {
+        let documents = documents(&self.active_config());
+        let all = documents.iter().filter_map(key_types);
+        lock(&self.inner).disk.key_types = all.filter(|(id, _)| id == "STATE").collect();
+    }
+
     /// Creates the missing partitions of the declared volumes. A simulated machine has one disk.
     pub(super) fn provision_volumes(&self) {
         let config = self.active_config();
-        if !config.contains("diskSelector") {
+        if !config.contains("diskSelector") && !config.contains("luks2") {
             return;
         }
         let mut inner = lock(&self.inner);
         for document in documents(&config).iter() {
+            if let Some((id, types)) = key_types(document) {
+                inner.disk.key_types.entry(id).or_insert(types);
+            }
             let selector = document["provisioning"]["diskSelector"]["match"].as_str();
             let matches = selector.is_some_and(|text| text.contains("/dev/sda"));
             if let Some(id) = volume_id(document).filter(|_| matches) {

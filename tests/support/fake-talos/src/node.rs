@@ -114,6 +114,8 @@ pub(super) struct Disk {
     pub(super) ephemeral: bool,
     /// The system volumes that were created with encryption.
     pub(super) encrypted: Vec<&'static str>,
+    /// The types of the keys with which each volume was opened.
+    pub(super) key_types: BTreeMap<String, Vec<String>>,
     /// The partitions of user volumes, by label.
     pub(super) partitions: BTreeMap<String, super::encryption::Partition>,
     /// The paths of the workloads' files on EPHEMERAL.
@@ -234,6 +236,7 @@ impl Node {
                 config: None,
                 ephemeral: plan.configured,
                 encrypted: Vec::new(),
+                key_types: BTreeMap::new(),
                 partitions: BTreeMap::new(),
                 files: std::collections::BTreeSet::new(),
             },
@@ -603,6 +606,7 @@ impl Node {
                 config: None,
                 ephemeral: false,
                 encrypted: Vec::new(),
+                key_types: BTreeMap::new(),
                 partitions: BTreeMap::new(),
                 files: std::collections::BTreeSet::new(),
             };

@@ -97,6 +97,7 @@ impl Node {
     pub(super) fn boot(self: &Arc<Self>) {
         let life = CancellationToken::new();
         lock(&self.boot).start();
+        self.close_volumes();
         self.update(|inner| {
             inner.powered = true;
             inner.wanted = true;

@@ -566,6 +566,11 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
             },
         });
     }
+    let key_types = &lock(&node.inner).disk.key_types;
+    for volume in &mut volumes {
+        let types = key_types.get(&volume.id).cloned();
+        volume.spec.configured_encryption_keys = types.unwrap_or_default();
+    }
     volumes
 }
 
