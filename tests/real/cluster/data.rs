@@ -66,9 +66,6 @@ async fn only_user_data_needs_consent(cluster: &Cluster) {
     // A container has no partitions to wipe, so each removal ends with that reason.
     run(cluster, "kubectl ichor remove worker-1 --yes --queue").await;
     until_reason(cluster, "worker-1", REMOVAL, "NoPartitions").await;
-    let finish = "kubectl annotate tm worker-1 ichor.maesh.dev/skip-reset=true
-                  kubectl wait --for=delete tm/worker-1 --timeout=5m";
-    run(cluster, finish).await;
 
     run(cluster, "kubectl ichor remove worker-2 --yes --queue").await;
     until_reason(cluster, "worker-2", REMOVAL, "LocalData").await;
