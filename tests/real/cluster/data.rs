@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::{CONFIG_APPLIED, REMOVAL};
 use ichor_bed::cluster::{Cluster, Layout, MINUTE};
+use ichor_bed::real_talos::{FIRST_WORKER, address};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -70,14 +71,14 @@ async fn only_user_data_needs_consent(cluster: &Cluster) {
     run(cluster, "kubectl ichor remove worker-2 --yes --queue").await;
     until_reason(cluster, "worker-2", REMOVAL, "LocalData").await;
     let why = run(cluster, "kubectl ichor why || [ $? = 4 ]").await;
-    let advised = why.lines().find(|line| line.contains("accept-data-loss"));
-    let advised = advised.expect(&why);
-    assert!(advised.contains("worker-2:/var/lib/app"), "{why}");
-    assert_eq!(
-        why.matches("worker-2:/").count(),
-        why.matches("worker-2:/var/lib/app").count()
-    );
-    run(cluster, &format!("{advised} --yes --queue")).await;
+    let only = "1 volume, which the cluster would lose: worker-2:/var/lib/app";
+    assert!(why.contains(only), "{why}");
+    let accept = "--accept-data-loss=worker-2:/var/lib/app";
+    run(
+        cluster,
+        &format!("kubectl ichor remove worker-2 --yes --queue {accept}"),
+    )
+    .await;
     until_reason(cluster, "worker-2", REMOVAL, "NoPartitions").await;
 }
 
@@ -105,5 +106,18 @@ fn a_volume_stays_mounted_while_a_pod_uses_it() {
         deploy_on(cluster, "worker-1", "/var/mnt/data").await;
         run(cluster, "kubectl ichor config delete-patch data --yes").await;
         until_reason(cluster, "worker-1", CONFIG_APPLIED, "Refused").await;
+        let talosctl = format!("talosctl -n {}", address(FIRST_WORKER));
+        let mounts = format!("{talosctl} read /proc/mounts");
+        assert!(run(cluster, &mounts).await.contains("/var/mnt/data"));
+
+        // Talos itself unmounts the volume under the running pod, and keeps the files.
+        let remove = format!(
+            "touch ../nodes/worker-1/var/mnt/data/table
+             {talosctl} patch mc -p '{{apiVersion: v1alpha1, kind: UserVolumeConfig, name: data, $patch: delete}}'
+             while {mounts} | grep /var/mnt/data; do [ $SECONDS -lt 60 ]; sleep 1; done
+             {talosctl} ls /var/mnt/data | grep table
+             kubectl -n probes get pods -l app=app | grep '1/1 *Running *0'"
+        );
+        run(cluster, &remove).await;
     });
 }

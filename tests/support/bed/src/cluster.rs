@@ -226,7 +226,7 @@ impl Cluster {
     pub async fn save_state(&self) {
         let script = format!(
             "set +e; cd '{}'; get() {{ timeout 20 kubectl get -A \"$@\"; }}; \
-             get nodes,pods,leases,events -o wide >objects.txt; get ichor -o yaml >ichor.yaml",
+             get nodes,pods,leases,events -o wide >objects.txt; get tcl,tm,tcp,talosoperations -o yaml >ichor.yaml",
             self.logs.display()
         );
         let _ = self.terminal.run(&script).await;
