@@ -131,7 +131,9 @@ impl Reads<'_> {
                 &format!("{driver} stores data on Nodes, and Ichor cannot locate the replicas"),
             ),
             (Location::Unknown, None) => {
-                declaration.into_iter().for_each(|way| self.seen.offer(way));
+                if let Some(way) = declaration {
+                    self.seen.offer(way);
+                }
                 let cause = format!("Ichor does not know where {driver} stores data");
                 answer(Answer::Lost, &cause)
             }

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use ichor_machine_config::ParsedPatch;
 use ichor_machine_config::data::removal_note;
+use ichor_machine_config::{Entries, ParsedPatch};
 use ichor_text::printable;
 use serde_json::Value;
 
@@ -59,7 +59,7 @@ pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> 
             followed.push((stored.spec.cluster_ref.name.clone(), name));
         }
         let parsed = ParsedPatch::new(stored);
-        let entries = parsed.entries.iter().flat_map(|entries| entries.keys());
+        let entries = parsed.entries.iter().flat_map(Entries::keys);
         for note in entries.filter_map(removal_note) {
             io.note(&format!("Deleting {name} {}.", printable(&note)));
         }

@@ -230,7 +230,7 @@ fn a_user_volume_keeps_its_key_until_a_reboot_has_enrolled_the_next() {
                 "data",
                 &keyed(keys),
                 &["UserVolumeConfig.encryption"],
-            )
+            );
         };
         world.create_patch("data", "worker-1", &keyed(json!([old])));
         world.settle().await;
