@@ -108,16 +108,14 @@ fn a_move_of_the_api_server_waits_for_its_companions_and_for_pod_security() {
             .to_owned();
         let parts: Vec<_> = whole.split("---\n").collect();
         let pod_security = "cluster.apiServer.admissionControl.PodSecurity";
+        let companions = "without KubeAuthenticationConfig and KubeAuthorizerConfig";
+        let cases = [(2, companions), (5, pod_security)];
+        let cases = cases.map(|(count, cause)| (parts[..count].join("---\n"), cause));
+        for (text, cause) in &cases {
+            plans(world, text, &[cause, "Held"]).await;
+        }
         create(world, "move", "controlplane", "machine: {}");
-        for (count, cause) in [
-            (
-                2,
-                "without KubeAuthenticationConfig and KubeAuthorizerConfig",
-            ),
-            (5, pod_security),
-        ] {
-            let text = parts[..count].join("---\n");
-            plans(world, &text, &[cause, "Held"]).await;
+        for (text, cause) in cases {
             replace(world, "move", &text);
             clock::minutes(3).await;
             assert_mentions(&until(world, "move", "Refused").await, &[cause]);
