@@ -9,7 +9,6 @@ mod etcd;
 mod forms;
 mod line;
 mod merge;
-mod moves;
 mod removal;
 mod round_trip;
 mod stranger;

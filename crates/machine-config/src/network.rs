@@ -2,7 +2,6 @@
 
 pub mod cluster_dns;
 pub mod firewall;
-pub mod identity;
 pub mod mtu;
 pub mod registries;
 
@@ -27,12 +26,6 @@ pub enum Check {
     Trustd,
     /// The firewall lets the API servers reach the kubelet.
     Kubelet,
-    /// The firewall of a control plane lets every machine reach the API server.
-    ApiServer,
-    /// The firewall lets the control planes forward requests to the Talos API.
-    Apid,
-    /// No static address or host name is on several machines.
-    SharedIdentity,
     /// The link with the machine's address gets no jumbo frames.
     Mtu,
     /// A new cluster DNS address responds.
@@ -42,13 +35,10 @@ pub enum Check {
 }
 
 impl Check {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Etcd,
         Self::Trustd,
         Self::Kubelet,
-        Self::ApiServer,
-        Self::Apid,
-        Self::SharedIdentity,
         Self::Mtu,
         Self::ClusterDns,
         Self::KubeletMounts,
@@ -60,9 +50,6 @@ impl Check {
             Self::Etcd => "firewall.etcd",
             Self::Trustd => "firewall.trustd",
             Self::Kubelet => "firewall.kubelet",
-            Self::ApiServer => "firewall.apiServer",
-            Self::Apid => "firewall.apid",
-            Self::SharedIdentity => "sharedIdentity",
             Self::Mtu => "mtu",
             Self::ClusterDns => "clusterDNS",
             Self::KubeletMounts => "machine.kubelet.extraMounts",
@@ -133,10 +120,10 @@ impl Surroundings {
     }
 }
 
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-pub(crate) fn texts(list: &Value) -> impl Iterator<Item = &str> {
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
     items(list).filter_map(Value::as_str)
 }

@@ -1,6 +1,5 @@
 //! `check` runs without a server, a kubeconfig or a home directory.
 
-mod damage;
 mod input;
 mod merge;
 

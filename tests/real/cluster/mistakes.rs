@@ -292,8 +292,8 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
         prepare(cluster).await;
         let script = format!(
             "cat >jumbo.yaml <<<'{}'; talosctl -n {} patch machineconfig -p @jumbo.yaml
-            kubectl ichor config import jumbo.yaml --of main --prefix old >imported.yaml; kubectl apply -f imported.yaml
-            kubectl wait tcp/old-jumbo-controlplane --for=condition=Ready --timeout=2m",
+            kubectl ichor config import jumbo.yaml --of main >imported.yaml; kubectl apply -f imported.yaml
+            kubectl wait tcp/jumbo-controlplane --for=condition=Ready --timeout=2m",
             link(9000),
             address(1)
         );
@@ -318,7 +318,9 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
         let proxy = r#"machine: {env: {http_proxy: "http://10.77.0.1:3128"}}"#;
         run(
             cluster,
-            &format!("kubectl ichor config plan -f - <<<'{proxy}' | grep 'through the proxy'"),
+            &format!(
+                "kubectl ichor config plan -f - <<<'{proxy}' | grep 'not checked: image pulls'"
+            ),
         )
         .await;
         create_patch(cluster, "proxy", proxy).await;
@@ -328,7 +330,7 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
             "kubectl ichor reboot cp-1 --allow-downtime --queue",
         )
         .await;
-        why_names(cluster, "since the change to machine.env").await;
+        until(cluster, "proxy", "Applied").await;
         assert_eq!(
             judge::new_pods(cluster).await,
             [Damage::ImageIsNotPulled(1)]

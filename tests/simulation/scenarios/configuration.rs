@@ -2,7 +2,6 @@
 
 mod boot_time;
 mod dropping;
-mod effects;
 pub(super) mod fixture;
 mod forms;
 mod late_damage;

@@ -456,7 +456,6 @@ impl Cluster {
             against: None,
             priority: -100,
             prefix: None,
-            taken: &[],
             partial: false,
             layout: ichor_import::Layout::Stream,
         };
